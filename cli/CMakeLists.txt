@@ -1,15 +1,9 @@
 raftd_add_library(raftd_cli PCH raftd_proto_pch
     SOURCES
-        backup/backup_dir.cpp
-        backup/backup_file.cpp
+        backup/backup_dir_lock.cpp
         backup/backup_session.cpp
-        backup/bucket_checker.cpp
-        backup/bucket_layout.cpp
-        backup/bucket_reader.cpp
-        backup/bucket_saver.cpp
         backup/cluster_origin.cpp
-        backup/restore_source.cpp
-        backup/restored_cluster.cpp
+        backup/open_bucket.cpp
         backup/topic_losses.cpp
         cluster/confirm.cpp
         cluster/connect.cpp
@@ -76,7 +70,6 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         files/files.cpp
         files/owner.cpp
         files/shell.cpp
-        files/staging_dir.cpp
         framework/aliases.cpp
         framework/command.cpp
         framework/deadline.cpp
@@ -127,16 +120,10 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         tls/permission_flags.cpp
         tls/tls_files.cpp
     LINK raftd_client_admin raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raftd_asio
-         raftd_bootstrap raftd_proto fmt::fmt OpenSSL::Crypto)
+         raftd_backup raftd_bootstrap raftd_proto fmt::fmt OpenSSL::Crypto)
 target_link_libraries(raftd_cli PRIVATE CLI11::CLI11 PkgConfig::ZSTD nlohmann_json::nlohmann_json)
 target_compile_options(raftd_cli PRIVATE ${RAFTD_COLD_OPTIONS})
 target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${RAFTD_VERSION}")
-
-# These files are outside the unity batches, which keeps libcurl's macros out of other files. raftctl needs only the
-# headers of libcurl, because it loads the library on first use.
-target_sources(raftd_cli PRIVATE backup/s3_bucket.cpp backup/s3_credentials.cpp backup/s3_protocol.cpp)
-target_include_directories(raftd_cli SYSTEM PRIVATE ${CURL_INCLUDE_DIRS})
-target_link_libraries(raftd_cli PRIVATE ${CMAKE_DL_LIBS})
 
 # This is the only file of the library that includes CLI11.
 set_source_files_properties(framework/flags.cpp PROPERTIES

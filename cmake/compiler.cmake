@@ -73,7 +73,7 @@ endif()
 
 if(RAFTD_COVERAGE)
     # Only product code is instrumented, because counters in tests and third-party code would dominate the run time.
-    set(profile_list cli client conf daemon gateway lib raft snapshot view wal)
+    set(profile_list backup cli client conf daemon gateway lib raft snapshot view wal)
     list(TRANSFORM profile_list REPLACE ".+" "src:${PROJECT_SOURCE_DIR}/\\0/*\n")
     list(JOIN profile_list "" profile_list)
     file(CONFIGURE OUTPUT profile_list.txt CONTENT "${profile_list}")

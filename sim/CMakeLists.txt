@@ -65,7 +65,8 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         revision.cpp
         shrink.cpp
         simulation.cpp
-    LINK raftd_sim_world raftd_daemon raftd_bootstrap raftd_gateway raftd_client raftd_view fmt::fmt)
+    LINK raftd_sim_world raftd_daemon raftd_backup_format raftd_bootstrap raftd_gateway raftd_client raftd_view
+         fmt::fmt)
 if(RAFTD_HARDEN)
     target_compile_options(raftd_sim PRIVATE -O1)  # Releases do not need a fast simulator, and -O2 compiles slower.
 endif()

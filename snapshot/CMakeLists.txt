@@ -4,10 +4,6 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         archive_info.cpp
         archive_list.cpp
         archive_reader.cpp
-        backup/backup_reader.cpp
-        backup/restore.cpp
-        backup/restored_state.cpp
-        backup/tar.cpp
         block_rewrite.cpp
         blocks.cpp
         chunk_verifier.cpp

@@ -36,7 +36,7 @@ struct Genesis {
     /// members must permanently agree on them.
     uint32_t min_members = 0, max_members = 0;
     /// For a restored cluster only: the timestamp of the entry at `at`, and the SHA-256 of the initial
-    /// kept files, archives and state (see snapshot/backup/restore.h).
+    /// kept files, archives and state (see backup/restore.h).
     LogTime timestamp_ms{};
     ContentHash content_hash{};
     /// The clusters that this one has replaced through one or more recoveries, oldest first. Their members stop when

@@ -1,5 +1,5 @@
 // The operations that turn the state of a backup into the initial state of a new cluster. Their results depend only on
-// their inputs, so each machine can restore independently. Read next: snapshot/backup/restored_state.h.
+// their inputs, so each machine can restore independently. Read next: backup/restored_state.h.
 #include "base/check.h"
 #include "proto/control.pb.h"
 #include "state/state.h"

@@ -1,7 +1,7 @@
 #include "cli/backup/backup_session.h"
 
+#include "backup/backup_dir.h"
 #include "base/format.h"
-#include "cli/backup/backup_dir.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
 #include "cli/framework/deadline.h"
@@ -84,7 +84,7 @@ Result<void> check_backup_member_reachable(const Context& context, const Located
 Result<BackupSession> begin_current_backup(const Context& context, const LocatedCluster& cluster,
                                            const std::string& node, uint64_t finished_min) {
     TRY(index, begin_snapshot(context, cluster));
-    if (index == 0) return empty_log_error();
+    if (index == 0) return backup::empty_log_error();
     pb::BeginBackup params;
     params.set_index_min(index);
     params.set_finished_min(finished_min);

@@ -4,7 +4,7 @@
 
 #include <string>
 
-#include "cli/backup/bucket_saver.h"
+#include "backup/bucket_saver.h"
 #include "cli/cluster/query.h"
 #include "cli/local/discover.h"
 

@@ -23,7 +23,7 @@ Result<pb::LogEntries> ClusterOrigin::read_entries(Index after) {
 
 Result<pb::LogEntries> ClusterOrigin::query_entries(Index after) {
     if (!reader_) TRY_VOID(connect());
-    Result<pb::Response> response = query_member(*reader_, make_entries_request(after));
+    Result<pb::Response> response = query_member(*reader_, backup::make_entries_request(after));
     if (!response || !response->log_entries().is_leader()) reader_.reset();  // the next read looks for the leader
     if (!response) return response.error();
     if (!response->has_log_entries()) return decode_error(response->error());
@@ -60,7 +60,7 @@ Result<Duration> ClusterOrigin::find_longest_uptime() {
     return longest_uptime_;
 }
 
-Result<void> ClusterOrigin::report(const SaverProgress& progress) {
+Result<void> ClusterOrigin::report(const backup::SaverProgress& progress) {
     if (is_ending()) return {};
     pb::EndBackup report;
     report.set_saver(saver_id_);
@@ -93,7 +93,7 @@ Result<void> ClusterOrigin::report(const SaverProgress& progress) {
     return failure;
 }
 
-void ClusterOrigin::report_stored(const PointEvidence&) {
+void ClusterOrigin::report_stored(const backup::PointEvidence&) {
     pb::EndBackup report;
     report.set_is_stored(true);
     tell_members(report);
@@ -165,14 +165,14 @@ Result<void> ClusterOrigin::connect() {
     return {};
 }
 
-Result<void> ClusterOrigin::keep_hold(const SaverProgress& progress) {
+Result<void> ClusterOrigin::keep_hold(const backup::SaverProgress& progress) {
     if (held_lsn_ == Lsn{}) TRY_VOID(check_existing_cursor(progress));
     TRY_VOID(move_hold(*progress.saved_lsn_next));
     if (progress.problem) warn_of_lost_hold(*progress.saved_lsn_next);
     return {};
 }
 
-Result<void> ClusterOrigin::check_existing_cursor(const SaverProgress& progress) {
+Result<void> ClusterOrigin::check_existing_cursor(const backup::SaverProgress& progress) {
     TRY(cursor, query_hold());
     if (!cursor) return {};
     if (!cursor->hold())

@@ -1,20 +1,20 @@
 // The BackupOrigin of `raftctl snapshot save --into`: reads snapshots and log entries from a running cluster,
 // reports the saver's progress to the members and the user, and moves the saver's hold. Every function blocks. See
-// cli/backup/bucket_saver.h for the caller.
+// backup/bucket_saver.h for the caller.
 #pragma once
 
 #include <optional>
 #include <string>
 
+#include "backup/bucket_saver.h"
 #include "cli/backup/backup_session.h"
-#include "cli/backup/bucket_saver.h"
 #include "cli/files/directory_builder.h"
 #include "cli/framework/deadline.h"
 
 namespace raftd::cli {
 
 /// Gives a saver access to a running cluster, and publishes its progress.
-class ClusterOrigin final : public BackupOrigin {
+class ClusterOrigin final : public backup::BackupOrigin {
 public:
     struct Options {
         std::string node;             // the member to read from; empty selects any available member
@@ -41,11 +41,11 @@ public:
 
     Result<Duration> find_longest_uptime() override;
 
-    Result<void> report(const SaverProgress& progress) override;
+    Result<void> report(const backup::SaverProgress& progress) override;
 
     /// Tells the members only that a backup was stored, which needs no admin permission.
     /// A failure does not affect the backup.
-    void report_stored(const PointEvidence& evidence);
+    void report_stored(const backup::PointEvidence& evidence);
 
     /// Prints a warning even with -q, unless it repeats the previous one and nothing has been saved since.
     void warn(const std::string& warning) override;
@@ -71,9 +71,9 @@ private:
     Result<void> connect();
 
     /// Moves the hold, and checks that nobody else uses its cursor. Requires `progress.saved_lsn_next`.
-    Result<void> keep_hold(const SaverProgress& progress);
+    Result<void> keep_hold(const backup::SaverProgress& progress);
     /// Fails if the cursor exists without a hold. Warns if it has one that cannot belong to a backup in this location.
-    Result<void> check_existing_cursor(const SaverProgress& progress);
+    Result<void> check_existing_cursor(const backup::SaverProgress& progress);
     /// Warns if the cursor no longer holds the records from `saved_lsn_next` on.
     void warn_of_lost_hold(Lsn saved_lsn_next);
     /// Returns the cursor of the hold, or std::nullopt if it does not exist.

@@ -1,8 +1,8 @@
 // `raftctl fsck` checks and repairs the files of stopped members, using only local data.
 #include <filesystem>
 
+#include "backup/restore_source.h"
 #include "base/format.h"
-#include "cli/backup/restore_source.h"
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
 #include "cli/fsck/check.h"
@@ -157,9 +157,9 @@ Report report_checked_dirs(const std::vector<FsckReport>& reports, bool repair) 
 /// Fails if the log in `dir` has raised the feature level too far, which no manifest may show yet. Other errors are
 /// left to the check itself.
 Result<void> check_log_is_supported(io::Files& files, const std::string& dir) {
-    const Result<RestoreSource> member = open_member_source(files, dir);
+    const Result<backup::RestoreSource> member = backup::open_member_source(files, dir);
     if (!member) return {};
-    const Result<void> read = for_each_log_chunk(files, *member, [](ByteView) { return Result<void>(); });
+    const Result<void> read = backup::for_each_log_chunk(files, *member, [](ByteView) { return Result<void>(); });
     return read || read.error().code == Errc::too_new ? read : Result<void>();
 }
 

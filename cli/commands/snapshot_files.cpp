@@ -4,11 +4,13 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "backup/backup_dir.h"
+#include "backup/backup_reader.h"
+#include "backup/bucket_reader.h"
 #include "base/format.h"
 #include "base/uuid.h"
-#include "cli/backup/backup_dir.h"
-#include "cli/backup/bucket_reader.h"
-#include "cli/backup/s3_bucket.h"
+#include "cli/backup/backup_dir_lock.h"
+#include "cli/backup/open_bucket.h"
 #include "cli/cluster/snapshots.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
@@ -16,7 +18,6 @@
 #include "cli/local/discover.h"
 #include "cli/local/local_member.h"
 #include "snapshot/archive_reader.h"
-#include "snapshot/backup/backup_reader.h"
 #include "snapshot/snapshot_dir.h"
 
 namespace raftd::cli {
@@ -45,7 +46,7 @@ Inspection inspect_archive(io::Files& files, const std::string& path, bool verif
     return {path, reader->info()};
 }
 
-Result<void> verify_backup_archive(const snapshot::BackupReader& backup, size_t number) {
+Result<void> verify_backup_archive(const backup::BackupReader& backup, size_t number) {
     if (is_interrupted()) return error(Errc::failed, "interrupted");
     TRY(reader, backup.open_archive(backup.snapshot().file(number)));
     return reader.verify();
@@ -53,7 +54,7 @@ Result<void> verify_backup_archive(const snapshot::BackupReader& backup, size_t 
 
 /// Returns one result for the backup itself, followed by one for each kept file and archive in the backup. With
 /// `verify_contents`, the backup is good only if all of its files are.
-std::vector<Inspection> inspect_backup(Result<snapshot::BackupReader> backup, const std::string& path,
+std::vector<Inspection> inspect_backup(Result<backup::BackupReader> backup, const std::string& path,
                                        bool verify_contents) {
     if (!backup) return {{path, backup.error()}};
     std::vector<Inspection> inspections{{path, ArchiveInfo{}, backup->snapshot()}};
@@ -119,18 +120,18 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
                          "to verify a stream, use raftctl snapshot restore - DIR --dry-run");
         TRY(named, resolve_data_path(context, argument));
         TRY(file, std::filesystem::is_directory(named, ec) ? Result<std::string>(named) : follow_argument(named));
-        if (is_backup_dir(files, file)) {
+        if (backup::is_backup_dir(files, file)) {
             const std::string dir = resolve_data_dir(file);  // removes trailing slashes
             TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::read));
-            add(inspect_backup(open_backup_dir(files, dir), dir, verify_contents));
+            add(inspect_backup(backup::open_backup_dir(files, dir), dir, verify_contents));
         } else if (std::filesystem::is_directory(file, ec)) {
             if (verify_contents)
                 return error(Errc::bad_input, file + " is not a backup directory",
                              "check a stopped member with raftctl fsck " + shell_quote(argument) +
                                  ", and running members with raftctl verify --deep");
             add(inspect_data_dir(files, resolve_data_dir(file)));
-        } else if (snapshot::looks_like_backup(files, file)) {
-            add(inspect_backup(snapshot::BackupReader::open(files, file), named, verify_contents));
+        } else if (backup::looks_like_backup(files, file)) {
+            add(inspect_backup(backup::BackupReader::open(files, file), named, verify_contents));
         } else if (auto opened = snapshot::ArchiveReader::open(files, file);
                    !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst")) {
             return error(Errc::bad_input, file + " is not an archive or a backup", "raftctl snapshot verify --help");
@@ -209,7 +210,7 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
     return finish_output(ExitCode::success);
 }
 
-Json period_to_json(const RestorablePeriod& period) {
+Json period_to_json(const backup::RestorablePeriod& period) {
     return Json::object()
         .add("first_lsn", period.first_lsn)
         .add("last_lsn", period.last_lsn)
@@ -217,15 +218,15 @@ Json period_to_json(const RestorablePeriod& period) {
         .add("last_time_ms", period.last_time_ms);
 }
 
-Result<void> verify_bucket(const Context& context, BucketReader& reader) {
+Result<void> verify_bucket(const Context& context, backup::BucketReader& reader) {
     TRY(warnings, reader.verify());
     for (const std::string& warning : warnings) print_warning(context, warning);
     return {};
 }
 
 Result<ExitCode> inspect_bucket(const Context& context, const std::string& location, bool verify_contents) {
-    TRY(bucket, open_s3_bucket(location));
-    TRY(reader, BucketReader::open(*bucket));
+    TRY(bucket, open_bucket(location));
+    TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
     Result<void> checked = verify_contents ? verify_bucket(context, *reader) : Result<void>();
     if (!checked && checked.error().code != Errc::damaged) return checked.error();
@@ -233,7 +234,7 @@ Result<ExitCode> inspect_bucket(const Context& context, const std::string& locat
     if (const auto warning = reader->find_gap_warning()) print_warning(context, *warning);
     if (checked && periods.empty()) checked = reader->select(std::nullopt).error();
     Json file = Json::object(), list = Json::array();
-    for (const RestorablePeriod& period : periods) list.add(period_to_json(period));
+    for (const backup::RestorablePeriod& period : periods) list.add(period_to_json(period));
     file.add("file", bucket->location()).add("ok", checked.has_value()).add("periods", list);
     if (!checked) {
         file.add("error", checked.error().message);
@@ -246,7 +247,7 @@ Result<ExitCode> inspect_bucket(const Context& context, const std::string& locat
     uint64_t objects = 0, bytes = 0;
     for (const auto* kind : {&reader->catalog().manifests(), &reader->catalog().parts(), &reader->log()}) {
         objects += kind->size();
-        for (const BackupObject& object : *kind) bytes += object.info.bytes;
+        for (const backup::BackupObject& object : *kind) bytes += object.info.bytes;
     }
     file.add("cluster", manifest.cluster_name).add("cluster_id", to_hex(manifest.cluster_id));
     file.add("lsn", periods.back().last_lsn).add("snapshots", snapshots).add("objects", objects).add("bytes", bytes);
@@ -255,13 +256,14 @@ Result<ExitCode> inspect_bucket(const Context& context, const std::string& locat
                                verify_contents ? "  good" : "", escape_unprintable(manifest.cluster_name),
                                to_hex(manifest.cluster_id), format_count(snapshots, "snapshot"),
                                format_count(objects, "object"), format_bytes(bytes)));
-        for (const RestorablePeriod& period : periods) write_text("  restorable  " + format_period(period) + "\n");
+        for (const backup::RestorablePeriod& period : periods)
+            write_text("  restorable  " + backup::format_period(period) + "\n");
     });
     return finish_output(ExitCode::success);
 }
 
 Result<ExitCode> run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
-    if (std::ranges::any_of(options.files, is_bucket_location)) {
+    if (std::ranges::any_of(options.files, backup::is_bucket_location)) {
         if (options.files.size() > 1) return error(Errc::bad_input, "an S3 location must be the only argument");
         const Result<ExitCode> result = inspect_bucket(context, options.files.front(), verify_contents);
         return result ? *result : fail_interruptible(context, result.error());

@@ -8,12 +8,13 @@
 #include <cerrno>
 #include <filesystem>
 
+#include "backup/backup_dir.h"
+#include "backup/restored_cluster.h"
 #include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
-#include "cli/backup/backup_dir.h"
-#include "cli/backup/restored_cluster.h"
-#include "cli/backup/s3_bucket.h"
+#include "cli/backup/backup_dir_lock.h"
+#include "cli/backup/open_bucket.h"
 #include "cli/backup/topic_losses.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/observe.h"
@@ -51,24 +52,24 @@ struct RestoreOptions {
     bool is_single_member() const { return recover && nodes == 0 && config.empty(); }
 };
 
-using snapshot::RestoreTarget;
+using backup::RestoreTarget;
 
 /// A restore to a time does not warn of a smaller error, which the members' clocks may have at any time.
 constexpr uint64_t kRestoreErrorMsMax = 10'000;
 
-Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
+Result<conf::NodeSettings> load_member_settings(const backup::RestoreSource& source) {
     return conf::load_node_settings(source.member_dir + "/raftd.toml");
 }
 
 /// Returns the path of the stopped member's cluster.toml.
-std::string original_cluster_file(const RestoreSource& source) {
+std::string original_cluster_file(const backup::RestoreSource& source) {
     const auto settings = load_member_settings(source);
     return conf::resolve_relative_to_file(source.member_dir + "/raftd.toml",
                                           settings ? settings->cluster : "../cluster.toml");
 }
 
 /// Returns the stopped member's block in its cluster.toml, or an empty block for a backup or without that file.
-conf::MemberSpec load_original_member(const RestoreSource& source) {
+conf::MemberSpec load_original_member(const backup::RestoreSource& source) {
     if (source.member_dir.empty()) return {};
     const auto spec = conf::load_cluster_spec(original_cluster_file(source));
     if (!spec || spec->id != source.dir.genesis.cluster_id) return {};
@@ -77,7 +78,7 @@ conf::MemberSpec load_original_member(const RestoreSource& source) {
 }
 
 /// Returns the spec of a new cluster whose members all run on this machine.
-Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const RestoreOptions& options,
+Result<conf::ClusterSpec> make_local_spec(const backup::RestoreSource& source, const RestoreOptions& options,
                                           const fs::path& directory) {
     conf::ClusterSpec spec;
     spec.name = source.dir.genesis.cluster_name;
@@ -104,7 +105,7 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     return spec;
 }
 
-Error same_cluster_id_error(const RestoreSource& source, const std::string& config) {
+Error same_cluster_id_error(const backup::RestoreSource& source, const std::string& config) {
     return error(Errc::conflict,
                  fmt::format("{} has the same ID as the original cluster ({}), so the same LSN could refer to "
                              "different records",
@@ -113,7 +114,7 @@ Error same_cluster_id_error(const RestoreSource& source, const std::string& conf
 }
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
-std::optional<bool> source_uses_tls(const RestoreSource& source) {
+std::optional<bool> source_uses_tls(const backup::RestoreSource& source) {
     if (!source.dir.path.empty()) {  // a member, even if the restore ends before its log
         if (const auto settings = load_member_settings(source)) return !settings->tls.dir.empty();
     } else if (source.backup_has_tls) {
@@ -125,7 +126,7 @@ std::optional<bool> source_uses_tls(const RestoreSource& source) {
 }
 
 /// Returns the settings of the new members. They are based on those of the stopped member, if there is one.
-conf::NodeSettings make_restored_settings(const RestoreSource& source, const RestoreOptions& options) {
+conf::NodeSettings make_restored_settings(const backup::RestoreSource& source, const RestoreOptions& options) {
     conf::NodeSettings settings;
     if (source.has_log && source.bucket == nullptr)
         if (auto old = load_member_settings(source)) settings = std::move(*old);
@@ -143,7 +144,7 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
 }
 
 /// Adds a warning to `source` for each file or listener of the stopped member that the new `cluster` does not inherit.
-void add_settings_warnings(const RestoredCluster& cluster, RestoreSource& source) {
+void add_settings_warnings(const backup::RestoredCluster& cluster, backup::RestoreSource& source) {
     if (source.member_dir.empty()) return;
     if (const auto settings = load_member_settings(source); !settings && settings.error().code != Errc::not_found)
         source.warnings.push_back(
@@ -176,7 +177,7 @@ std::string normalize_restore_path(const fs::path& path) {
 
 /// Checks the target directory in advance. Otherwise, these problems would appear only after the entire
 /// staging directory has been written.
-Result<void> check_restore_target(const RestoreSource& source, const RestoredCluster& cluster) {
+Result<void> check_restore_target(const backup::RestoreSource& source, const backup::RestoredCluster& cluster) {
     const std::string& dir = cluster.dir;
     TRY_VOID(check_restore_target_is_empty(dir));
     std::error_code ec;
@@ -194,14 +195,14 @@ Result<void> check_restore_target(const RestoreSource& source, const RestoredClu
     return check_writable_dir(parent_dir(dir), bytes * static_cast<uint64_t>(local_count));
 }
 
-Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreOptions& options) {
-    RestoredCluster cluster;
+Result<backup::RestoredCluster> plan_restore(const backup::RestoreSource& source, const RestoreOptions& options) {
+    backup::RestoredCluster cluster;
     const fs::path dir = options.dir.empty() ? source.cluster_dir + "-recovered" : options.dir;
     cluster.dir = normalize_restore_path(dir);
     if (options.config.empty()) {
         TRY(spec, make_local_spec(source, options, cluster.dir));
         cluster.spec = std::move(spec);
-        renumber_members(cluster.spec, source.next_id);
+        backup::renumber_members(cluster.spec, source.next_id);
     } else {
         TRY(spec, conf::load_complete_cluster_spec(options.config));
         TRY(text, conf::read_text_file(options.config));
@@ -214,7 +215,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
                              "number the members starting at 1, and use the same IDs on all machines");
         TRY_VOID(check_member_addresses(cluster.spec.members));
         TRY_VOID(check_cluster_id_unused(options.config, cluster.spec));
-        if (!renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
+        if (!backup::renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
     }
     if (source.dir.genesis.replaces(cluster.spec.id))
         return error(Errc::conflict, options.config + " has the ID of a cluster that an earlier recovery replaced",
@@ -291,7 +292,7 @@ public:
         if (file_ == io::kNoFile) return file_error("create", path, err);
         remove(path);
         std::vector<std::byte> buffer(1u << 20);
-        for (uint64_t offset = 0; offset < snapshot::kTarBlockBytes || snapshot::looks_like_backup(*this, kName);) {
+        for (uint64_t offset = 0; offset < backup::kTarBlockBytes || backup::looks_like_backup(*this, kName);) {
             pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
             const int ready = ::poll(fds, 2, -1);
             if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was created");
@@ -310,19 +311,19 @@ private:
     io::FileId file_ = io::kNoFile;
 };
 
-Result<RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy& copy) {
+Result<backup::RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy& copy) {
     if (::isatty(STDIN_FILENO) != 0)
         return error(Errc::bad_input, "cannot read a backup from a terminal", "raftctl snapshot restore FILE DIR");
     const std::string dir = normalize_restore_path(options.dir);
     TRY_VOID(check_restore_target_is_empty(dir));  // fail before the input is consumed
     TRY_VOID(check_writable_dir(parent_dir(dir)));
     TRY_VOID(copy.fill(dir));
-    return open_backup_source(copy, StdinCopy::kName);
+    return backup::open_backup_source(copy, StdinCopy::kName);
 }
 
 /// Finds the directories of the member and the cluster, which need not contain the data directory. `argument` is the
 /// absolute path that the user gave.
-void locate_member(const Context& context, const std::string& argument, RestoreSource& source) {
+void locate_member(const Context& context, const std::string& argument, backup::RestoreSource& source) {
     std::error_code ec;
     source.member_dir = fs::path(source.dir.path).parent_path().string();
     if (const auto cluster = load_cluster_file(context))
@@ -334,9 +335,9 @@ void locate_member(const Context& context, const std::string& argument, RestoreS
 
 /// Opens a backup or a member's data directory. For a data directory, also acquires `lock`, which prevents
 /// the member from starting. For a backup directory, acquires `backup_lock`, which prevents a save.
-Result<RestoreSource> open_restore_source(const Context& context, const RestoreOptions& options, io::Files& files,
-                                          std::optional<io::asio::DirectoryLock>& lock,
-                                          std::optional<BackupDirLock>& backup_lock) {
+Result<backup::RestoreSource> open_restore_source(const Context& context, const RestoreOptions& options,
+                                                  io::Files& files, std::optional<io::asio::DirectoryLock>& lock,
+                                                  std::optional<BackupDirLock>& backup_lock) {
     if (options.from.empty() || (options.dir.empty() && !options.recover))
         return error(Errc::bad_input, "a file or directory name is empty", "raftctl snapshot restore backup.tar fresh");
     std::error_code ec;
@@ -354,17 +355,17 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
                      fmt::format("{} resolves to {}, which belongs to a different user", options.from, real.string()),
                      fmt::format("if you intended to use that path, run {}{}{}", command, shell_quote(real.string()),
                                  dir_argument));
-    if (!options.recover && is_backup_dir(files, real.string())) {
+    if (!options.recover && backup::is_backup_dir(files, real.string())) {
         TRY(acquired, BackupDirLock::acquire(real.string(), BackupDirLock::Mode::read));
         backup_lock.emplace(std::move(acquired));
     }
     if (!options.recover && (backup_lock || !fs::is_directory(path, ec)))
-        return open_backup_source(files, real.empty() ? options.from : real.string());
+        return backup::open_backup_source(files, real.empty() ? options.from : real.string());
     TRY(acquired,
         lock_data_dir(path.string(),
                       "the member is running, so the cluster may not need recovery; check with raftctl status"));
     lock.emplace(std::move(acquired));
-    TRY(source, open_member_source(files, path.string()));
+    TRY(source, backup::open_member_source(files, path.string()));
     locate_member(context, normalize_restore_path(options.from), source);
     return source;
 }
@@ -429,7 +430,7 @@ void warn_about_retention(const Context& context, const SuspendedRetention& rete
 
 /// Warns if the member's log has a trim or a topic deletion that the original cluster may never have executed. The
 /// entry is kept, because a member does not record every commit, and an acknowledged deletion must not be undone.
-void warn_about_deletion(const RestoreSource& member, const EntryHeader& deletion) {
+void warn_about_deletion(const backup::RestoreSource& member, const EntryHeader& deletion) {
     if (deletion.index <= known_commit_index(member).value_or(0)) return;
     std::string warning = fmt::format(
         "entry {} trims records or deletes topics. The new cluster applies the entry, even if it was "
@@ -449,16 +450,16 @@ void warn_about_clocks(const state::ClockHistory& history, WallTime time) {
 }
 
 /// Ends `source` at `upto`, if that is given, and prints the effect on the records.
-Result<SuspendedRetention> select_restored_log(const Context& context, io::Files& files, RestoreSource& source,
+Result<SuspendedRetention> select_restored_log(const Context& context, io::Files& files, backup::RestoreSource& source,
                                                const std::optional<RestoreTarget>& upto) {
-    TRY(retention, read_source_retention(files, source));
+    TRY(retention, backup::read_source_retention(files, source));
     SuspendedRetention suspended;
     if (upto && upto->by == RestoreTarget::By::time_ms)
         warn_about_clocks(retention.clock_history, WallTime{upto->value});
     if (upto) {
         if (!source.newest_tokens) source.newest_tokens = retention.tokens;
-        TRY_VOID(truncate_source(files, source, *upto));
-        TRY(truncated, read_source_retention(files, source, [] { return !is_interrupted(); }));
+        TRY_VOID(backup::truncate_source(files, source, *upto));
+        TRY(truncated, backup::read_source_retention(files, source, [] { return !is_interrupted(); }));
         for (const auto& [name, hold] : retention.holds)
             if (!truncated.holds.contains(name)) suspended.dropped_holds.emplace(name, hold);
         retention = std::move(truncated);
@@ -485,7 +486,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
 
 /// Prints the extent of the member's log and asks for confirmation, because the member may lack committed
 /// records. Returns std::nullopt to proceed, or the exit code otherwise.
-std::optional<Result<Report>> confirm_recovery(const Context& context, const RestoreSource& member,
+std::optional<Result<Report>> confirm_recovery(const Context& context, const backup::RestoreSource& member,
                                                const RestoreOptions& options, const std::string& dir,
                                                const SuspendedRetention& retention) {
     const bool is_summary = options.yes && !options.dry_run;  // otherwise the user decides based on this line
@@ -502,7 +503,8 @@ std::optional<Result<Report>> confirm_recovery(const Context& context, const Res
                                dir));
 }
 
-Json restore_result_to_json(const RestoreSource& source, const RestoredCluster& cluster, bool is_recovery) {
+Json restore_result_to_json(const backup::RestoreSource& source, const backup::RestoredCluster& cluster,
+                            bool is_recovery) {
     if (is_recovery)  // for `recover`, `cluster_id` identifies the original cluster
         return survivor_to_json(source)
             .add("new_cluster_id", to_hex(cluster.spec.id))
@@ -517,7 +519,7 @@ Json restore_result_to_json(const RestoreSource& source, const RestoredCluster& 
         .add("lsn", raw(source.last.lsn_next) - 1);
 }
 
-void warn_about_tls(const Context& context, const RestoreSource& source, const conf::TlsSettings& tls) {
+void warn_about_tls(const Context& context, const backup::RestoreSource& source, const conf::TlsSettings& tls) {
     if (!tls.members.empty())
         return print_note(
             context, "the new members use the certificate in " + tls.dir + ", which must be valid for their hosts");
@@ -540,7 +542,7 @@ void warn_about_gateways(const Context& context, const SuspendedRetention& origi
 }
 
 /// Returns the steps that start the restored `cluster`, whose genesis has the hash `genesis`.
-std::string format_start_hint(const RestoreSource& source, const RestoredCluster& cluster,
+std::string format_start_hint(const backup::RestoreSource& source, const backup::RestoredCluster& cluster,
                               const RestoreOptions& options, const std::string& genesis) {
     const auto enclosing = find_enclosing_cluster();
     const bool had_tls =
@@ -559,9 +561,9 @@ std::string format_start_hint(const RestoreSource& source, const RestoredCluster
     return hint;
 }
 
-void print_restore_result(const Context& context, const RestoreSource& source, const RestoredCluster& cluster,
-                          const snapshot::Genesis& manifest, const RestoreOptions& options,
-                          const SuspendedRetention& retention) {
+void print_restore_result(const Context& context, const backup::RestoreSource& source,
+                          const backup::RestoredCluster& cluster, const snapshot::Genesis& manifest,
+                          const RestoreOptions& options, const SuspendedRetention& retention) {
     const std::string genesis = to_hex(snapshot::genesis_hash(manifest));
     Json members = Json::array();
     for (const conf::MemberSpec& member : cluster.spec.members) {
@@ -586,8 +588,8 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
     if (context.output == Output::text) print_hint(context, format_start_hint(source, cluster, options, genesis));
 }
 
-Result<void> verify_with_progress(const Context& context, io::Files& files, RestoreSource& source) {
-    return verify_source(files, source, [&](size_t archive) {
+Result<void> verify_with_progress(const Context& context, io::Files& files, backup::RestoreSource& source) {
+    return backup::verify_source(files, source, [&](size_t archive) {
         if (is_progress_enabled(context))
             print_note(context, fmt::format("archive {} of {}", archive + 1, source.backup->snapshot().file_count()));
         return !is_interrupted();
@@ -595,13 +597,13 @@ Result<void> verify_with_progress(const Context& context, io::Files& files, Rest
 }
 
 /// Like open_bucket_source(), but also reads the end of the backup if certificates may have been revoked after `upto`.
-Result<RestoreSource> open_bucket_with_revocations(io::Files& files, BucketReader& bucket,
-                                                   const std::optional<RestoreTarget>& upto) {
-    TRY(first_choice, open_bucket_source(bucket, upto));
+Result<backup::RestoreSource> open_bucket_with_revocations(io::Files& files, backup::BucketReader& bucket,
+                                                           const std::optional<RestoreTarget>& upto) {
+    TRY(first_choice, backup::open_bucket_source(bucket, upto));
     if (!upto || first_choice.backup_has_tls != true) return first_choice;
-    const Result<RestoreSource> whole = open_bucket_source(bucket, std::nullopt);
-    const Result<SourceRetention> end = whole ? read_source_retention(files, *whole) : whole.error();
-    TRY(source, open_bucket_source(bucket, upto));  // a reader serves only its latest selection
+    const Result<backup::RestoreSource> whole = backup::open_bucket_source(bucket, std::nullopt);
+    const Result<backup::SourceRetention> end = whole ? backup::read_source_retention(files, *whole) : whole.error();
+    TRY(source, backup::open_bucket_source(bucket, upto));  // a reader serves only its latest selection
     if (end)
         source.newest_tokens = end->tokens;
     else
@@ -612,7 +614,7 @@ Result<RestoreSource> open_bucket_with_revocations(io::Files& files, BucketReade
 }
 
 /// Restores from `bucket` if that is set, and otherwise from `options.from`.
-Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& options, BucketReader* bucket) {
+Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& options, backup::BucketReader* bucket) {
     TRY(upto, parse_restore_limit(options));
     io::asio::FileTable table;
     OwnerFiles files(table);
@@ -631,14 +633,14 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (backup_lock && normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
         return error(Errc::bad_input, fmt::format("cannot restore to {}: it is inside the backup", options.dir),
                      "choose a directory outside " + options.from);
-    RestoredCluster cluster;
+    backup::RestoredCluster cluster;
     if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
-        if (options.recover) add_old_member_warning(cluster, source);
+        if (options.recover) backup::add_old_member_warning(cluster, source);
         add_settings_warnings(cluster, source);
     }
-    if (lock && upto && upto->by == RestoreTarget::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
+    if (lock && upto && upto->by == RestoreTarget::By::lsn) backup::ignore_log_after(files, source, Lsn{upto->value});
     // A bucket verifies each object as the restore copies it, which saves a second download.
     if (bucket == nullptr || options.dry_run) TRY_VOID(verify_with_progress(context, files, source));
     for (const std::string& warning : source.warnings) print_important_warning(warning);
@@ -662,7 +664,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
             return print_report(context, *end);
     std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
     cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
-    auto genesis = create_restored_cluster(files, source, cluster);
+    auto genesis = backup::create_restored_cluster(files, source, cluster);
     if (!genesis && staging) (void)remove_tree(staging_dir_path(cluster.dir));
     if (!genesis) return genesis.error();
     if (!options.config.empty() && cluster.cluster_toml.empty())
@@ -676,8 +678,8 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
 /// or names the newest restorable point.
 Result<ExitCode> restore_from_bucket(const Context& context, const RestoreOptions& options) {
     if (options.dir.empty()) return error(Errc::bad_input, "the directory name is empty");
-    TRY(bucket, open_s3_bucket(options.from));
-    TRY(reader, BucketReader::open(*bucket));
+    TRY(bucket, open_bucket(options.from));
+    TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
     for (;;) {
         const size_t lost = reader->lost_objects();
@@ -688,11 +690,11 @@ Result<ExitCode> restore_from_bucket(const Context& context, const RestoreOption
 }
 
 Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& given) {
-    if (is_bucket_location(given.dir))
+    if (backup::is_bucket_location(given.dir))
         return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
                      "raftctl snapshot restore s3://BUCKET/PREFIX DIR");
     RestoreOptions options = given;
-    const bool is_bucket = !given.recover && is_bucket_location(given.from);
+    const bool is_bucket = !given.recover && backup::is_bucket_location(given.from);
     if (!given.is_from_stdin() && !is_bucket) {
         TRY(from, resolve_data_path(context, given.from));
         options.from = from;

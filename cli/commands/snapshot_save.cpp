@@ -6,15 +6,17 @@
 #include <cerrno>
 #include <filesystem>
 
+#include "backup/backup_dir.h"
+#include "backup/backup_file.h"
+#include "backup/backup_reader.h"
+#include "backup/bucket_saver.h"
+#include "backup/s3_protocol.h"
 #include "base/format.h"
 #include "base/uuid.h"
-#include "cli/backup/backup_dir.h"
-#include "cli/backup/backup_file.h"
+#include "cli/backup/backup_dir_lock.h"
 #include "cli/backup/backup_session.h"
-#include "cli/backup/bucket_saver.h"
 #include "cli/backup/cluster_origin.h"
-#include "cli/backup/s3_bucket.h"
-#include "cli/backup/s3_protocol.h"
+#include "cli/backup/open_bucket.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
 #include "cli/files/directory_builder.h"
@@ -28,7 +30,6 @@
 #include "conf/units.h"
 #include "proto/errors.h"
 #include "snapshot/archive.h"
-#include "snapshot/backup/backup_reader.h"
 
 namespace raftd::cli {
 namespace {
@@ -39,7 +40,7 @@ struct SaveOptions {
     std::string node;  // member to download from; empty selects any available member
     bool force = false;
     // Only for a bucket:
-    S3Storage storage{};
+    backup::S3Storage storage{};
     bool follow = false;
     Duration keep{};              // 0 keeps everything
     std::string hold{};           // the name of a cursor
@@ -67,7 +68,7 @@ std::string format_backup(const std::string& path, const pb::BackupStarted& info
 }
 
 void print_backup_result(const Context& context, const std::string& path, const client::BackupFetcher& fetcher,
-                         BackupFile& file) {
+                         backup::BackupFile& file) {
     const std::string digest = snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(file.sha256()));
     const std::string summary = format_backup(path, fetcher.info(), file.bytes());
     if (path == "-") {  // Standard output carries the backup.
@@ -80,7 +81,7 @@ void print_backup_result(const Context& context, const std::string& path, const 
 }
 
 void print_backup_dir_result(const Context& context, const std::string& path, const client::BackupFetcher& fetcher,
-                             const BackupDirWriter& writer) {
+                             const backup::BackupDirWriter& writer) {
     const pb::BackupStarted& info = fetcher.info();
     Json json = backup_to_json(path, info, info.bytes());
     json.add("fetched_archives", writer.fetched_archives()).add("written_bytes", writer.written_bytes());
@@ -109,13 +110,13 @@ Result<std::string> create_backup_dir(io::Files& files, const std::string& argum
     return dir.string();
 }
 
-Result<Uptime> query_uptime(MemberConnection& connection) {
+Result<backup::Uptime> query_uptime(MemberConnection& connection) {
     pb::Request request;
     request.mutable_status();
     TRY(status, query_member(connection, request));
-    TRY(log, query_member(connection, make_entries_request(Index{UINT64_MAX})));
-    return Uptime{milliseconds(static_cast<int64_t>(status.status().uptime_ms())),
-                  WallTime{log.log_entries().time_ms()}};
+    TRY(log, query_member(connection, backup::make_entries_request(Index{UINT64_MAX})));
+    return backup::Uptime{milliseconds(static_cast<int64_t>(status.status().uptime_ms())),
+                          WallTime{log.log_entries().time_ms()}};
 }
 
 Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
@@ -125,9 +126,9 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     TRY(dir, create_backup_dir(files, options.dir));
     TRY_VOID(check_writable_dir(dir));
     // Check before locking, so that LOCK is never created in a directory that is refused.
-    TRY_VOID(BackupDirWriter(files, dir, {}).check_ownership(known_cluster_id(cluster)));
+    TRY_VOID(backup::BackupDirWriter(files, dir, {}).check_ownership(known_cluster_id(cluster)));
     TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::write));
-    Uptime source_uptime;
+    backup::Uptime source_uptime;
     const auto was_running_at = [&](LogTime time) {
         if (source_uptime.includes(time)) return true;
         // The other members may be out of reach, for example for a client on the admin socket.
@@ -136,7 +137,7 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
         return was_running && *was_running;
     };
     const auto check_space = [&](uint64_t bytes) { return check_writable_dir(dir, bytes); };
-    BackupDirWriter writer(files, dir, {check_space, was_running_at});
+    backup::BackupDirWriter writer(files, dir, {check_space, was_running_at});
     TRY_VOID(writer.open(known_cluster_id(cluster), [] { return !is_interrupted(); }));
     for (const std::string& corruption : writer.corruptions())
         print_important_warning(corruption + "; the archive will be fetched again if it is still needed");
@@ -154,7 +155,7 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
 
 /// Runs until the cluster rejects a setting, or until a signal, after which it uploads the remaining entries. Whatever
 /// the bucket responds may change, so no error of the bucket ends the backup.
-Result<void> follow_log_into(BucketSaver& saver, ClusterOrigin& origin) {
+Result<void> follow_log_into(backup::BucketSaver& saver, ClusterOrigin& origin) {
     while (!is_interrupted()) {
         notify_watchdog();
         const Duration wait = saver.follow();
@@ -172,11 +173,11 @@ Result<void> follow_log_into(BucketSaver& saver, ClusterOrigin& origin) {
 }
 
 Result<void> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
-    TRY(bucket, open_s3_bucket(options.dir, options.storage));
+    TRY(bucket, open_bucket(options.dir, options.storage));
     const std::unique_ptr<client::Runner> runner = client::make_asio_runner({});
     ClusterOrigin origin(context, cluster, {options.node, options.hold, options.hold_bytes_max}, bucket->location());
-    BucketSaver saver(*bucket, origin, runner->clock(),
-                      {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
+    backup::BucketSaver saver(*bucket, origin, runner->clock(),
+                              {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
     if (options.follow) return follow_log_into(saver, origin);
     TRY(saved, saver.save());
     origin.report_stored(saved.evidence);
@@ -196,7 +197,7 @@ Result<ExitCode> save_to_file(const Context& context, const LocatedCluster& clus
         return error(Errc::bad_input, "cannot write a backup to a terminal", "raftctl snapshot save FILE");
     io::asio::FileTable table;
     OwnerFiles files(table);
-    if (!to_stdout && (options.file.ends_with('/') || is_backup_dir(files, options.file)))
+    if (!to_stdout && (options.file.ends_with('/') || backup::is_backup_dir(files, options.file)))
         return error(Errc::bad_input, options.file + " names a directory",
                      "raftctl snapshot save --into " + shell_quote(options.file));
     auto path = to_stdout ? Result<std::filesystem::path>(options.file) : resolve_output_file(options.file);
@@ -209,7 +210,7 @@ Result<ExitCode> save_to_file(const Context& context, const LocatedCluster& clus
     if (!to_stdout && std::filesystem::exists(*path, ec)) {
         if (!options.force)
             return error(Errc::conflict, options.file + " already exists", "use --force to replace an existing backup");
-        if (!std::filesystem::is_empty(*path, ec) && !snapshot::starts_with_backup_file(files, path->string()))
+        if (!std::filesystem::is_empty(*path, ec) && !backup::starts_with_backup_file(files, path->string()))
             return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
                          "choose a different file name");
     }
@@ -223,8 +224,9 @@ Result<ExitCode> save_to_file(const Context& context, const LocatedCluster& clus
         if (write_stdout(as_text(bytes))) return {};
         return error(Errc::closed, output_error_message());
     };
-    auto file = to_stdout ? std::make_unique<BackupFile>(write_to_stdout, mtime_s)
-                          : std::make_unique<BackupFile>(files, path->string(), to_hex(random_number()), mtime_s);
+    auto file = to_stdout
+                    ? std::make_unique<backup::BackupFile>(write_to_stdout, mtime_s)
+                    : std::make_unique<backup::BackupFile>(files, path->string(), to_hex(random_number()), mtime_s);
     client::BackupFetcher fetcher(info, *file);
     auto result = file->open(options.force);
     if (result && !to_stdout) result = check_writable_dir(parent_dir(path->string()), info.bytes());
@@ -241,16 +243,16 @@ Result<ExitCode> save_to_file(const Context& context, const LocatedCluster& clus
 }
 
 Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& options) {
-    if (is_bucket_location(options.file))
+    if (backup::is_bucket_location(options.file))
         return error(Errc::bad_input, "an S3 location needs --into", "raftctl snapshot save --into s3://BUCKET/PREFIX");
-    const bool is_bucket = is_bucket_location(options.dir);
+    const bool is_bucket = backup::is_bucket_location(options.dir);
     if (!is_bucket && options.dir.find("://") != std::string::npos)
         return error(Errc::bad_input, "--into needs a directory or a location of the form s3://BUCKET/PREFIX",
                      "set AWS_ENDPOINT_URL to the address of an S3 server other than Amazon's");
     if (!is_bucket && (options.follow || options.keep != Duration{}))
         return error(Errc::bad_input, "--follow and --keep need an S3 location",
                      "raftctl snapshot save --into s3://BUCKET/PREFIX --follow --keep 7d");
-    if (!is_bucket && options.storage != S3Storage{})
+    if (!is_bucket && options.storage != backup::S3Storage{})
         return error(Errc::bad_input, "--sse and --storage-class need an S3 location");
     TRY(cluster, find_cluster(context));
     if (options.dir == "-")
@@ -263,12 +265,12 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
     return save_to_file(context, cluster, options);
 }
 
-std::string parse_sse_flag(S3Storage& storage, const std::string& text) {
+std::string parse_sse_flag(backup::S3Storage& storage, const std::string& text) {
     const size_t equals = text.find('=');
     storage.encryption = text.substr(0, equals);
     storage.kms_key = equals == text.npos ? "" : text.substr(equals + 1);
     const bool is_kms = storage.encryption == "aws:kms" || storage.encryption == "aws:kms:dsse";
-    const bool is_key_valid = !text.ends_with('=') && encode_uri(storage.kms_key, ":/") == storage.kms_key;
+    const bool is_key_valid = !text.ends_with('=') && backup::encode_uri(storage.kms_key, ":/") == storage.kms_key;
     return text == "AES256" || (is_kms && is_key_valid) ? "" : "expected AES256, aws:kms[=KEY] or aws:kms:dsse[=KEY]";
 }
 

@@ -96,17 +96,10 @@ Result<void> check_can_place(const fs::path& dir, const fs::path& path) {
                  "if the path is correct, create that directory and give both directories the same owner");
 }
 
-Result<void> check_dir_not_reserved(const conf::MemberSpec& member) {
-    const fs::path path = fs::path(member.data).lexically_normal();
-    if (path.empty() || *path.begin() != "tls") return {};
-    return error(Errc::bad_input, "the directory `tls` is reserved for certificates, so no member can use it",
-                 "choose another name for the member and its directory");
-}
-
 Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, const conf::MemberSpec& member,
                                const snapshot::Genesis& manifest, Incarnation incarnation,
                                conf::NodeSettings defaults) {
-    TRY_VOID(check_dir_not_reserved(member));
+    TRY_VOID(conf::check_dir_not_reserved(member));
     const fs::path member_dir = dir / member.data, file = member_dir / "raftd.toml";
     std::error_code ec;
     if (fs::is_symlink(member_dir, ec)) TRY_VOID(check_can_place(dir, member_dir));

@@ -7,6 +7,7 @@
 
 #include "cli/files/directories.h"
 #include "cli/files/files.h"
+#include "conf/reserved_dir.h"
 #include "conf/settings.h"
 #include "snapshot/datadir/data_dir.h"
 
@@ -57,10 +58,6 @@ std::string cluster_file_setting(const std::filesystem::path& cluster_file, cons
 /// Fails with denied if root would create files in another user's place by following a link or a setting in `dir` to
 /// `path`, which need not exist. See can_redirect_to().
 Result<void> check_can_place(const std::filesystem::path& dir, const std::filesystem::path& path);
-
-/// Fails with bad_input if the directory of `member` would be the cluster's directory of certificates. Moving or
-/// removing that member would take the CA's keys along.
-Result<void> check_dir_not_reserved(const conf::MemberSpec& member);
 
 /// Creates the member's directory, `dir`/`member.data`, with raftd.toml and a data directory that holds
 /// the member's identity, the genesis `manifest` (the cluster's initial configuration) and an empty log.

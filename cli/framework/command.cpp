@@ -429,22 +429,6 @@ std::string command_line_with_flag(const Context& context, const std::string& fl
     return line;
 }
 
-std::string shell_quote(std::string_view text) {
-    auto is_safe_char = [](char c) {
-        return std::isalnum(static_cast<unsigned char>(c)) != 0 || std::strchr("_-./:=@%+,", c) != nullptr;
-    };
-    if (!text.empty() && std::ranges::all_of(text, is_safe_char)) return std::string(text);
-    // Unprintable text needs the $'\xNN' quoting of bash and zsh.
-    const bool is_printable = escape_unprintable(text) == text;
-    std::string escaped;
-    for (char c : text) {
-        if (c == '\'') escaped += is_printable ? "'\\'" : "\\";
-        if (c == '\\' && !is_printable) escaped += "\\";
-        escaped += c;
-    }
-    return is_printable ? "'" + escaped + "'" : "$'" + escape_unprintable(escaped) + "'";
-}
-
 const char* nonempty_env(const char* name) {
     const char* value = std::getenv(name);
     return value == nullptr || *value == '\0' ? nullptr : value;

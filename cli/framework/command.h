@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "base/shell_quote.h"
 #include "raftd/instant.h"
 #include "view/errors.h"
 #include "view/json.h"
@@ -197,8 +198,6 @@ std::string command_line(const Context& context);
 std::string command_line_without_flag(Context context, const std::string& name);
 /// Returns the original command line with `flag` added, for use in a hint.
 std::string command_line_with_flag(const Context& context, const std::string& flag);
-/// Returns `text` as a single shell word, quoted only if necessary, so that hints can be pasted into a shell.
-std::string shell_quote(std::string_view text);
 
 /// Returns the value of the environment variable `name`, or nullptr if the variable is unset or empty.
 const char* nonempty_env(const char* name);

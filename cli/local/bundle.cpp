@@ -123,8 +123,8 @@ std::string bundle_dir_name(const std::string& file) {
     return path.has_extension() ? name : name + "-files";  // must differ from the tar file's own name
 }
 
-Result<void> Bundle::write(const snapshot::TarWriter::Sink& sink, uint64_t mtime_s, const std::string& dir) const {
-    snapshot::TarWriter writer(sink, mtime_s, dir);
+Result<void> Bundle::write(const backup::TarWriter::Sink& sink, uint64_t mtime_s, const std::string& dir) const {
+    backup::TarWriter writer(sink, mtime_s, dir);
     for (const Entry& entry : entries_) {
         TRY_VOID(writer.begin_file(entry.name, entry.text.size()));
         TRY_VOID(writer.add(as_bytes(entry.text)));

@@ -5,9 +5,9 @@
 #include <string>
 #include <vector>
 
+#include "backup/tar.h"
 #include "base/result.h"
 #include "cli/local/local_member.h"
-#include "snapshot/backup/tar.h"
 
 namespace raftd::cli {
 
@@ -39,7 +39,7 @@ public:
     const std::vector<std::string>& omitted() const { return omitted_; }
     /// Writes the files to `sink` as a tar archive with the top-level directory `dir` and the modification
     /// time `mtime_s`. Returns any error of the sink.
-    Result<void> write(const snapshot::TarWriter::Sink& sink, uint64_t mtime_s, const std::string& dir) const;
+    Result<void> write(const backup::TarWriter::Sink& sink, uint64_t mtime_s, const std::string& dir) const;
 
 private:
     /// Adds the end of the log of a member or gateway, from its files or from the journal.

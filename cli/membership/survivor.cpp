@@ -17,7 +17,7 @@ namespace {
 constexpr Duration kLostClusterQueryTimeout = seconds(2);
 
 /// Returns the original cluster of a stopped member, with its cluster.toml if that is still in place.
-LocatedCluster locate_original_cluster(const RestoreSource& member) {
+LocatedCluster locate_original_cluster(const backup::RestoreSource& member) {
     LocatedCluster cluster;
     cluster.spec.emplace().id = member.dir.identity.cluster_id;
     for (const auto& [id, info] : member.config.infos) cluster.endpoints.push_back(info.client);
@@ -32,13 +32,13 @@ LocatedCluster locate_original_cluster(const RestoreSource& member) {
 
 /// Adds a warning to `source` for each responding or local member whose log is more up to date.
 void warn_about_newer_logs(io::Files& files, const LocatedCluster& cluster, const ClusterView& view,
-                           RestoreSource& source) {
+                           backup::RestoreSource& source) {
     std::map<std::string, std::pair<uint64_t, uint64_t>> positions;
     for (const MemberView& member : view.members)
         if (member.status) positions[member.name] = log_position(member);
     for (const LocalMember& local : scan_member_dirs(cluster)) {
         if (local.spec.id == source.dir.identity.id || positions.contains(local.spec.name)) continue;
-        if (const auto other = open_member_source(files, local.data_dir))
+        if (const auto other = backup::open_member_source(files, local.data_dir))
             positions[local.spec.name] = {raw(other->last.term), raw(other->last.index)};
     }
     for (const auto& [name, position] : positions)
@@ -50,7 +50,7 @@ void warn_about_newer_logs(io::Files& files, const LocatedCluster& cluster, cons
 
 }  // namespace
 
-Result<void> check_cluster_is_lost(const Context& context, io::Files& files, RestoreSource& member) {
+Result<void> check_cluster_is_lost(const Context& context, io::Files& files, backup::RestoreSource& member) {
     const LocatedCluster cluster = locate_original_cluster(member);
     // Without credentials, members that require TLS do not respond, and this check cannot detect a live
     // cluster.
@@ -66,7 +66,7 @@ Result<void> check_cluster_is_lost(const Context& context, io::Files& files, Res
                              shell_quote(member.dir.identity.name)));
 }
 
-std::optional<uint64_t> known_commit_index(const RestoreSource& member) {
+std::optional<uint64_t> known_commit_index(const backup::RestoreSource& member) {
     std::optional<uint64_t> committed;
     if (const auto& latest = member.dir.current.snapshot) committed = raw(latest->at.index);
     auto store = snapshot::LevelDbFactory(member.dir.path + "/state").open_existing();
@@ -75,7 +75,7 @@ std::optional<uint64_t> known_commit_index(const RestoreSource& member) {
     return mark && *mark ? std::max(committed, std::optional(raw((*mark)->applied.index))) : committed;
 }
 
-Json survivor_to_json(const RestoreSource& member) {
+Json survivor_to_json(const backup::RestoreSource& member) {
     return Json::object()
         .add("name", member.dir.identity.name)
         .add("cluster", member.dir.identity.cluster_name)
@@ -87,7 +87,7 @@ Json survivor_to_json(const RestoreSource& member) {
         .add("commit_index", known_commit_index(member));
 }
 
-std::string format_survivor(const RestoreSource& member) {
+std::string format_survivor(const backup::RestoreSource& member) {
     const uint64_t first = raw(member.first_lsn), next = raw(member.last.lsn_next);
     const std::string line =
         fmt::format("{} of {}: term {}, last entry {}, {}", member.dir.identity.name, member.dir.identity.cluster_name,

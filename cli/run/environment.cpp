@@ -7,10 +7,10 @@
 #include <set>
 #include <sstream>
 
+#include "backup/bucket.h"
 #include "base/format.h"
 #include "base/principal.h"
 #include "base/uuid.h"
-#include "cli/backup/bucket.h"
 #include "cli/cluster/retention_rules.h"
 #include "cli/local/initial_members.h"
 #include "cli/local/supervision.h"
@@ -212,7 +212,7 @@ private:
     Result<void> parse_restore() {
         const std::string from = read("RAFTD_RESTORE");
         settings_.restore_from =
-            from.empty() || is_bucket_location(from) ? from : std::filesystem::absolute(from).string();
+            from.empty() || backup::is_bucket_location(from) ? from : std::filesystem::absolute(from).string();
         settings_.restore_to = read("RAFTD_RESTORE_TO");
         if (!from.empty() || settings_.restore_to.empty()) return {};
         return variable_error("RAFTD_RESTORE_TO", "RAFTD_RESTORE is not set");

@@ -9,7 +9,7 @@
 #include "base/uuid.h"
 #include "daemon/storage/snapshot_files.h"
 #include "proto/frame.h"
-#include "snapshot/backup/backup_reader.h"
+#include "snapshot/file_limits.h"
 #include "snapshot/snapshot_dir.h"
 
 namespace raftd::daemon {

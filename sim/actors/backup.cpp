@@ -1,7 +1,7 @@
 #include "sim/actors/backup.h"
 
+#include "backup/tar.h"
 #include "base/check.h"
-#include "snapshot/backup/tar.h"
 #include "snapshot/snapshot_dir.h"
 
 namespace raftd::sim {
@@ -17,7 +17,7 @@ std::string make_backup(io::Files& files, const std::string& dir) {
     std::vector<std::string> names{"CURRENT", current->name, current->genesis_name, current->snapshot->state.name};
     for (size_t i = 0; i < current->snapshot->file_count(); ++i) names.push_back(current->snapshot->file(i).name());
     std::string tar;
-    snapshot::TarWriter writer(
+    backup::TarWriter writer(
         [&tar](ByteView chunk) -> Result<void> {
             tar += as_text(chunk);
             return {};
@@ -32,12 +32,12 @@ std::string make_backup(io::Files& files, const std::string& dir) {
     return tar;
 }
 
-snapshot::BackupReader write_and_open_backup(io::Files& files, const std::string& path, const std::string& backup) {
+backup::BackupReader write_and_open_backup(io::Files& files, const std::string& path, const std::string& backup) {
     int error_code = 0;
     const io::FileId file = files.open(path, io::OpenMode::truncate, error_code);
     CHECK_EQ(files.write(file, 0, as_bytes(backup)).bytes, backup.size());
     files.close(file);
-    auto reader = snapshot::BackupReader::open(files, path);
+    auto reader = backup::BackupReader::open(files, path);
     CHECK(reader.has_value() && reader->verify().has_value());
     return std::move(*reader);
 }

@@ -3,8 +3,8 @@
 
 #include <string>
 
+#include "backup/backup_reader.h"
 #include "io/files.h"
-#include "snapshot/backup/backup_reader.h"
 
 namespace raftd::sim {
 
@@ -12,6 +12,6 @@ namespace raftd::sim {
 /// directory has a snapshot.
 std::string make_backup(io::Files& files, const std::string& dir);
 /// Writes `backup` to the file `path` and returns a reader for it. Requires: the backup passes verification.
-snapshot::BackupReader write_and_open_backup(io::Files& files, const std::string& path, const std::string& backup);
+backup::BackupReader write_and_open_backup(io::Files& files, const std::string& path, const std::string& backup);
 
 }  // namespace raftd::sim

@@ -4,10 +4,10 @@
 #include <set>
 #include <utility>
 
+#include "backup/restore.h"
 #include "base/format.h"
 #include "io/lookups.h"
 #include "sim/actors/backup.h"
-#include "snapshot/backup/restore.h"
 #include "snapshot/incoming.h"
 #include "wal/offline.h"
 #include "wal/wal.h"
@@ -37,14 +37,14 @@ snapshot::Genesis make_genesis(const ClusterOptions& options) {
     return genesis;
 }
 
-snapshot::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t source_members,
-                                        const snapshot::BackupReader& backup) {
-    snapshot::RestorePlan plan;
+backup::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t source_members,
+                                      const backup::BackupReader& backup) {
+    backup::RestorePlan plan;
     plan.cluster_id = {0x4e57, options.members};
     plan.cluster_name = "restored";
     plan.members = make_members(options, plan.cluster_id, source_members);
     if (options.restore_lsn != Lsn{})
-        plan.restore_point = snapshot::find_restore_point(backup, {.value = raw(options.restore_lsn)}).value();
+        plan.restore_point = backup::find_restore_point(backup, {.value = raw(options.restore_lsn)}).value();
     return plan;
 }
 
@@ -53,9 +53,9 @@ snapshot::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t 
 snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::string& backup, uint32_t source_members) {
     SimStorage storage;
     SimFiles files(storage);
-    const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
-    auto restored = snapshot::restore_data_dir(
-        files, "/data", reader, make_restore_plan(options, source_members, reader), NodeId{source_members + 1});
+    const backup::BackupReader reader = write_and_open_backup(files, "/save", backup);
+    auto restored = backup::restore_data_dir(files, "/data", reader, make_restore_plan(options, source_members, reader),
+                                             NodeId{source_members + 1});
     CHECK(restored.has_value());
     return restored->genesis;
 }
@@ -598,7 +598,7 @@ void Cluster::add_retention_checker() {
                          daemon::genesis_config(genesis_), genesis_.retention);
     if (source_members_ != 0) {
         SimFiles files(storage(source_members_ + 1));
-        const auto restored = snapshot::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
+        const auto restored = backup::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
         initial = std::move(state::State::load(options_.state, restored.value().open_state().value()).value());
     }
     checker_.retention.emplace(*checker_.topics, std::move(initial), coverage_);
@@ -620,9 +620,9 @@ snapshot::Genesis Cluster::restore_data_dir(uint32_t number, const std::string& 
     SimFiles files(member.storage);
     snapshot::Genesis genesis;
     {
-        const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
-        auto restored = snapshot::restore_data_dir(
-            files, kDataDir, reader, make_restore_plan(options_, source_members_, reader), NodeId{number});
+        const backup::BackupReader reader = write_and_open_backup(files, "/save", backup);
+        auto restored = backup::restore_data_dir(files, kDataDir, reader,
+                                                 make_restore_plan(options_, source_members_, reader), NodeId{number});
         CHECK(restored.has_value());
         genesis = restored->genesis;
         wal::Options log = wal_options(number);
@@ -674,7 +674,7 @@ void Cluster::maybe_check_recovery(uint32_t number, double chance) {
 /// Checks that the current snapshot is readable, and that its manifest correctly records whether it lacks
 /// archives that its state needs (I5).
 void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
-    auto reader = snapshot::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
+    auto reader = backup::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
     auto file = reader ? reader->open_state() : reader.error();
     auto state = file ? state::State::load(options_.state, *file) : file.error();
     if (!state) fail_run("cannot read the snapshot of n{}: {}", number, state.error().message);

@@ -249,7 +249,7 @@ void LogOperator::check_backup() {
     const io::FileId file = files.open("/save", io::OpenMode::truncate, error_code);
     files.write(file, 0, as_bytes(tar_->bytes));
     files.close(file);
-    auto backup = snapshot::BackupReader::open(files, "/save");
+    auto backup = backup::BackupReader::open(files, "/save");
     if (!backup) fail_run("invalid backup: {}", backup.error().message);
     if (auto verified = backup->verify(); !verified) fail_run("invalid backup: {}", verified.error().message);
     const InvariantChecker& checker = cluster_.checker();

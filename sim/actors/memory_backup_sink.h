@@ -3,19 +3,19 @@
 
 #include <string>
 
+#include "backup/tar.h"
 #include "client/backup_fetcher.h"
-#include "snapshot/backup/tar.h"
 
 namespace raftd::sim {
 
 /// Collects a downloaded backup in `bytes`, in tar format. Call `tar.finish()` after the last file.
 struct MemoryBackupSink final : client::BackupSink {
     std::string bytes;
-    snapshot::TarWriter tar{[this](ByteView chunk) -> Result<void> {
-                                bytes += as_text(chunk);
-                                return {};
-                            },
-                            0};
+    backup::TarWriter tar{[this](ByteView chunk) -> Result<void> {
+                              bytes += as_text(chunk);
+                              return {};
+                          },
+                          0};
     Result<void> begin_file(std::string_view name, uint64_t size) override { return tar.begin_file(name, size); }
     Result<void> write(ByteView chunk) override { return tar.add(chunk); }
 };

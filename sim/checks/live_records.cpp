@@ -79,7 +79,7 @@ void check_manifest(const RetentionChecker& model, const snapshot::SnapshotManif
     if (const std::string problem = find_wrong_omission(model, holdings, at, may_lack); !problem.empty()) fail(problem);
 }
 
-void check_live_records(const RetentionChecker& model, const snapshot::BackupReader& backup) {
+void check_live_records(const RetentionChecker& model, const backup::BackupReader& backup) {
     std::vector<Lsn> kept;
     for (const snapshot::ArchiveInfo& file : backup.snapshot().kept) {
         const Result<std::string> entries = decompress_archive(backup.files(), backup.path() + "/" + file.name());

@@ -6,8 +6,8 @@
 #include <string>
 #include <vector>
 
+#include "backup/backup_reader.h"
 #include "sim/checks/retention_checker.h"
-#include "snapshot/backup/backup_reader.h"
 
 namespace raftd::sim {
 
@@ -43,6 +43,6 @@ void check_manifest(const RetentionChecker& model, const snapshot::SnapshotManif
                     std::string_view subject);
 
 /// Calls check_manifest() for `backup`, which must be intact.
-void check_live_records(const RetentionChecker& model, const snapshot::BackupReader& backup);
+void check_live_records(const RetentionChecker& model, const backup::BackupReader& backup);
 
 }  // namespace raftd::sim

@@ -28,8 +28,8 @@ if(RAFTD_FUZZ)
         SOURCES ${sources}
         LINK raftd_snapshot raftd_proto raftd_io fmt::fmt)
     raftd_add_library(raftd_bucket_layout EXCLUDE_FROM_ALL PCH raftd_fmt_pch
-        SOURCES ${PROJECT_SOURCE_DIR}/cli/backup/bucket_layout.cpp
-        LINK raftd_snapshot PkgConfig::ZSTD fmt::fmt)
+        SOURCES ${PROJECT_SOURCE_DIR}/backup/bucket_layout.cpp
+        LINK raftd_backup_format PkgConfig::ZSTD fmt::fmt)
     add_library(raftd_http_parser STATIC EXCLUDE_FROM_ALL ${PROJECT_SOURCE_DIR}/lib/io/asio/http_parser.cpp)
     target_link_libraries(raftd_http_parser PUBLIC raftd_io Boost::headers)
     target_compile_options(raftd_http_parser PRIVATE -O0)  # Optimizing instrumented Beast code is slow.
@@ -43,8 +43,8 @@ raftd_add_fuzz_test(state core raftd_decoders)
 raftd_add_fuzz_test(wal core raftd_wal raftd_sim_world)
 raftd_add_fuzz_test(archive core raftd_snapshot raftd_sim_world)
 raftd_add_fuzz_test(snapshot core raftd_snapshot raftd_sim_world)
-raftd_add_fuzz_test(save ci raftd_snapshot raftd_sim_world)
-raftd_add_fuzz_test(restore core raftd_snapshot raftd_sim_world)
+raftd_add_fuzz_test(save ci raftd_backup_format raftd_sim_world)
+raftd_add_fuzz_test(restore core raftd_backup_format raftd_sim_world)
 raftd_add_fuzz_test(bucket ci raftd_bucket_layout)
 raftd_add_fuzz_test(http ci raftd_gateway raftd_http_parser)
 raftd_add_fuzz_test(kafka ci raftd_gateway)
@@ -55,9 +55,9 @@ if(NOT RAFTD_FUZZ)
              CONTENT "${${program}_includes}#define FUZZ_TARGETS(X)${${program}_names}\n")
         add_executable(${program} replay_main.cpp)
         target_include_directories(${program} BEFORE PRIVATE ${RAFTD_GENERATED_DIR}/${program})
-        target_link_libraries(${program} PRIVATE raftd_snapshot raftd_wal raftd_sim_world)
+        target_link_libraries(${program} PRIVATE raftd_backup_format raftd_wal raftd_sim_world)
         target_precompile_headers(${program} REUSE_FROM raftd_proto_pch)
         target_compile_options(${program} PRIVATE -fPIC)  # The flags must match those of the precompiled header.
     endforeach()
-    target_link_libraries(fuzz_replay_ci PRIVATE raftd_daemon raftd_gateway raftd_cli)
+    target_link_libraries(fuzz_replay_ci PRIVATE raftd_daemon raftd_gateway raftd_backup)
 endif()

@@ -1,7 +1,7 @@
 // Fuzzes the replicated state in an otherwise valid backup. If the first byte is not 0, it is the LSN to
 // restore to. In save_fuzz.cpp, the SHA-256 check rejects every change to the state, so this target updates
 // the manifest to match.
-#include "snapshot/backup/restore.h"
+#include "backup/restore.h"
 
 #include "base/sha256.h"
 #include "snapshot/datadir/cluster_config.h"
@@ -53,7 +53,8 @@ struct ValidBackupDir {
 };
 
 /// Adds a state file with the encoded key-value `pairs` to the directory and opens it as a backup.
-Result<BackupReader> open_backup_with_state(fakes::FaultyFiles& files, SnapshotManifest snapshot, ByteView pairs) {
+Result<backup::BackupReader> open_backup_with_state(fakes::FaultyFiles& files, SnapshotManifest snapshot,
+                                                    ByteView pairs) {
     const StateFileHeader header{kStateFileMagic, snapshot.at, 0};
     std::string content(reinterpret_cast<const char*>(&header), sizeof header);
     content += as_text(pairs);
@@ -64,7 +65,7 @@ Result<BackupReader> open_backup_with_state(fakes::FaultyFiles& files, SnapshotM
     std::memcpy(snapshot.state.hash.data(), sum.data(), sum.size());
     files.put(std::string(kBackupDir) + "/" + snapshot.state.name, content);
     TRY_VOID(publish(files, kBackupDir, snapshot));
-    return BackupReader::open_directory(files, kBackupDir);
+    return backup::BackupReader::open_directory(files, kBackupDir);
 }
 
 }  // namespace
@@ -77,17 +78,17 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         open_backup_with_state(files, good.snapshot, ByteView(reinterpret_cast<const std::byte*>(data) + 1, size - 1));
     require(backup.has_value());
     if (!backup->verify()) return 0;
-    auto id = next_member_id(*backup);
+    auto id = backup::next_member_id(*backup);
     if (!id) return 0;
-    RestorePlan plan;
+    backup::RestorePlan plan;
     plan.cluster_id = {5, 6};
     plan.members = {{*id, "m", "h:1", "h:2", {1, 2}, false, 0}};
     if (data[0] != 0) {
-        auto cut = find_restore_point(*backup, {RestoreTarget::By::lsn, data[0]});
+        auto cut = backup::find_restore_point(*backup, {backup::RestoreTarget::By::lsn, data[0]});
         if (!cut) return 0;
         plan.restore_point = *cut;
     }
-    auto restored = restore_data_dir(files, "/data", *backup, plan, *id);
+    auto restored = backup::restore_data_dir(files, "/data", *backup, plan, *id);
     if (!restored) return 0;
     auto current = read_current(files, "/data/snapshot");
     require(current && current->base() == restored->snapshot.at);

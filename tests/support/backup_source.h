@@ -6,8 +6,8 @@
 
 #include <map>
 
+#include "backup/backup_reader.h"
 #include "base/uuid.h"
-#include "snapshot/backup/backup_reader.h"
 #include "snapshot/cleaning_round.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/datadir/data_dir.h"
@@ -187,7 +187,7 @@ inline std::vector<std::pair<std::string, std::string>> backup_files(io::Files& 
 
 inline std::string make_tar(const std::vector<std::pair<std::string, std::string>>& contents) {
     std::string tar;
-    TarWriter writer(
+    backup::TarWriter writer(
         [&tar](ByteView bytes) -> Result<void> {
             tar += as_text(bytes);
             return {};

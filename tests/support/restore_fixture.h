@@ -1,7 +1,7 @@
 // Helpers for restore tests: a disk with a backup, a restore plan, and checks of the restored cluster.
 #pragma once
 
-#include "cli/backup/restored_cluster.h"
+#include "backup/restored_cluster.h"
 #include "conf/load.h"
 #include "daemon/config_history.h"
 #include "sim/world/machine.h"
@@ -9,11 +9,9 @@
 #include "tests/support/backup_source.h"
 #include "wal/offline.h"
 
-namespace raftd::cli {
+namespace raftd::backup {
 
-using snapshot::BackupReader;
 using snapshot::BackupSource;
-using snapshot::RestoreTarget;
 
 inline const BackupSource& backup_source() {
     static BackupSource cluster;
@@ -122,4 +120,4 @@ inline snapshot::DataDir expect_valid_data_dir(io::Files& files, const std::stri
     return std::move(*dir);
 }
 
-}  // namespace raftd::cli
+}  // namespace raftd::backup

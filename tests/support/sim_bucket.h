@@ -1,16 +1,16 @@
-// A bucket in memory that can be as weak as cli/backup/bucket.h allows: a call that fails may have processed any of its
+// A bucket in memory that can be as weak as backup/bucket.h allows: a call that fails may have processed any of its
 // objects or may process them much later, and a listing may be outdated, incomplete and unsorted.
 // It can also acknowledge an upload that it has discarded or corrupted.
 #pragma once
 
 #include <map>
 
+#include "backup/bucket.h"
 #include "base/random.h"
-#include "cli/backup/bucket.h"
 
 namespace raftd::sim {
 
-class SimBucket final : public cli::Bucket {
+class SimBucket final : public backup::Bucket {
 public:
     using Objects = std::map<std::string, std::string>;  // This maps the name of each object to its content.
     /// Counts the requests that a real server would receive if it could not delete several objects in one request.
@@ -70,7 +70,7 @@ public:
         counts.deletes += changes.size();
         return change(std::move(changes), failure_chance * deletion_failure_factor);
     }
-    Result<std::vector<std::optional<std::string>>> get(std::span<const cli::ObjectInfo> objects) override {
+    Result<std::vector<std::optional<std::string>>> get(std::span<const backup::ObjectInfo> objects) override {
         counts.gets += objects.size();
         interfere();
         std::vector<std::optional<std::string>> contents(objects.size());
@@ -82,10 +82,10 @@ public:
         return contents;
     }
     Result<void> list(std::string_view directory, std::string_view after,
-                      const std::function<bool(cli::ObjectInfo)>& visit) override {
+                      const std::function<bool(backup::ObjectInfo)>& visit) override {
         interfere();
         const double omitted_share = random_.chance(omit_chance) ? 1.0 / static_cast<double>(random_.between(1, 8)) : 0;
-        std::vector<cli::ObjectInfo> listed;
+        std::vector<backup::ObjectInfo> listed;
         for (auto each = objects_.upper_bound(std::string(directory).append(after));
              each != objects_.end() && each->first.starts_with(directory); ++each)
             if (!random_.chance(omitted_share)) listed.push_back({each->first, each->second.size()});

@@ -3,7 +3,7 @@
 
 #include "tests/support/restore_fixture.h"
 
-namespace raftd::cli {
+namespace raftd::backup {
 
 /// The content of the member's log: all entries without a snapshot, all entries including the archived ones,
 /// or only the entries after the archives.
@@ -85,4 +85,4 @@ inline void expect_recovered(io::Files& files, const std::string& data_dir, cons
     EXPECT_EQ(entries, old.tail);
 }
 
-}  // namespace raftd::cli
+}  // namespace raftd::backup

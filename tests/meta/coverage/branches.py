@@ -12,7 +12,7 @@ import subprocess
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 PRODUCT = ("raft", "wal", "snapshot", "lib/proto", "daemon", "lib/base", "lib/io",
-           "client", "gateway", "conf", "view", "cli")
+           "client", "gateway", "conf", "view", "backup", "cli")
 QUOTED_MAX = 56  # Conditions are truncated to this length, so that a branch fits on one line.
 # For a branch, `count` and `false` are the number of times that the condition was true and false.
 Region = collections.namedtuple("Region", "begin end count false file expands kind")

@@ -11,8 +11,8 @@ from tree import rule
 # The linter runs as a script, so it cannot import from the package `tests`.
 tiers_of_cases = runpy.run_path(str(pathlib.Path(__file__).parents[2] / "harness/tiers.py"))["tiers_of_cases"]
 
-DIRECTORIES = ("base|cli|client|cmake|conf|daemon|docs|examples|gate|gateway|include|io|lib|proto|raft|scripts|sim"
-               "|snapshot|state|tests|view|wal")
+DIRECTORIES = ("backup|base|cli|client|cmake|conf|daemon|docs|examples|gate|gateway|include|io|lib|proto|raft|scripts"
+               "|sim|snapshot|state|tests|view|wal")
 TEST_MAP = "docs/internals/test-map.md"
 FILE = re.compile(rf"(?<!\]\()(?<![\w/.*-])((?:{DIRECTORIES})/[\w/.-]*\w|\w+)\.(h|cpp|md|py|txt|proto|cmake)\b(?![*/])")
 

@@ -39,10 +39,12 @@ LAYERS = {
     "client": ["proto", "io", "base"],
     "io/asio": ["io", "proto", "base"],
     "sim": ["daemon", "daemon/bootstrap", "gateway", "client", "view", "io", "raft", "wal", "snapshot", "state",
-            "proto", "conf", "base"],
+            "backup", "proto", "conf", "base"],
     "view": ["client", "conf", "proto", "base"],
     "gateway": ["view", "client", "conf", "proto", "io", "base"],
-    "cli": ["daemon/bootstrap", "view", "client", "proto", "io", "io/asio", "conf", "snapshot", "state", "wal", "base"],
+    "backup": ["view", "client", "snapshot", "state", "wal", "conf", "proto", "io", "base"],
+    "cli": ["backup", "daemon/bootstrap", "view", "client", "proto", "io", "io/asio", "conf", "snapshot", "state",
+            "wal", "base"],
 }
 # For each large layer: its subdirectories from lowest to highest, and the top-level headers that they may include.
 SUBDIRECTORIES = {
@@ -52,7 +54,7 @@ SUBDIRECTORIES = {
                "component config_history context event_log log_clock"),
     "gateway": ("api backend http kafka", ""),
     "sim": ("history world checks actors monitors gateways", ""),
-    "snapshot": ("datadir backup", "*"),
+    "snapshot": ("datadir", "*"),
 }
 # These files choose the real implementation of the I/O interfaces.
 ASIO_USERS = ["daemon/main.cpp", "gateway/main.cpp", "gateway/credential_reloader.h", "client/asio_runner*",
@@ -69,10 +71,10 @@ HEAVY = {
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
     "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
-    "nlohmann/": ["snapshot/*", "view/record_json.cpp", "daemon/*", "cli/*", "examples/kv/*"],
+    "nlohmann/": ["snapshot/*", "view/record_json.cpp", "daemon/*", "backup/*", "cli/*", "examples/kv/*"],
     "openssl/": ["lib/base/sha256.cpp", "lib/io/asio/tls*", "lib/io/asio/health_probe.cpp", "cli/tls/authority.cpp",
-                 "cli/backup/s3_protocol.cpp", "examples/kv/checkpoint.cpp"],
-    "curl/": ["cli/backup/s3_bucket.cpp"],
+                 "backup/s3_protocol.cpp", "examples/kv/checkpoint.cpp"],
+    "curl/": ["backup/s3_bucket.cpp"],
     "leveldb/": ["snapshot/leveldb_store.cpp", "tests/*"],
     "gtest/": ["tests/*"],
 }
@@ -198,10 +200,10 @@ word_rule("survey", "only the survey inspects other processes, so that all comma
 
 word_rule("foreign", "raftctl may run as root among another user's symbolic links, so use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
-          r"\bofstream\b|(?<!DirectoryBuilder)::"
+          r"\bofstream\b|(?<!DirectoryBuilder)(?<!\bio)::"
           r"(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
           r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::(take|acquire))\b",
-          inside=["cli/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
+          inside=["cli/*", "backup/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
 
 word_rule("paths", "a member changes files only through the directories that it holds open (docs/decisions/0052)",
           {"wal/a.cpp": "// A.\nvoid f(const char* p) { ::unlink(p); }\n"},

@@ -2,9 +2,9 @@
 // their number and duration. A backup must contain the committed state and must be restorable.
 #include <gtest/gtest.h>
 
+#include "backup/restore.h"
 #include "daemon/requests/backup_requests.h"
 #include "sim/actors/memory_backup_sink.h"
-#include "snapshot/backup/restore.h"
 #include "tests/support/raw_client.h"
 #include "tests/support/sim_fixture.h"
 
@@ -71,7 +71,7 @@ struct OnlineBackupTest : SimFixture, testing::Test {
         const io::FileId file = files.open("/save", io::OpenMode::truncate, failed);
         ASSERT_EQ(files.write(file, 0, as_bytes(tar)).error, 0);
         files.close(file);
-        auto reader = snapshot::BackupReader::open(files, "/save");
+        auto reader = backup::BackupReader::open(files, "/save");
         ASSERT_TRUE(reader) << reader.error().message;
         auto verified = reader->verify();
         ASSERT_TRUE(verified) << verified.error().message;
@@ -83,10 +83,10 @@ struct OnlineBackupTest : SimFixture, testing::Test {
         ASSERT_TRUE(state) << state.error().message;
         cluster.checker().check_state(member, *state);
 
-        const NodeId id = snapshot::next_member_id(*reader).value();
-        snapshot::RestorePlan plan{.cluster_id = {5, 5}, .cluster_name = "fresh", .members = {}, .restore_point = {}};
+        const NodeId id = backup::next_member_id(*reader).value();
+        backup::RestorePlan plan{.cluster_id = {5, 5}, .cluster_name = "fresh", .members = {}, .restore_point = {}};
         plan.members = {{id, "m1", "h:1", "h:2", {1, 2}, false, 0}};
-        auto new_dir = snapshot::restore_data_dir(files, "/new", *reader, plan, id);
+        auto new_dir = backup::restore_data_dir(files, "/new", *reader, plan, id);
         ASSERT_TRUE(new_dir) << new_dir.error().message;
         auto state_file = snapshot::StateFile::open(files, "/new/snapshot", new_dir->snapshot.state);
         ASSERT_TRUE(state_file) << state_file.error().message;

@@ -2,8 +2,8 @@
 // saver's blocking calls advance the simulation.
 #pragma once
 
-#include "cli/backup/bucket_saver.h"
-#include "cli/backup/restored_cluster.h"
+#include "backup/bucket_saver.h"
+#include "backup/restored_cluster.h"
 #include "proto/errors.h"
 #include "sim/actors/control_client.h"
 #include "tests/support/raw_client.h"
@@ -12,9 +12,9 @@
 
 namespace raftd::sim {
 
-using cli::BackupObject;
-using cli::BucketReader;
-using snapshot::RestoreTarget;
+using backup::BackupObject;
+using backup::BucketReader;
+using backup::RestoreTarget;
 
 /// A member that runs alone, in its own world, on a disk that has a restored cluster.
 class RestoredMember {
@@ -120,7 +120,7 @@ struct BucketFixture : SimFixture, io::Clock {
     std::vector<BackupObject> stored(BackupObject::Kind kind) const {
         std::vector<BackupObject> found;
         for (const auto& [name, content] : objects)
-            if (auto object = cli::parse_object({name, content.size()}); object && object->kind == kind)
+            if (auto object = backup::parse_object({name, content.size()}); object && object->kind == kind)
                 found.push_back(std::move(*object));
         return found;
     }
@@ -142,15 +142,15 @@ private:
     Result<LogPoint> try_restore(BucketReader& reader, const std::optional<RestoreTarget>& target, bool starts_member) {
         SimStorage storage;
         SimFiles files(storage);
-        TRY(source, cli::open_bucket_source(reader, target));
-        if (target) TRY_VOID(cli::truncate_source(files, source, *target));
-        cli::RestoredCluster fresh;
+        TRY(source, backup::open_bucket_source(reader, target));
+        if (target) TRY_VOID(backup::truncate_source(files, source, *target));
+        backup::RestoredCluster fresh;
         fresh.dir = RestoredMember::kDir;
         fresh.spec.name = "fresh";
         fresh.spec.id = {7, 8};
         fresh.spec.members = {
             {.id = source.next_id, .name = "n1", .peer = "n1:7001", .client = "n1:7002", .data = "n1"}};
-        TRY_VOID(cli::create_restored_cluster(files, source, fresh));
+        TRY_VOID(backup::create_restored_cluster(files, source, fresh));
         const LogPoint end = source.last;
         check_restored_files(files, end);
         if (target) check_end(end, *target);
@@ -172,7 +172,7 @@ private:
     /// Requires that the archives and the log of the new member have the committed entries up to `end`.
     void check_restored_files(io::Files& files, const LogPoint& end) {
         if (end.index > committed() || end != point(end.index)) fail_run("entry {} is not committed", end.index);
-        const auto member = cli::open_member_source(files, "/new/n1/data").value();
+        const auto member = backup::open_member_source(files, "/new/n1/data").value();
         Index last = member.backup->snapshot().log_start().index;
         const auto compare = [&](ByteView entries) {
             for (EntryCursor cursor(entries); last < end.index && cursor.next(); last = last + 1)
@@ -184,7 +184,7 @@ private:
             for (size_t frame = 0; frame < archive.frames().size(); ++frame)
                 (void)compare(archive.read_frame(frame).value());
         }
-        cli::for_each_log_chunk(files, member, compare).value();
+        backup::for_each_log_chunk(files, member, compare).value();
         if (last != end.index || member.last.lsn_next != end.lsn_next)
             fail_run("the restored log ends at entry {} instead of {}", last, end.index);
     }
@@ -218,7 +218,7 @@ private:
 
     /// Requires that the member serves exactly the records that were live at the end of `source`. Inside a snapshot,
     /// they must also be live at the snapshot's end, and the restore must name the topics of the others.
-    void check_records(RestoredMember& member, const cli::RestoreSource& source) {
+    void check_records(RestoredMember& member, const backup::RestoreSource& source) {
         const LogPoint& end = source.last;
         const std::set<Lsn> log = member.read({}, cluster.checker().topics ? &oracle : nullptr);
         const Lsn gapless = member.state().gapless_lsn();
@@ -229,7 +229,7 @@ private:
         if (!model) return;
         const Index as_of = source.truncation ? source.backup->snapshot().at.index : end.index;
         const state::TopicLosses losses =
-            snapshot::load_restored_state(*source.backup, source.truncation, [] { return true; }).value().losses;
+            backup::load_restored_state(*source.backup, source.truncation, [] { return true; }).value().losses;
         const std::set<Lsn> served = member.read("*", &oracle);
         for (Lsn lsn{1}; lsn < end.lsn_next; lsn = lsn + 1) {
             const CompactionChecker::Record& record = model->compaction().at(lsn);
@@ -250,13 +250,13 @@ private:
 };
 
 /// The cluster as one saver process sees it. Each number uses two network hosts.
-class SimOrigin final : public cli::BackupOrigin {
+class SimOrigin final : public backup::BackupOrigin {
 public:
     SimOrigin(BucketFixture& fixture, uint32_t number) : fixture_(fixture), host_(150 + 2 * number) {}
 
-    double follower_chance = 0;    // that a read does not go to the leader
-    uint32_t snapshot_member = 0;  // the member that snapshots come from, or 0 for any
-    cli::SaverProgress progress;   // the latest report
+    double follower_chance = 0;      // that a read does not go to the leader
+    uint32_t snapshot_member = 0;    // the member that snapshots come from, or 0 for any
+    backup::SaverProgress progress;  // the latest report
     std::vector<std::string> warnings;
     std::function<void()> on_report = [] {};
 
@@ -266,7 +266,7 @@ public:
     }
 
     Result<pb::LogEntries> read_entries(Index after) override {
-        const pb::Request request = cli::make_entries_request(after);
+        const pb::Request request = backup::make_entries_request(after);
         const uint32_t other = random_member();
         const daemon::Node* node = fixture_.cluster.node(other);
         const bool is_follower = node != nullptr && node->core().role() != raft::Role::leader;
@@ -305,7 +305,7 @@ public:
     // A simulation has one history, so no gap needs an operator.
     Result<Duration> find_longest_uptime() override { return seconds(86'400); }
     void warn(const std::string& warning) override { warnings.push_back(warning); }
-    Result<void> report(const cli::SaverProgress& latest) override {
+    Result<void> report(const backup::SaverProgress& latest) override {
         progress = latest;
         on_report();
         return {};
@@ -347,10 +347,10 @@ private:
 
 /// A process that saves the cluster of a fixture. Destroying the object kills the process.
 struct SaverProcess {
-    SaverProcess(BucketFixture& fixture, const cli::SaverOptions& options, uint32_t number = 0)
+    SaverProcess(BucketFixture& fixture, const backup::SaverOptions& options, uint32_t number = 0)
         : origin(fixture, number), saver(fixture.bucket, origin, fixture, options) {}
     SimOrigin origin;
-    cli::BucketSaver saver;
+    backup::BucketSaver saver;
 
     /// Calls BucketSaver::follow(), and fails with the problem that it has reported.
     Result<Duration> follow() {
@@ -372,7 +372,7 @@ Errc code_of(const Result<T>& result) {
 
 /// A running cluster with a client that appends, and one saver.
 struct BucketCluster : BucketFixture {
-    cli::SaverOptions options{.keep = {}, .snapshot_interval = seconds(10), .part_bytes = 1024};
+    backup::SaverOptions options{.keep = {}, .snapshot_interval = seconds(10), .part_bytes = 1024};
     SimOrigin admin{*this, 5};
     RawClient appender{kernel, network, 170};
     std::optional<SaverProcess> process;
@@ -400,7 +400,7 @@ struct BucketCluster : BucketFixture {
         admin.call(request).value();
         run_for(seconds(2));
     }
-    Result<cli::BucketSaver::Summary> save() { return SaverProcess(*this, options, 1).saver.save(); }
+    Result<backup::BucketSaver::Summary> save() { return SaverProcess(*this, options, 1).saver.save(); }
     Result<Duration> follow() {
         if (!process) process.emplace(*this, options);
         return process->follow();
@@ -420,7 +420,7 @@ struct BucketCluster : BucketFixture {
     }
     /// Returns the first part of the newest snapshot's state file.
     std::string newest_state_part() {
-        const cli::SavedSnapshot saved = open_reader()->newest_snapshot().value();
+        const backup::SavedSnapshot saved = open_reader()->newest_snapshot().value();
         return saved.manifest.files().at(saved.current.snapshot->state.name).front().info.name;
     }
     /// Adds a copy of `object` that belongs to another cluster, and returns its name.

@@ -15,7 +15,7 @@
 namespace raftd::sim {
 namespace {
 
-using cli::RestorablePeriod;
+using backup::RestorablePeriod;
 using Kind = BackupObject::Kind;
 using By = RestoreTarget::By;
 
@@ -190,7 +190,7 @@ private:
     }
 
     void on_changed(const std::string& name, bool is_late) {
-        const BackupObject object = cli::parse_object({name, 1}).value();
+        const BackupObject object = backup::parse_object({name, 1}).value();
         const bool is_stored = objects.contains(name);
         trace.print(now(), is_late ? "late" : "s" + std::to_string(*active_), (is_stored ? "put " : "delete ") + name);
         is_changed_ |= !is_stored || object.kind == Kind::manifest;
@@ -275,13 +275,13 @@ private:
     /// Returns true unless the oldest snapshot has all records and no object precedes that snapshot.
     bool has_expired_objects() {
         if (!options_.keep) return false;
-        cli::BucketCatalog catalog = open_reader()->catalog();
+        backup::BucketCatalog catalog = open_reader()->catalog();
         const BackupObject base = catalog.manifests().front();
-        const Result<cli::SavedSnapshot> saved = catalog.read_snapshot(base);
+        const Result<backup::SavedSnapshot> saved = catalog.read_snapshot(base);
         if (!saved || base.lsn_next != cluster.checker().committed_lsn_end()) return true;
         const auto files = saved->manifest.files();
         return std::ranges::any_of(objects, [&](const auto& item) {
-            const BackupObject object = cli::parse_object({item.first, 1}).value();
+            const BackupObject object = backup::parse_object({item.first, 1}).value();
             if (object.kind == Kind::log) return object.last <= base.after;
             if (object.kind == Kind::manifest) return object.after > base.after && object.time_ms <= cutoff_ms();
             return object.after < base.after && !files.contains(object.file());
@@ -300,14 +300,14 @@ private:
     Instant started_at_{};
     size_t next_event_ = 0;
 
-    cli::SaverOptions options_{.keep = {},
-                               .log_interval = milliseconds(300),
-                               .check_interval = seconds(1),
-                               .snapshot_interval = seconds(2),
-                               .snapshot_log_bytes = 8u << 10,
-                               .snapshot_age_max = seconds(5),
-                               .log_object_bytes = 4u << 10,
-                               .part_bytes = 2u << 10};
+    backup::SaverOptions options_{.keep = {},
+                                  .log_interval = milliseconds(300),
+                                  .check_interval = seconds(1),
+                                  .snapshot_interval = seconds(2),
+                                  .snapshot_log_bytes = 8u << 10,
+                                  .snapshot_age_max = seconds(5),
+                                  .log_object_bytes = 4u << 10,
+                                  .part_bytes = 2u << 10};
     double late_change_chance_ = 0;  // that a change of a failed call takes effect within a later call
     Saver savers_[2];
     std::optional<uint32_t> active_;  // the saver whose call is the innermost one
@@ -394,7 +394,7 @@ private:
         excused_checks_ = std::max(excused_checks_, checks);
         checked_at_ = now();
     }
-    size_t rotation_checks() const { return objects.size() / cli::BucketChecker::kRotationObjects + 2; }
+    size_t rotation_checks() const { return objects.size() / backup::BucketChecker::kRotationObjects + 2; }
 
     void damage() {
         const auto kind = static_cast<StoredKind>(random_.below(3));
@@ -427,16 +427,16 @@ private:
     /// Returns the last entry that can be restored from the intact objects.
     Index find_newest_intact() {
         const auto is_lost = [&](const BackupObject& object) {
-            return !cli::fetch_objects(reliable, std::array{&object}).value().front();
+            return !backup::fetch_objects(reliable, std::array{&object}).value().front();
         };
-        cli::BucketCatalog catalog(reliable, std::nullopt);
+        backup::BucketCatalog catalog(reliable, std::nullopt);
         std::vector<BackupObject> log = catalog.list_log(Index{}).value();
         std::erase_if(log, is_lost);
         Index newest{};
         for (const BackupObject& manifest : stored(StoredKind::manifest)) {
-            const Result<cli::SavedSnapshot> saved = catalog.read_snapshot(manifest);
+            const Result<backup::SavedSnapshot> saved = catalog.read_snapshot(manifest);
             if (!saved || std::ranges::any_of(saved->manifest.parts, is_lost)) continue;
-            const std::vector<const BackupObject*> sequence = cli::follow_log(log, manifest.after);
+            const std::vector<const BackupObject*> sequence = backup::follow_log(log, manifest.after);
             const Index end = sequence.empty() ? manifest.after : sequence.back()->last;
             if (end >= manifest.last) newest = std::max(newest, end);
         }
@@ -462,7 +462,7 @@ private:
         has_seen_foreign_ = !foreign_.empty() && code_of(wait) == Errc::conflict;
         reached["conflict"] += has_seen_foreign_;
         reached["withdrawal"] += code_of(wait) == Errc::damaged;
-        const std::optional<cli::PointEvidence>& evidence = process->origin.progress.restorable;
+        const std::optional<backup::PointEvidence>& evidence = process->origin.progress.restorable;
         if (!evidence) return false;
         reported_ = std::max(reported_, evidence->end().index);
         if (evidence->checked_at() > checked_at_ && excused_checks_ != 0) --excused_checks_;

@@ -204,7 +204,7 @@ TEST_F(BucketBackup, TrimThatOvertakesTheSaverStartsANewPeriod) {
     trim();
     follow().value();
     EXPECT_TRUE(process->origin.progress.has_gap);
-    const std::vector<cli::RestorablePeriod> periods = open_reader()->periods().value();
+    const std::vector<backup::RestorablePeriod> periods = open_reader()->periods().value();
     ASSERT_EQ(periods.size(), 2u);
     EXPECT_EQ(periods[0].last_lsn + 1, raw(before.lsn_next));
     EXPECT_EQ(code_of(restore(RestoreTarget{.value = raw(before.lsn_next)})), Errc::not_found);
@@ -407,7 +407,7 @@ TEST_F(BucketBackup, CheckOfALargeBackupIsBoundedAndFinallyReadsEverything) {
     follow().value();  // uploads the log after the snapshot
     std::vector<BackupObject> parts = open_reader()->newest_snapshot().value().manifest.parts;
     const size_t needed = parts.size() + 1;
-    std::ranges::sort(parts, cli::NameOrder());
+    std::ranges::sort(parts, backup::NameOrder());
     std::erase_if(parts, [](const BackupObject& part) { return !snapshot::is_archive_name(part.file()); });
     ASSERT_GT(parts.size(), 64u);
     objects.at(parts.back().info.name)[0] ^= 1;
@@ -431,7 +431,7 @@ TEST_F(BucketBackup, CheckFindsAnObjectThatIsMissingFromTheStartOfALongListing) 
     follow().value();  // uploads the log after the snapshot
     const std::vector<BackupObject> parts = stored(StoredKind::part);
     BackupObject later = parts.back();
-    for (size_t i = 0; i < cli::BucketChecker::kListedMax; ++i) {
+    for (size_t i = 0; i < backup::BucketChecker::kListedMax; ++i) {
         later.after = later.after + 1;
         later.set_content("x", parts.back().file());
         objects[later.info.name] = "x";
@@ -456,7 +456,7 @@ TEST_F(BucketBackup, CheckReadsTheArchivesEvenIfTheLogGrowsFasterThanItIsRead) {
     std::vector<BackupObject> parts = stored(StoredKind::part);
     std::erase_if(parts, [](const BackupObject& part) { return !snapshot::is_archive_name(part.file()); });
     const auto grow_and_check = [&] {
-        for (int i = 0; i < cli::BucketChecker::kRotationObjects + 1; ++i) {
+        for (int i = 0; i < backup::BucketChecker::kRotationObjects + 1; ++i) {
             append(1);
             follow().value();
         }
@@ -493,14 +493,14 @@ TEST_F(BucketBackup, CorruptBaseCausesNoDeletion) {
 TEST_F(BucketBackup, SuspendedExpiryIsReportedUntilTheMarkerIsDeleted) {
     options.keep = seconds(8);
     append_and_follow(70);
-    objects[cli::kUnverifiedGapName] = "marker";
+    objects[backup::kUnverifiedGapName] = "marker";
     append(70);
     const Result<Duration> suspended = follow_for(seconds(20));
     ASSERT_FALSE(suspended);
-    EXPECT_EQ(suspended.error().message, cli::describe_unverified_gap(bucket));
+    EXPECT_EQ(suspended.error().message, backup::describe_unverified_gap(bucket));
     EXPECT_EQ(process->restorable(), committed());
     EXPECT_EQ(bucket.counts.deletes, 0u);
-    objects.erase(cli::kUnverifiedGapName);
+    objects.erase(backup::kUnverifiedGapName);
     follow_for(seconds(10)).value();
     EXPECT_GT(bucket.counts.deletes, 0u);
 }
@@ -580,7 +580,7 @@ TEST_F(BucketBackup, LogThatRaisesTheFeatureLevelTooFarIsRefused) {
     const daemon::LoggedEntry raise = newer.raise_feature(feature_level_max() + 1);
     std::string encoded(as_text(std::as_bytes(std::span(&raise.header, 1))));
     encoded += as_text(raise.body);
-    const std::string content = cli::compress_entries(encoded);
+    const std::string content = backup::compress_entries(encoded);
     BackupObject object{StoredKind::log,
                         {},
                         committed(),
@@ -623,7 +623,7 @@ TEST_F(BucketBackup, MemberReportsTrimmedEntries) {
 TEST_F(BucketBackup, OneClientCannotUseAllReadsOfTheLog) {
     append(3);
     cluster.disk(leader()).hung_until = now() + milliseconds(200);
-    const pb::Request request = cli::make_entries_request(Index{});
+    const pb::Request request = backup::make_entries_request(Index{});
     for (int i = 0; i < 10; ++i) appender.send_request(request);
     run_until([&] { return appender.responses.control.size() == 10 - daemon::BackupRequests::kBackupsMax / 2; });
     for (const auto& [stream, response] : appender.responses.control)

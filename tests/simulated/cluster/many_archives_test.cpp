@@ -155,7 +155,7 @@ AllocationCost measure_cost(uint32_t archives) {
     SimStorage storage;
     SimFiles files(storage);
     snapshot::put_file(files, "/save", tar_bytes);
-    auto backup = snapshot::BackupReader::open(files, "/save");
+    auto backup = backup::BackupReader::open(files, "/save");
     EXPECT_TRUE(backup) << backup.error().message;
     EXPECT_TRUE(!backup || backup->snapshot().archives.size() > archives);
     return cost;

@@ -1,7 +1,7 @@
 // Tests that a corrupt or missing archive or state file is fetched from a member that has the same content.
+#include "backup/backup_reader.h"
 #include "sim/world/files.h"
 #include "snapshot/archive_reader.h"
-#include "snapshot/backup/backup_reader.h"
 #include "snapshot/datadir/data_dir.h"
 #include "tests/simulated/cluster/bit_rot_fixture.h"
 
@@ -72,7 +72,7 @@ TEST(SimRepair, AcceptsDifferentlyCompressedArchive) {
     // An offline reader must accept the file too, although the manifest on disk still has the old size.
     world.stop(member);
     SimFiles files(world.cluster.storage(member));
-    auto backup = snapshot::BackupReader::open_directory(files, "/data/snapshot");
+    auto backup = backup::BackupReader::open_directory(files, "/data/snapshot");
     ASSERT_TRUE(backup);
     EXPECT_TRUE(backup->verify([](size_t) { return true; }));
 }

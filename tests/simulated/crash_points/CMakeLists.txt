@@ -10,7 +10,7 @@ raftd_add_test_program(test_crash BUSY
         repair_test.cpp
         state_test.cpp
         ../../support/sim_env.cpp
-    LINK raftd_cli raftd_sim leveldb::leveldb)
+    LINK raftd_backup raftd_sim leveldb::leveldb)
 
 raftd_add_cpu_test(unit.crash ci test_crash --disks-min 2000 --gtest_brief=1 --gtest_filter=-*Slow*)
 raftd_add_cpu_test(sim.crash long test_crash --disks 3000 --disks-min 20000 --gtest_brief=1 START_EARLY)

@@ -77,7 +77,7 @@ protected:
 class FirstStart final : public DirectorySubject {
 public:
     FirstStart() {
-        genesis_ = cli::backup_source().genesis;
+        genesis_ = backup::backup_source().genesis;
         disk_.make_dir("d");
         disk_.sync_dir("");
     }
@@ -124,7 +124,7 @@ class KilledInBoots final : public DirectorySubject {
 public:
     KilledInBoots() {
         run_in_process([this](io::Files& files) {
-            ASSERT_TRUE(snapshot::create_data_dir(files, kDir, cli::backup_source().genesis, NodeId{1}));
+            ASSERT_TRUE(snapshot::create_data_dir(files, kDir, backup::backup_source().genesis, NodeId{1}));
             snapshot::BootState boots;
             // Each start shifts this list, so a copy that is only partly written is corrupt.
             boots.own = {1, 1};
@@ -166,7 +166,7 @@ private:
         int err = 0;
         files.list("/new", err);
         if (err == ENOENT) return false;
-        EXPECT_EQ(cli::read_cluster_spec(files, "/new").members.size(), 2u);
+        EXPECT_EQ(backup::read_cluster_spec(files, "/new").members.size(), 2u);
         for (const std::string path : {"/new/m1", "/new/m2"}) {
             std::string text;
             EXPECT_EQ(io::read_file(files, path + "/raftd.toml", 10'000, text).error, 0);
@@ -185,24 +185,24 @@ private:
 
 class Restore final : public NewCluster {
 public:
-    Restore() { disk_ = cli::machine_with_backup(); }
+    Restore() { disk_ = backup::machine_with_backup(); }
     std::unique_ptr<Subject> copy() override { return std::make_unique<Restore>(*this); }
     void create_directory(io::Files& files) override {
-        auto created = cli::restore(files, cli::restore_plan(2));
+        auto created = backup::restore(files, backup::restore_plan(2));
         ASSERT_TRUE(created) << created.error().message;
     }
 
 private:
     void expect_source(io::Files& files) override {
-        auto backup = cli::open_backup_source(files, "/save");
+        auto backup = backup::open_backup_source(files, "/save");
         EXPECT_TRUE(backup && verify_source(files, *backup));
     }
     void expect_member(io::Files& files, const std::string& data_dir) override {
-        const snapshot::DataDir dir = cli::expect_valid_data_dir(files, data_dir, cli::backup_source().log.end);
+        const snapshot::DataDir dir = backup::expect_valid_data_dir(files, data_dir, backup::backup_source().log.end);
         ASSERT_TRUE(dir.current.snapshot);
         auto state = snapshot::StateFile::open(files, dir.path + "/snapshot", dir.current.snapshot->state);
         EXPECT_TRUE(state) << state.error().message;
-        EXPECT_EQ(cli::read_archived_records(files, dir).size(), cli::backup_source().records.size());
+        EXPECT_EQ(backup::read_archived_records(files, dir).size(), backup::backup_source().records.size());
     }
 };
 
@@ -211,22 +211,22 @@ public:
     Recover() { disk_ = old_member().storage; }
     std::unique_ptr<Subject> copy() override { return std::make_unique<Recover>(*this); }
     void create_directory(io::Files& files) override {
-        auto created = cli::recover(files, cli::restore_plan(2));
+        auto created = backup::recover(files, backup::restore_plan(2));
         ASSERT_TRUE(created) << created.error().message;
     }
 
 private:
-    static const cli::StoppedMember& old_member() {
-        static const cli::StoppedMember member(cli::LogLayout::after_archives);
+    static const backup::StoppedMember& old_member() {
+        static const backup::StoppedMember member(backup::LogLayout::after_archives);
         return member;
     }
     void expect_source(io::Files& files) override {
-        auto member = cli::open_and_verify(files, "/old/data");
+        auto member = backup::open_and_verify(files, "/old/data");
         ASSERT_TRUE(member) << member.error().message;
         EXPECT_EQ(member->last, old_member().cluster.log.end);
     }
     void expect_member(io::Files& files, const std::string& data_dir) override {
-        cli::expect_recovered(files, data_dir, old_member());
+        backup::expect_recovered(files, data_dir, old_member());
     }
 };
 

@@ -1,7 +1,6 @@
 raftd_add_unit_tests(cli ci BATCH_SIZE 20
     SOURCES
         archive_differences_test.cpp
-        backup_file_test.cpp
         bundle_test.cpp
         certificate_authority_test.cpp
         cluster_view_test.cpp
@@ -15,8 +14,6 @@ raftd_add_unit_tests(cli ci BATCH_SIZE 20
         member_edit_test.cpp
         membership_test.cpp
         plans_test.cpp
-        recover_test.cpp
-        restore_test.cpp
         resume_skipper_test.cpp
     LINK raftd_cli raftd_sim)
 

@@ -13,16 +13,18 @@
 #include <mutex>
 #include <thread>
 
+#include "backup/s3_credentials.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "cli/backup/s3_bucket.h"
-#include "cli/backup/s3_credentials.h"
+#include "cli/backup/open_bucket.h"
 #include "cli/files/shell.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
 
 namespace raftd::cli {
 namespace {
+
+using namespace backup;
 
 bool has(std::string_view text, std::string_view part) { return text.find(part) != text.npos; }
 
@@ -131,9 +133,11 @@ protected:
         const S3Config config = load_s3_config(location).value();
         return config.scheme + "://" + config.host + config.path;
     }
-    static Result<S3Credentials> fetch_offline() { return fetch_s3_credentials("r", nullptr, seconds(900)); }
+    static Result<S3Credentials> fetch_offline() {
+        return fetch_s3_credentials(this_s3_process(), "r", nullptr, seconds(900));
+    }
     static std::unique_ptr<Bucket> open(S3Timeouts timeouts = kPatient) {
-        return open_s3_bucket("s3://bucket/a b", {}, timeouts).value();
+        return open_bucket("s3://bucket/a b", {}, timeouts).value();
     }
     static std::unique_ptr<Bucket> open_with_one_retry() { return open({seconds(900), {}, seconds(900)}); }
     static Result<void> put_one(Bucket& bucket) { return bucket.put(std::vector<Bucket::Upload>{{"x+y", "abc"}}); }
@@ -217,7 +221,7 @@ TEST_F(S3, AddressingStyleDependsOnTheEndpointAndTheBucket) {
 
 TEST_F(S3, InvalidConfigurationIsRefusedWithoutPrintingSecrets) {
     const auto expect_refused = [](const char* location) {
-        const auto bucket = open_s3_bucket(location);
+        const auto bucket = open_bucket(location);
         ASSERT_FALSE(bucket) << location;
         EXPECT_EQ(bucket.error().code, Errc::bad_input);
         EXPECT_FALSE(has(bucket.error().message + bucket.error().hint, "hunter2")) << bucket.error().message;
@@ -231,7 +235,7 @@ TEST_F(S3, InvalidConfigurationIsRefusedWithoutPrintingSecrets) {
     }
     set("AWS_ENDPOINT_URL", "");
     set("AWS_SHARED_CREDENTIALS_FILE", home_ + "/none");
-    EXPECT_PRED2(has, open_s3_bucket("s3://b").error().hint, "instance roles");
+    EXPECT_PRED2(has, open_bucket("s3://b").error().hint, "instance roles");
     set("AWS_ACCESS_KEY_ID", "hunter2\r\nheader: x");
     set("AWS_SECRET_ACCESS_KEY", "hunter2");
     expect_refused("s3://b");
@@ -357,7 +361,7 @@ TEST_F(S3, RotatedCredentialsAreUsedAfterARefusal) {
 
 TEST_F(S3, StorageOptionsAreSignedForUploads) {
     ScriptedServer server({response(200, "", "X-Amz-Server-Side-Encryption: aws:kms\r\n")});
-    const auto bucket = open_s3_bucket("s3://b", {"aws:kms", "alias/k", "GLACIER_IR"}, kPatient).value();
+    const auto bucket = open_bucket("s3://b", {"aws:kms", "alias/k", "GLACIER_IR"}, kPatient).value();
     EXPECT_TRUE(put_one(*bucket));
     for (const char* part : {"-encryption: aws:kms\r\n", "-kms-key-id: alias/k\r\n", "-class: GLACIER_IR\r\n",
                              "-encryption;x-amz-server-side-encryption-aws-kms-key-id;x-amz-storage-class,Signature="})
@@ -373,7 +377,7 @@ TEST_F(S3, DataIsUploadedAndUsedOnlyWithConfirmedEncryption) {
     const std::string other = response(200, "", "X-Amz-Server-Side-Encryption: AES256\r\n"),
                       plain = response(200, "abc");
     ScriptedServer server({plain, other, confirmed, plain, plain, plain, confirmed});
-    const auto bucket = open_s3_bucket("s3://b", {"aws:kms"}, kPatient).value();
+    const auto bucket = open_bucket("s3://b", {"aws:kms"}, kPatient).value();
     const std::vector<Bucket::Upload> objects{{"x", "abc"}};
     for (const char* name : {"encryption-test", "encryption-test", "x", "encryption-test"}) {
         EXPECT_PRED2(has, bucket->put(objects).error().message, "without confirming its encryption");
@@ -439,7 +443,7 @@ protected:
             sent_ = request;
             return std::string(request.form.empty() ? kContainerAnswer : kStsAnswer);
         };
-        return fetch_s3_credentials("eu-west-1", send, timeout);
+        return fetch_s3_credentials(this_s3_process(), "eu-west-1", send, timeout);
     }
     void set_process(const std::string& command) const {
         write("config", "[default]\ncredential_process = " + command);
@@ -490,16 +494,16 @@ TEST_F(S3Sources, UnsupportedSettingIsRefusedInsteadOfUsingAnotherIdentity) {
     write("credentials", "[default]\naws_access_key_id = FILE\naws_secret_access_key = hunter2\n");
     for (const char* name : {"source_profile", "credential_source", "sso_session", "sso_start_url", "mfa_serial"}) {
         write("config", fmt::format("[default]\n{} = hunter2\n", name));
-        expect_error(open_s3_bucket("s3://b"), Errc::bad_input, "export-credentials --profile default");
+        expect_error(open_bucket("s3://b"), Errc::bad_input, "export-credentials --profile default");
     }
     for (const char* name : {"role_arn", "web_identity_token_file"}) {
         write("config", fmt::format("[default]\n{} = x\n", name));
-        expect_error(open_s3_bucket("s3://b"), Errc::bad_input, "both a role and a token file");
+        expect_error(open_bucket("s3://b"), Errc::bad_input, "both a role and a token file");
     }
     write("config", "[default]\nuse_fips_endpoint = True\n");
-    expect_error(open_s3_bucket("s3://b"), Errc::bad_input, "set AWS_ENDPOINT_URL_S3");
+    expect_error(open_bucket("s3://b"), Errc::bad_input, "set AWS_ENDPOINT_URL_S3");
     set("AWS_ENDPOINT_URL_S3", "https://fips.test");
-    EXPECT_TRUE(open_s3_bucket("s3://b"));
+    EXPECT_TRUE(open_bucket("s3://b"));
 }
 
 TEST_F(S3Sources, ContainerTokenIsSentOnlyToTrustedHosts) {

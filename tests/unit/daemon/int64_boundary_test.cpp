@@ -4,10 +4,10 @@
 
 #include <filesystem>
 
+#include "backup/backup_reader.h"
 #include "base/uuid.h"
 #include "io/asio/loop.h"
 #include "snapshot/archive_reader.h"
-#include "snapshot/backup/backup_reader.h"
 #include "state/state.h"
 #include "tests/support/archive_log.h"
 #include "tests/support/memory_store.h"

@@ -6,10 +6,10 @@
 #include <cstring>
 #include <filesystem>
 
+#include "backup/backup_reader.h"
 #include "base/checksum.h"
 #include "io/asio/loop.h"
 #include "snapshot/archive_reader.h"
-#include "snapshot/backup/backup_reader.h"
 #include "tests/support/archive_log.h"
 #include "wal/create.h"
 #include "wal/offline.h"
@@ -184,16 +184,16 @@ TEST_F(LargeOffsetsTest, ReadsArchivePastFourGiBInBackup) {
 
     const std::string path = dir + "/save";
     constexpr uint64_t kBeforeBytes = kFourGiB + 512;
-    write_at(path, 0, snapshot::make_tar_header("before", kBeforeBytes, 0));
-    uint64_t at = snapshot::kTarBlockBytes + kBeforeBytes;
-    write_at(path, at, snapshot::make_tar_header(info->name(), archive.size(), 0));
-    at += snapshot::kTarBlockBytes;
+    write_at(path, 0, backup::make_tar_header("before", kBeforeBytes, 0));
+    uint64_t at = backup::kTarBlockBytes + kBeforeBytes;
+    write_at(path, at, backup::make_tar_header(info->name(), archive.size(), 0));
+    at += backup::kTarBlockBytes;
     write_at(path, at, as_bytes(archive));
-    at += archive.size() + snapshot::tar_padding(archive.size());
-    write_at(path, at + snapshot::kTarEndBytes - 1, std::vector<std::byte>(1));
+    at += archive.size() + backup::tar_padding(archive.size());
+    write_at(path, at + backup::kTarEndBytes - 1, std::vector<std::byte>(1));
     EXPECT_LT(bytes_on_disk(), 2 * archive.size() + (1u << 20));
 
-    auto tar = snapshot::TarFiles::open(files(), path, [](std::string_view) { return snapshot::kTarFileBytesMax; });
+    auto tar = backup::TarFiles::open(files(), path, [](std::string_view) { return backup::kTarFileBytesMax; });
     ASSERT_TRUE(tar) << tar.error().message;
     EXPECT_EQ((*tar)->sizes().at("before"), kBeforeBytes);
     auto verified = snapshot::verify_archive(**tar, path, info->name());

@@ -4,7 +4,6 @@ raftd_add_unit_tests(snapshot core BATCH_SIZE 20
         address_hints_test.cpp
         archive_compression_test.cpp
         archive_test.cpp
-        backup_reader_test.cpp
         boots_test.cpp
         chunk_verifier_test.cpp
         cleaning_property_test.cpp
@@ -15,8 +14,6 @@ raftd_add_unit_tests(snapshot core BATCH_SIZE 20
         fetched_file_test.cpp
         field_validation_test.cpp
         forged_archive_test.cpp
-        kept_restore_test.cpp
-        restore_test.cpp
         snapshot_dir_test.cpp
         store_test.cpp
         topic_archive_test.cpp

@@ -10,4 +10,4 @@ raftd_add_unit_tests(state core
         state_test.cpp
         topic_state_test.cpp
         topic_table_test.cpp
-    LINK raftd_state raftd_snapshot raftd_sim_world)
+    LINK raftd_state raftd_backup_format raftd_sim_world)

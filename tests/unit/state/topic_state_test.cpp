@@ -1,6 +1,6 @@
 // Tests topics in the replicated state and in a point-in-time restore. A position that is lost when the state is saved
 // or restored would be assigned a second time.
-#include "snapshot/backup/restore.h"
+#include "backup/restore.h"
 #include "state/state_format.h"
 #include "tests/support/backup_source.h"
 #include "tests/support/faulty_files.h"
@@ -193,15 +193,16 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
     fakes::FaultyFiles files;
     files.create_dir("/member");
     cluster.write_snapshot(files, "/member");
-    const BackupReader backup = BackupReader::open_directory(files, "/member").value();
+    const backup::BackupReader backup = backup::BackupReader::open_directory(files, "/member").value();
     for (const auto& [lsn, then] : expected) {
         SCOPED_TRACE(lsn);
-        const RestorePlan plan{.cluster_id = {7, 8},
-                               .cluster_name = "other",
-                               .members = {{NodeId{7}, "m1", "h:1", "h:2", {5, 6}, false, 0}},
-                               .restore_point = find_restore_point(backup, {RestoreTarget::By::lsn, lsn}).value()};
+        const backup::RestorePlan plan{
+            .cluster_id = {7, 8},
+            .cluster_name = "other",
+            .members = {{NodeId{7}, "m1", "h:1", "h:2", {5, 6}, false, 0}},
+            .restore_point = backup::find_restore_point(backup, {backup::RestoreTarget::By::lsn, lsn}).value()};
         const std::string dir = "/restored" + std::to_string(lsn);
-        const RestoreResult result = restore_data_dir(files, dir, backup, plan, NodeId{7}).value();
+        const backup::RestoreResult result = backup::restore_data_dir(files, dir, backup, plan, NodeId{7}).value();
         const auto restored = state::State::load(
             cluster.limits, StateFile::open(files, dir + "/snapshot", result.snapshot.state).value());
         ASSERT_TRUE(restored) << restored.error().message;
@@ -233,14 +234,15 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachTime) {
     fakes::FaultyFiles files;
     files.create_dir("/member");
     cluster.write_snapshot(files, "/member");
-    const BackupReader backup = BackupReader::open_directory(files, "/member").value();
+    const backup::BackupReader backup = backup::BackupReader::open_directory(files, "/member").value();
     for (const auto& [ms, then] : expected) {
-        const RestorePlan plan{.cluster_id = {7, 8},
-                               .cluster_name = "other",
-                               .members = {{NodeId{7}, "m1", "h:1", "h:2", {5, 6}, false, 0}},
-                               .restore_point = find_restore_point(backup, {RestoreTarget::By::time_ms, ms}).value()};
+        const backup::RestorePlan plan{
+            .cluster_id = {7, 8},
+            .cluster_name = "other",
+            .members = {{NodeId{7}, "m1", "h:1", "h:2", {5, 6}, false, 0}},
+            .restore_point = backup::find_restore_point(backup, {backup::RestoreTarget::By::time_ms, ms}).value()};
         const std::string dir = "/restored" + std::to_string(ms);
-        const RestoreResult result = restore_data_dir(files, dir, backup, plan, NodeId{7}).value();
+        const backup::RestoreResult result = backup::restore_data_dir(files, dir, backup, plan, NodeId{7}).value();
         const auto restored = state::State::load(
             cluster.limits, StateFile::open(files, dir + "/snapshot", result.snapshot.state).value());
         ASSERT_TRUE(restored) << restored.error().message;

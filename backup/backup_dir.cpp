@@ -1,0 +1,321 @@
+#include "backup/backup_dir.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+
+#include "base/checksum.h"
+#include "base/features.h"
+#include "base/format.h"
+#include "base/shell_quote.h"
+#include "base/uuid.h"
+#include "io/staging_dir.h"
+#include "snapshot/file_names.h"
+#include "wal/format.h"
+
+namespace raftd::backup {
+namespace {
+
+constexpr const char* kLabelName = "BACKUP";
+constexpr std::string_view kLabelMagic = "raftd backup directory ", kLabelStart = "raftd backup directory 2\ncluster ";
+constexpr uint64_t kLabelBytesMax = 4096;
+constexpr size_t kLabelIdDigits = 32;
+
+std::string encode_label(const BackupLabel& label) {
+    return fmt::format("{}{}\ntls {}\n", kLabelStart, label.cluster_id, label.has_tls ? "on" : "off");
+}
+
+/// Returns true if `name` shows that a directory without a label belongs to a cluster, a member or an unpacked backup.
+/// A save must not replace or remove the files of such a directory.
+bool is_raftd_file_name(std::string_view name) {
+    return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) || name == "identity.toml" ||
+           name == "raftd.toml" || name == "cluster.toml";
+}
+
+bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& name) {
+    const io::ScopedFile file(files, dir + "/" + name, io::OpenMode::read);
+    return file || (file.error() != ENOENT && file.error() != ENOTDIR);
+}
+
+}  // namespace
+
+Error invalid_download_error(const std::string& name) {
+    return error(Errc::damaged, "the member sent an unexpected or corrupt backup file: " + name.substr(0, 100),
+                 "use --member to save the backup from another member");
+}
+
+Error empty_log_error() {
+    return error(Errc::not_found, "cannot save a backup because the log is empty", "raftctl append");
+}
+
+Result<snapshot::SnapshotManifest> parse_downloaded_manifest(std::string_view current, const std::string& name,
+                                                             std::string_view text) {
+    if (current != name + " " + to_hex(checksum(as_bytes(text))) + "\n") return invalid_download_error(name);
+    return snapshot::parse_snapshot_manifest(text);
+}
+
+Result<void> check_backup_continues(const std::string& location, const snapshot::SnapshotManifest& previous,
+                                    const snapshot::SnapshotManifest& next) {
+    const LogPoint &old_end = previous.at, &new_end = next.at;
+    if (new_end.index < old_end.index)
+        return error(
+            Errc::conflict,
+            fmt::format("{} contains a newer backup: it ends at entry {} (LSN {}), but the member's "
+                        "snapshot ends at entry {} (LSN {})",
+                        location, old_end.index, raw(old_end.lsn_next) - 1, new_end.index, raw(new_end.lsn_next) - 1),
+            kOtherBackupHint);
+    // All members end their archives at the same entries (H13), so the previous backup ends at an archive
+    // boundary of the new snapshot, unless that part of the log has been trimmed or cleaned.
+    const snapshot::ArchiveInfo* archive = snapshot::find_archive(next.archives, old_end.index + 1);
+    const bool is_continued = new_end.index == old_end.index ? new_end == old_end && next.state == previous.state
+                                                             : archive == nullptr || archive->before == old_end;
+    const bool is_later = new_end.term >= old_end.term && new_end.lsn_next >= old_end.lsn_next;
+    if (!is_continued || !is_later || next.genesis_hash != previous.genesis_hash)
+        return error(
+            Errc::conflict,
+            fmt::format("{} contains a backup of a different history: the cluster ID is the same, but the data "
+                        "up to entry {} differs",
+                        location, old_end.index),
+            kOtherBackupHint);
+    if (next.cleaning.finished >= previous.cleaning.finished) return {};
+    return error(Errc::unavailable,
+                 fmt::format("the backup in {} has finished round {} of cleaning, but the member only round {}",
+                             location, previous.cleaning.finished, next.cleaning.finished),
+                 "use --member to save the backup from another member, or try again later");
+}
+
+bool is_backup_dir(io::Files& files, const std::string& path) {
+    int err = 0;
+    const std::vector<std::string> names = files.list(path, err);
+    return std::ranges::find(names, kLabelName) != names.end();
+}
+
+Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) {
+    const std::string path = dir + "/" + kLabelName;
+    std::string text;
+    if (const int err = io::read_file(files, path, kLabelBytesMax, text).error; err != 0)
+        return io::file_error("read", path, err);
+    if (text.starts_with(kLabelStart)) {
+        BackupLabel label{text.substr(kLabelStart.size(), kLabelIdDigits), text.ends_with("on\n")};
+        if (encode_label(label) == text) return label;
+    } else if (text.starts_with(kLabelMagic)) {
+        const int format = std::atoi(text.c_str() + kLabelMagic.size());
+        if (format == 1) return too_old_error("the backup in " + dir);
+        if (format > 2)
+            return error(Errc::too_new, dir + " was written by a newer version of raftctl", "upgrade raftctl");
+    }
+    return error(Errc::damaged, path + " is corrupt or does not belong to a backup",
+                 "copy BACKUP from another backup directory of the same cluster, or save to a new directory");
+}
+
+Result<BackupReader> open_backup_dir(io::Files& files, const std::string& dir) {
+    TRY(label, read_backup_label(files, dir));
+    if (!has_dir_entry(files, dir, "CURRENT"))
+        return error(Errc::not_found, dir + " does not contain a complete backup: CURRENT is missing",
+                     "raftctl snapshot save --into " + shell_quote(dir));
+    TRY(backup, BackupReader::open_directory(files, dir));
+    if (label.cluster_id != to_hex(backup.snapshot().cluster_id))
+        return error(Errc::damaged, dir + ": BACKUP and CURRENT belong to different clusters");
+    std::vector<std::string> names{backup.snapshot().state.name};
+    for (size_t i = 0; i < backup.snapshot().file_count(); ++i) names.push_back(backup.snapshot().file(i).name());
+    for (const std::string& name : names)
+        if (!has_dir_entry(files, dir, name))
+            return error(Errc::damaged, fmt::format("{}: {} is listed in the manifest but is missing", dir, name));
+    return backup;
+}
+
+BackupDirWriter::~BackupDirWriter() {
+    if (file_ != io::kNoFile) files_.close(file_);
+    if (has_temp_file_) files_.remove(temp_path());
+}
+
+Result<void> BackupDirWriter::check_ownership(const std::optional<ClusterId>& cluster_id) {
+    int err = 0;
+    const std::vector<std::string> names = files_.list(dir_, err);
+    if (err != 0) return io::file_error("list", dir_, err);
+    const bool has_label = std::ranges::find(names, kLabelName) != names.end();
+    for (const std::string& name : names)
+        if (!has_label && is_raftd_file_name(name))
+            return error(Errc::conflict, fmt::format("{} is not a backup directory: it contains {}", dir_, name),
+                         kOtherBackupHint);
+    if (!has_label) return {};
+    TRY(label, read_backup_label(files_, dir_));
+    label_ = std::move(label);
+    return cluster_id ? check_cluster(*cluster_id) : Result<void>();
+}
+
+Result<void> BackupDirWriter::check_cluster(const ClusterId& cluster_id) const {
+    if (!label_ || label_->cluster_id == to_hex(cluster_id)) return {};
+    return error(Errc::conflict,
+                 fmt::format("{} contains a backup of another cluster: its ID is {}, but this cluster's ID is {}", dir_,
+                             label_->cluster_id, to_hex(cluster_id)),
+                 kOtherBackupHint);
+}
+
+Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
+                                   const std::function<bool()>& should_continue) {
+    TRY_VOID(check_ownership(cluster_id));
+    if (has_dir_entry(files_, dir_, "CURRENT")) {
+        auto current = snapshot::read_current(files_, dir_);
+        // Without the previous manifest, it is impossible to tell whether the save would replace a newer backup.
+        if (!current && current.error().code == Errc::damaged)
+            return wrap_error(current.error(), Errc::damaged, current.error().message,
+                              fmt::format("to replace the corrupt backup and reuse its valid archives, delete {} "
+                                          "and save again",
+                                          shell_quote(dir_ + "/CURRENT")));
+        if (!current) return current.error();
+        previous_ = std::move(current->snapshot);
+        genesis_index_ = current->genesis.at.index;
+    }
+    int err = 0;
+    for (const std::string& name : files_.list(dir_, err)) {
+        if (!snapshot::is_archive_name(name)) continue;
+        if (!should_continue()) return error(Errc::failed, "interrupted");
+        if (auto archive = snapshot::verify_archive(files_, dir_, name))
+            archives_.emplace(name, *archive);
+        else
+            corruptions_.push_back(archive.error().message);
+    }
+    if (err != 0) return io::file_error("list", dir_, err);
+    return {};
+}
+
+Result<void> BackupDirWriter::begin_file(std::string_view name, uint64_t bytes) {
+    name_ = name;
+    size_ = bytes;
+    offset_ = 0;
+    text_.clear();
+    if (bytes > snapshot::backup_file_bytes_max(name)) return invalid_download_error(name_);
+    if (!snapshot::is_archive_name(name) && !snapshot::is_state_file_name(name)) return {};
+    if (!manifest_ || !manifest_->needs_file(name)) return invalid_download_error(name_);
+    files_.remove(temp_path());  // A killed save may have left the file behind.
+    int err = 0;
+    file_ = files_.open(temp_path(), io::OpenMode::create_new, err);
+    if (file_ == io::kNoFile) return io::file_error("create", temp_path(), err);
+    has_temp_file_ = true;
+    return {};
+}
+
+Result<void> BackupDirWriter::write(ByteView bytes) {
+    if (has_temp_file_) {
+        const io::FileResult result = files_.write(file_, offset_, bytes);
+        if (result.error != 0 || result.bytes != bytes.size())
+            return io::file_error("write", temp_path(), result.error != 0 ? result.error : ENOSPC);
+    } else {
+        text_ += as_text(bytes);
+    }
+    offset_ += bytes.size();
+    if (offset_ < size_) return {};
+    if (has_temp_file_) return accept_data_file();
+    if (name_ != "CURRENT") return manifest_ ? accept_genesis() : accept_manifest();
+    current_line_ = text_;
+    return {};
+}
+
+/// Fails without evidence that the cluster existed at the end of the previous backup. A trim can have removed the entry
+/// that check_backup_continues() compares, and the save would then delete the only copy of another history.
+Result<void> BackupDirWriter::check_not_created_again() const {
+    const LogPoint& old_end = previous_->at;
+    if (old_end.index == genesis_index_ || old_end == manifest_->at) return {};
+    const auto is_as_old = [&](const LogPoint& point) {
+        return point.index > genesis_index_ && point.index <= old_end.index &&
+               point.timestamp_ms <= old_end.timestamp_ms;
+    };
+    for (size_t i = 0; i < manifest_->file_count(); ++i)
+        if (is_as_old(manifest_->file(i).before) || is_as_old(manifest_->file(i).end)) return {};
+    if (checks_.was_running_at(old_end.timestamp_ms)) return {};
+    return error(Errc::conflict,
+                 fmt::format("cannot confirm that {} contains a backup of this history: the log no longer has that "
+                             "backup's end, and no member is known to have been running since",
+                             dir_),
+                 fmt::format("retry if a member was unreachable or the save was interrupted; if the cluster was "
+                             "created again, choose a new directory; otherwise delete {} and save again, which "
+                             "replaces the backup",
+                             shell_quote(dir_ + "/CURRENT")));
+}
+
+/// Decides whether the save may proceed. The manifest is the first file, so nothing has been written yet.
+Result<void> BackupDirWriter::accept_manifest() {
+    TRY(manifest, parse_downloaded_manifest(current_line_, name_, text_));
+    manifest_ = std::move(manifest);
+    TRY_VOID(check_cluster(manifest_->cluster_id));
+    if (previous_) TRY_VOID(check_backup_continues(dir_, *previous_, *manifest_));
+    if (previous_) TRY_VOID(check_not_created_again());
+    uint64_t bytes = text_.size() + manifest_->state.bytes;
+    for (size_t i = 0; i < manifest_->file_count(); ++i)
+        if (!has_file(manifest_->file(i).name())) bytes += manifest_->file(i).file_bytes;
+    TRY_VOID(checks_.check_space(bytes));
+    // The label must be durable before any snapshot file, or the next save would refuse the directory.
+    const BackupLabel label{to_hex(manifest_->cluster_id), has_tls_};
+    return label == label_ ? Result<void>() : write_small_file(kLabelName, encode_label(label));
+}
+
+Result<void> BackupDirWriter::accept_genesis() {
+    if (name_ != manifest_->genesis_name || checksum(as_bytes(text_)) != manifest_->genesis_hash)
+        return invalid_download_error(name_);
+    TRY(genesis, snapshot::parse_genesis(text_));
+    if (genesis.cluster_id != manifest_->cluster_id || name_ == manifest_->name()) return invalid_download_error(name_);
+    if (!previous_ || previous_->genesis_name != name_) TRY_VOID(write_small_file(name_, text_));
+    has_genesis_ = true;
+    return {};
+}
+
+/// Syncs and verifies the downloaded archive or state file, and then gives the file its final name. If the
+/// previous backup uses that name, the new file has the same content.
+Result<void> BackupDirWriter::accept_data_file() {
+    int err = files_.sync(file_).error;
+    files_.close(std::exchange(file_, io::kNoFile));
+    if (err != 0) return io::file_error("sync", temp_path(), err);
+    std::optional<snapshot::ArchiveInfo> archive;
+    if (name_ == manifest_->state.name) {
+        snapshot::StateFileInfo info = manifest_->state;
+        info.name += ".tmp";
+        TRY(state, snapshot::StateFile::open(files_, dir_, info));
+        if (state.at() != manifest_->at) return invalid_download_error(name_);
+    } else {
+        TRY(reader, snapshot::ArchiveReader::open(files_, temp_path()));
+        if (reader.info().name() != name_) return invalid_download_error(name_);
+        TRY_VOID(reader.verify());
+        archive = reader.info();
+    }
+    err = files_.rename(temp_path(), dir_ + "/" + name_).error;
+    if (err != 0) return io::file_error("rename", temp_path(), err);
+    has_temp_file_ = false;
+    written_bytes_ += size_;
+    if (archive) {
+        archives_.emplace(name_, *archive);
+        ++fetched_archives_;
+    } else {
+        has_state_ = true;
+    }
+    return {};
+}
+
+Result<void> BackupDirWriter::write_small_file(const std::string& name, const std::string& text) {
+    written_bytes_ += text.size();
+    return io::write_text_file(files_, dir_, name.c_str(), text);
+}
+
+Result<void> BackupDirWriter::finish() {
+    if (!has_genesis_ || !has_state_) return error(Errc::damaged, "the member did not send all backup files");
+    // 1. Record the sizes of the local archives. Another member may have compressed them differently.
+    for (size_t i = 0; i < manifest_->file_count(); ++i) {
+        snapshot::ArchiveInfo& archive = manifest_->file(i);
+        const auto local = archives_.find(archive.name());
+        if (local == archives_.end() || local->second != archive) return invalid_download_error(archive.name());
+        archive.file_bytes = local->second.file_bytes;
+    }
+    // 2. Never change the manifest that CURRENT references, because CURRENT contains the manifest's hash.
+    if (previous_ && previous_->name() == manifest_->name() &&
+        snapshot::encode_snapshot_manifest(*previous_) != snapshot::encode_snapshot_manifest(*manifest_))
+        ++manifest_->revision;
+    // 3. Durable: publish() syncs the directory both before and after it renames CURRENT.
+    TRY_VOID(snapshot::publish(files_, dir_, *manifest_));
+    written_bytes_ += snapshot::encode_snapshot_manifest(*manifest_).size() + current_line_.size();
+    // 4. Remove the obsolete files. If a crash undoes a removal, the next save repeats the removal.
+    TRY(current, snapshot::read_current(files_, dir_));
+    TRY_VOID(snapshot::remove_leftovers(files_, dir_, current));
+    return {};
+}
+
+}  // namespace raftd::backup

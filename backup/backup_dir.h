@@ -1,0 +1,132 @@
+// Reads and updates a backup directory, which `raftctl snapshot save --into` maintains. The directory holds the
+// files of one snapshot under their original names, plus the files BACKUP and LOCK (docs/internals/formats.md).
+//
+// A save adds the missing files and then renames CURRENT, so the directory contains the previous backup or the
+// new backup at every moment. File access is blocking and goes through io::Files, so tests can simulate a power
+// loss at any call. See docs/decisions/0031-incremental-backups.md for the design.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "backup/backup_reader.h"
+#include "client/backup_fetcher.h"
+
+namespace raftd::backup {
+
+// --- The checks that a save to a bucket shares.
+
+inline constexpr const char* kOtherBackupHint = "choose a new or empty directory or S3 prefix for this backup";
+/// Returns the error for the unexpected or corrupt file `name` from a member.
+Error invalid_download_error(const std::string& name);
+/// Returns the error for a cluster that has no snapshot, because nothing has been appended.
+Error empty_log_error();
+/// Parses the manifest `name` that a member has sent with the CURRENT file `current`. Errors: damaged, too_new.
+Result<snapshot::SnapshotManifest> parse_downloaded_manifest(std::string_view current, const std::string& name,
+                                                             std::string_view text);
+/// Checks that `next` is the snapshot `previous`, which is stored in `location`, or a later snapshot of the same log.
+/// Errors: conflict; unavailable if `next` has finished fewer rounds of cleaning, and could bring back erased records.
+Result<void> check_backup_continues(const std::string& location, const snapshot::SnapshotManifest& previous,
+                                    const snapshot::SnapshotManifest& next);
+
+// --- Backup directories.
+
+/// The content of the file BACKUP, which distinguishes a backup directory from a member's snapshot directory.
+struct BackupLabel {
+    std::string cluster_id;  // The ID has 32 hex digits.
+    bool has_tls = false;
+    bool operator==(const BackupLabel&) const = default;
+};
+
+/// Returns true if `path` is a directory that contains the file BACKUP.
+bool is_backup_dir(io::Files& files, const std::string& path);
+/// Reads the file BACKUP in `dir`. Errors: damaged, too_new, io.
+Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir);
+/// Opens the backup in `dir` and checks that all of its files exist. Ignores the files that an interrupted save
+/// left behind. Errors: not_found if no save has completed; damaged; too_new; io.
+Result<BackupReader> open_backup_dir(io::Files& files, const std::string& dir);
+
+/// Updates a backup directory to the snapshot that a member sends. The caller must hold the write lock from
+/// before open() until after finish(). After an error, the previous backup is still usable, and the next save
+/// reuses the archives that were completed.
+class BackupDirWriter final : public client::BackupSink {
+public:
+    /// What the writer asks its caller before it writes anything.
+    struct Checks {
+        /// Receives the number of bytes to download, and can cancel the save by returning an error.
+        std::function<Result<void>(uint64_t bytes)> check_space;
+        /// See BackupOrigin::was_running_at(). Called only if the snapshot has nothing as old as the previous backup.
+        std::function<bool(LogTime time)> was_running_at;
+    };
+
+    /// Creates a writer for the existing directory `dir`.
+    BackupDirWriter(io::Files& files, std::string dir, Checks checks)
+        : files_(files), dir_(std::move(dir)), checks_(std::move(checks)) {}
+    /// Removes the partially downloaded file, if any.
+    ~BackupDirWriter() override;
+    BackupDirWriter(const BackupDirWriter&) = delete;
+    BackupDirWriter& operator=(const BackupDirWriter&) = delete;
+
+    /// Checks that the directory has no files of raftd other than a backup, of the cluster `cluster_id` if that is
+    /// known. Modifies nothing and needs no lock. Errors: conflict; damaged and too_new for the file BACKUP; io.
+    Result<void> check_ownership(const std::optional<ClusterId>& cluster_id);
+    /// Reads the previous backup and verifies every archive in the directory. Modifies nothing. Call before the
+    /// backup begins on the member, which would abort an idle backup. Errors: failed if `should_continue` returns
+    /// false; damaged if the previous manifests are corrupt; any error of check_ownership().
+    Result<void> open(const std::optional<ClusterId>& cluster_id, const std::function<bool()>& should_continue);
+    /// Returns the last round of cleaning that the previous backup has finished. Requires open().
+    uint64_t finished_round() const { return previous_ ? previous_->cleaning.finished : 0; }
+    /// Records whether the cluster uses TLS. Must be called before begin_file().
+    void record_tls(bool has_tls) { has_tls_ = has_tls; }
+
+    bool has_file(const std::string& name) const override { return archives_.contains(name); }
+    Result<void> begin_file(std::string_view name, uint64_t bytes) override;
+    /// Appends `bytes` to the current file. Fails with conflict, before modifying the directory, if the manifest
+    /// may belong to another cluster or history or is older than the previous backup. Other errors: damaged if the
+    /// member sent an invalid file; too_new; io.
+    Result<void> write(ByteView bytes) override;
+    /// Durably switches to the new backup, and then removes the files that are no longer needed. Errors: damaged
+    /// if the member did not send all files; io.
+    Result<void> finish();
+
+    /// Returns the reason why each archive that open() rejected is unusable.
+    const std::vector<std::string>& corruptions() const { return corruptions_; }
+    uint64_t fetched_archives() const { return fetched_archives_; }
+    /// Returns the total size of the files that were written.
+    uint64_t written_bytes() const { return written_bytes_; }
+
+private:
+    Result<void> check_cluster(const ClusterId& cluster_id) const;
+    Result<void> check_not_created_again() const;
+    Result<void> accept_manifest();
+    Result<void> accept_genesis();
+    Result<void> accept_data_file();
+    Result<void> write_small_file(const std::string& name, const std::string& text);
+    std::string temp_path() const { return dir_ + "/" + name_ + ".tmp"; }
+
+    io::Files& files_;
+    std::string dir_;
+    Checks checks_;
+    std::optional<BackupLabel> label_;
+    std::optional<snapshot::SnapshotManifest> previous_, manifest_;
+    Index genesis_index_{};  // of the previous backup
+    /// This maps the names of the directory's verified archives to their descriptions.
+    std::map<std::string, snapshot::ArchiveInfo> archives_;
+    std::vector<std::string> corruptions_;
+    bool has_tls_ = false, has_genesis_ = false, has_state_ = false;
+    uint64_t fetched_archives_ = 0, written_bytes_ = 0;
+
+    // The file that is being received. CURRENT and the manifests are collected in `text_`, and all other files
+    // are written to temp_path().
+    std::string name_, text_;
+    uint64_t size_ = 0, offset_ = 0;
+    io::FileId file_ = io::kNoFile;
+    bool has_temp_file_ = false;
+    std::string current_line_;  // This is the content of the member's file CURRENT.
+};
+
+}  // namespace raftd::backup

@@ -1,0 +1,191 @@
+#include "backup/bucket_checker.h"
+
+#include <algorithm>
+
+#include "base/format.h"
+#include "snapshot/archive.h"
+
+namespace raftd::backup {
+
+Result<BucketCatalog> BucketChecker::load(uint64_t history) {
+    history_ = history;
+    TRY(catalog, BucketCatalog::load(bucket_, history, keep_up_));
+    catalog.mark_corrupt(lost_);
+    return catalog;
+}
+
+// Nothing here calls `keep_up_`, because the log would then grow beyond the listing.
+Result<LogPoint> BucketChecker::adopt(const BucketCatalog& catalog, const SavedSnapshot& snapshot) {
+    TRY(log, BucketCatalog(bucket_, history_).list_log(snapshot.object.after));
+    std::erase_if(log, [&](const BackupObject& object) { return lost_.contains(object.info.name); });
+    std::vector<const BackupObject*> objects = follow_log(log, snapshot.object.after);
+    LogPoint end = snapshot.current.snapshot->at;
+    // The writer of the last object may have been killed before it could read that object back.
+    for (; !objects.empty(); objects.pop_back()) {
+        TRY(contents, fetch_objects(bucket_, std::array{objects.back()}));
+        const auto entries = contents.front() ? decompress_entries(*objects.back(), *contents.front()) : std::nullopt;
+        if (!entries) continue;
+        for (EntryCursor cursor(as_bytes(*entries)); const EntryHeader* header = cursor.next();)
+            end = point_after(*header);
+        break;
+    }
+    if (end.index < snapshot.object.last || catalog.find_missing(snapshot.manifest.parts) != nullptr) {
+        point_.reset();
+        return end;
+    }
+    Point point{PointEvidence(end), snapshot.manifest.parts, snapshot.object.after};
+    point.needed.push_back(snapshot.object);
+    for (const BackupObject* object : objects) point.needed.push_back(*object);
+    std::ranges::sort(point.needed, NameOrder());
+    TRY_VOID(check(point));
+    point_ = std::move(point);
+    return end;
+}
+
+Result<void> BucketChecker::check() {
+    if (point_) return check(*point_);
+    return check_listing(BackupObject::Kind::part, Index{}, {});  // Another cluster may be saving its first snapshot.
+}
+
+Result<void> BucketChecker::check(Point& point) {
+    const Instant started_at = clock_.now();
+    std::vector<Index> log_starts;
+    for (const BackupObject& object : point.needed) {
+        if (lost_.contains(object.info.name)) return lost_object_error(bucket_, object);
+        if (object.kind == BackupObject::Kind::log) log_starts.push_back(object.after);
+    }
+    const Index log_start = log_starts.size() > kListedLogMax ? *(log_starts.end() - kListedLogMax) : point.log_start;
+    TRY_VOID(check_listing(BackupObject::Kind::manifest, Index{}, point.needed));
+    TRY_VOID(check_listing(BackupObject::Kind::part, Index{}, point.needed));
+    TRY_VOID(check_listing(BackupObject::Kind::log, log_start, point.needed));
+    TRY_VOID(read_sample(point.needed));
+    point.evidence.checked_at_ = started_at;
+    return {};
+}
+
+/// Requires that the listing has no backup of another cluster, and has the objects of `kind` in `needed`. For the log,
+/// only the objects that end after the entry `after` count. Of a longer listing, checks only the first kListedMax.
+Result<void> BucketChecker::check_listing(BackupObject::Kind kind, Index after, std::span<const BackupObject> needed) {
+    TRY(listed, BucketCatalog(bucket_, history_).list(kind, after, Index{UINT64_MAX}, kListedMax));
+    for (const BackupObject& object : needed) {
+        const bool is_in_range = object.kind == kind && (kind != BackupObject::Kind::log || object.last > after);
+        if (!is_in_range || is_listed(listed, object)) continue;
+        if (listed.size() < kListedMax) return lost_object_error(bucket_, object);
+        if (NameOrder()(listed.back(), object)) break;
+        return read(std::array{&object});  // A server that does not sort its listing may list the object later.
+    }
+    return {};
+}
+
+Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed) {
+    const auto is_always_read = [](const BackupObject& object) {
+        if (object.kind == BackupObject::Kind::log || object.info.bytes > kSmallObjectBytes) return false;
+        return object.kind == BackupObject::Kind::manifest || !snapshot::is_archive_name(object.file());
+    };
+    std::vector<const BackupObject*> chosen, others;
+    for (const BackupObject& object : needed) {
+        if (is_always_read(object))
+            chosen.push_back(&object);
+        else
+            others.push_back(&object);
+    }
+    // The rotation runs backward, because it would never reach the end of a log that grows faster than it is read.
+    std::ranges::reverse(others);
+    const auto was_read = [&](const BackupObject* object) { return object->info.name >= rotation_name_; };
+    std::rotate(others.begin(), std::ranges::partition_point(others, was_read), others.end());
+    others.resize(std::min<size_t>(others.size(), kRotationObjects));
+    rotation_credit_ = std::min<int64_t>(rotation_credit_, 0) + kRotationBytes;
+    std::string last_name = rotation_name_;
+    for (const BackupObject* object : others) {
+        if (rotation_credit_ <= 0) break;
+        rotation_credit_ -= static_cast<int64_t>(object->info.bytes);
+        last_name = object->info.name;
+        chosen.push_back(object);
+    }
+    TRY_VOID(read(chosen));
+    rotation_name_ = std::move(last_name);
+    return {};
+}
+
+Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
+    TRY_VOID(bucket_.put(objects));
+    std::vector<ObjectInfo> infos;
+    for (const Bucket::Upload& object : objects) infos.push_back({object.name, object.content.size()});
+    TRY(contents, bucket_.get(infos));
+    for (size_t i = 0; i < objects.size(); ++i) {
+        if (contents[i] != objects[i].content)
+            return error(Errc::unavailable,
+                         fmt::format("the server has accepted {}/{}, but returns {} for it", bucket_.location(),
+                                     objects[i].name, contents[i] ? "other content" : "nothing"),
+                         "check AWS_ENDPOINT_URL, and any proxy in front of the server");
+        lost_.erase(objects[i].name);
+    }
+    return {};
+}
+
+Result<void> BucketChecker::store_log(const BackupObject& object, std::string content, const LogPoint& end) {
+    const Bucket::Upload upload{object.info.name, std::move(content)};
+    TRY_VOID(store({&upload, 1}));
+    if (!point_ || point_->evidence.end_.index != object.after) return {};
+    point_->needed.insert(std::ranges::upper_bound(point_->needed, object, NameOrder()), object);
+    point_->evidence.end_ = end;
+    return {};
+}
+
+Result<void> BucketChecker::read(std::span<const BackupObject* const> objects) {
+    TRY(contents, fetch_objects(bucket_, objects));
+    Result<void> result;
+    for (size_t i = 0; i < objects.size(); ++i) {
+        const BackupObject& object = *objects[i];
+        if (contents[i]) {
+            lost_.erase(object.info.name);
+            continue;
+        }
+        if (object.kind != BackupObject::Kind::manifest) losses_ += lost_.insert(object.info.name).second;
+        result = lost_object_error(bucket_, object);
+    }
+    return result;
+}
+
+// If a part that all earlier snapshots need is corrupt, deleting those snapshots loses nothing. The cost is therefore
+// proportional to what has changed, and not to the size of the backup.
+Result<BaseEvidence> BucketChecker::read_base(BucketCatalog& catalog, const SavedSnapshot& base) {
+    std::vector<const BackupObject*> unread, shared;
+    for (const BackupObject& part : base.manifest.parts)
+        (part.after < base.object.after ? shared : unread).push_back(&part);
+    for (const BackupObject& manifest : catalog.manifests()) {
+        if (manifest.after >= base.object.after) break;
+        Result<SavedSnapshot> earlier = catalog.read_snapshot(manifest);
+        if (!earlier && earlier.error().code != Errc::damaged) return earlier.error();
+        if (!earlier) continue;
+        std::vector<BackupObject>& parts = earlier->manifest.parts;
+        std::ranges::sort(parts, NameOrder());
+        const auto is_shared = [&](const BackupObject* part) { return is_listed(parts, *part); };
+        const auto added = std::partition(shared.begin(), shared.end(), is_shared);
+        unread.insert(unread.end(), added, shared.end());
+        shared.erase(added, shared.end());
+        TRY_VOID(keep_up_());
+    }
+    TRY(log, find_completing_log(catalog, base.object));
+    if (!log) return lost_object_error(bucket_, base.object);
+    for (const BackupObject& object : *log) unread.push_back(&object);
+    constexpr size_t kObjectsPerRead = kTransferBytes / kPartBytes;
+    for (size_t i = 0; i < unread.size(); i += kObjectsPerRead) {
+        TRY_VOID(read(std::span(unread).subspan(i, std::min(kObjectsPerRead, unread.size() - i))));
+        TRY_VOID(keep_up_());
+    }
+    return BaseEvidence(base.object.after);
+}
+
+Result<std::optional<std::vector<BackupObject>>> BucketChecker::find_completing_log(BucketCatalog& catalog,
+                                                                                    const BackupObject& manifest) {
+    std::optional<std::vector<BackupObject>> needed(std::in_place);
+    if (manifest.last == manifest.after) return needed;
+    TRY(log, catalog.list_log(manifest.after, manifest.last));
+    std::erase_if(log, [&](const BackupObject& object) { return lost_.contains(object.info.name); });
+    for (const BackupObject* object : follow_log(log, manifest.after)) needed->push_back(*object);
+    if (needed->empty() || needed->back().last < manifest.last) needed.reset();
+    return needed;
+}
+
+}  // namespace raftd::backup

@@ -1,0 +1,643 @@
+#include "backup/bucket_saver.h"
+
+#include <algorithm>
+
+#include "backup/backup_dir.h"
+#include "base/check.h"
+#include "base/features.h"
+#include "base/format.h"
+#include "snapshot/file_names.h"
+#include "state/clock_history.h"
+
+namespace raftd::backup {
+namespace {
+
+constexpr Duration kGapReportTime = seconds(3600), kRetryDelay = seconds(2);
+// Maintenance lists the entire bucket, so its retries become rare, unless the backup cannot continue without it.
+constexpr Duration kRetryDelayMax = seconds(600), kUrgentRetryDelayMax = seconds(30);
+constexpr uint32_t kShorterLogsMax = 3;  // A deposed leader has a shorter log only for an election timeout.
+constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // The rest waits for the next round.
+
+uint64_t to_millis(Duration duration) { return static_cast<uint64_t>(duration.ns / 1'000'000); }
+
+Error replaced_cluster_error() {
+    return error(Errc::conflict, "another cluster has replaced the cluster that was being saved");
+}
+
+Error other_history_error(const Bucket& bucket, const std::string& reason) {
+    return error(Errc::conflict,
+                 fmt::format("{} contains a backup of a different history: {}", bucket.location(), reason),
+                 kOtherBackupHint);
+}
+
+}  // namespace
+
+pb::Request make_entries_request(Index after) {
+    pb::Request request;
+    request.mutable_read_entries()->set_after(raw(after));
+    request.mutable_read_entries()->set_feature_level(feature_level_max());
+    return request;
+}
+
+/// Uploads the files of one snapshot as they arrive from a member. Holds at most kTransferBytes of them.
+class BucketSaver::SnapshotUpload final : public client::BackupSink {
+public:
+    SnapshotUpload(BucketSaver& saver, const Contents& contents, const pb::BackupStarted& info)
+        : saver_(saver), contents_(contents), info_(info) {
+        if (contents.newest) previous_files_ = contents.newest->manifest.files();
+    }
+
+    bool has_file(const std::string& name) const override {
+        const auto file = previous_files_.find(name);
+        return snapshot::is_archive_name(name) && file != previous_files_.end() &&
+               contents_.catalog.find_missing(file->second) == nullptr;
+    }
+
+    Result<void> begin_file(std::string_view name, uint64_t bytes) override {
+        name_ = name;
+        remaining_ = bytes;
+        const bool is_expected = !snapshot_ || snapshot_->needs_file(name) || name == snapshot_->genesis_name;
+        if (!is_expected || bytes > snapshot::backup_file_bytes_max(name) || files_.contains(name_))
+            return invalid_download_error(name_);
+        fetched_archives_ += snapshot::is_archive_name(name);
+        return {};
+    }
+
+    Result<void> write(ByteView bytes) override {
+        if (name_ == "CURRENT") return {};
+        if (!snapshot_) manifest_text_ += as_text(bytes);
+        if (!snapshot_ && bytes.size() == remaining_) TRY_VOID(accept_manifest());
+        const uint64_t part_bytes = saver_.options_.part_bytes;
+        while (!bytes.empty()) {
+            if (part_.empty()) part_.reserve(std::min(part_bytes, remaining_));
+            const size_t count = std::min<size_t>(bytes.size(), part_bytes - part_.size());
+            part_ += as_text(bytes.first(count));
+            bytes = bytes.subspan(count);
+            remaining_ -= count;
+            if (remaining_ == 0 || part_.size() == part_bytes) TRY_VOID(end_part());
+        }
+        return {};
+    }
+
+    /// Uploads the remaining parts, and then the manifest. Returns the manifest's object.
+    Result<BackupObject> commit() {
+        TRY_VOID(upload_parts());
+        if (!snapshot_) return invalid_download_error("the manifest");
+        BucketManifest manifest{contents_.newest ? contents_.newest->object.info.name : "", saver_.origin_.has_tls()};
+        std::vector<std::string> names{snapshot_->name(), snapshot_->genesis_name, snapshot_->state.name};
+        for (size_t i = 0; i < snapshot_->file_count(); ++i) names.push_back(snapshot_->file(i).name());
+        for (const std::string& name : names) {
+            if (!files_.contains(name) && !has_file(name)) return invalid_download_error(name);
+            const std::span<const BackupObject> parts = files_.contains(name) ? files_[name] : previous_files_[name];
+            manifest.parts.insert(manifest.parts.end(), parts.begin(), parts.end());
+        }
+        Bucket::Upload upload{{}, manifest.encode()};
+        object_.set_content(upload.content);
+        upload.name = object_.info.name;
+        TRY_VOID(saver_.put({&upload, 1}));  // Durable: this upload is the commit point.
+        return object_;
+    }
+
+    uint64_t fetched_archives() const { return fetched_archives_; }
+
+private:
+    /// Decides whether the save may proceed, before anything is uploaded for it.
+    Result<void> accept_manifest() {
+        TRY(manifest, parse_downloaded_manifest(info_.current(), name_, std::exchange(manifest_text_, {})));
+        if (manifest.genesis_hash != saver_.member_.genesis()) return invalid_download_error(name_);
+        if (contents_.newest) {
+            TRY_VOID(check_backup_continues(saver_.bucket_.location(), *contents_.newest->current.snapshot, manifest));
+            if (saver_.is_overtaken_) TRY_VOID(saver_.mark_gap_unless_verified());
+        }
+        const LogPoint at = manifest.at;
+        object_ = {BackupObject::Kind::manifest, {}, at.index, at.index, at.lsn_next, raw(at.timestamp_ms), true,
+                   manifest.genesis_hash};
+        if (info_.has_complete_at()) {
+            object_.last = Index{info_.complete_at().index()};
+            object_.lsn_next = Lsn{info_.complete_at().lsn() + 1};
+            object_.time_ms = info_.complete_at().time_ms();
+        }
+        snapshot_ = std::move(manifest);
+        return saver_.prepare_log(at, object_.last);
+    }
+
+    /// Returns the earlier object for `part` from the newest manifest or from an interrupted save, or else nullptr.
+    /// Older copies may expire, because a file can return with a member that is less far in its round of cleaning.
+    const BackupObject* find_earlier(const BackupObject& part) const {
+        if (const auto file = previous_files_.find(name_); file != previous_files_.end())
+            for (const BackupObject& earlier : file->second)
+                if (earlier.hash() == part.hash()) return &earlier;
+        return contents_.catalog.find_copy(part, contents_.newest ? contents_.newest->object.after : Index{});
+    }
+
+    /// A lost part is uploaded under its earlier name, which also repairs the earlier snapshots.
+    Result<void> end_part() {
+        BackupObject part{.after = object_.after, .history = object_.history};
+        if (!snapshot_) return invalid_download_error(name_);
+        part.set_content(part_, name_);
+        if (const BackupObject* earlier = find_earlier(part)) part = *earlier;
+        files_[name_].push_back(part);
+        queued_bytes_ += part_.size();
+        // A listed part may be corrupt, for example if the save that uploaded it was killed before reading it back.
+        const bool is_in_bucket =
+            is_listed(contents_.catalog.parts(), part) && saver_.checker_.read(std::array{&std::as_const(part)});
+        if (!is_in_bucket) queued_.push_back({part.info.name, std::move(part_)});
+        part_.clear();
+        return queued_bytes_ + kPartBytes > kTransferBytes || queued_.size() >= kTransferObjects ? upload_parts()
+                                                                                                 : Result<void>();
+    }
+
+    Result<void> upload_parts() {
+        queued_bytes_ = 0;
+        if (!queued_.empty()) TRY_VOID(saver_.put(std::exchange(queued_, {})));
+        return saver_.keep_up();
+    }
+
+    BucketSaver& saver_;
+    const Contents& contents_;
+    const pb::BackupStarted& info_;
+    std::map<std::string_view, std::span<const BackupObject>> previous_files_;
+    std::map<std::string, std::vector<BackupObject>> files_;  // These are the parts of each downloaded file.
+    std::optional<snapshot::SnapshotManifest> snapshot_;
+    BackupObject object_;  // This object stores the manifest.
+    std::string name_, manifest_text_, part_;
+    uint64_t remaining_ = 0;  // This many bytes of the file `name_` have not arrived yet.
+    std::vector<Bucket::Upload> queued_;
+    uint64_t queued_bytes_ = 0, fetched_archives_ = 0;
+};
+
+Result<BucketSaver::Summary> BucketSaver::save() {
+    TRY(contents, load());
+    TRY(index, origin_.take_snapshot());
+    if (index == Index{}) return empty_log_error();
+    TRY(summary, save_snapshot(contents, index));
+    TRY_VOID(delete_expired());
+    return summary;
+}
+
+Duration BucketSaver::follow() {
+    is_following_ = true;
+    const bool has_work = !is_log_still_empty();
+    if (has_work && !position_ && can_retry()) {
+        const Result<Contents> loaded = load();
+        record(Task::check, loaded ? Result<void>() : loaded.error());
+        if (!loaded) back_off();
+    }
+    advance_log();
+    if (has_work && can_retry() && is_maintenance_due()) maintain();
+    (void)check_and_report();  // There is no operation to abort.
+    return std::max(log_due_at_, clock_.now()) - clock_.now();
+}
+
+Result<void> BucketSaver::flush() {
+    if (!is_based()) return error(Errc::unavailable, "the save of a snapshot has not completed");
+    problems_.clear();  // The signal that precedes this call makes the running tasks fail.
+    check_due_at_ = {};
+    TRY_VOID(save_entries());
+    TRY_VOID(check_and_report());
+    return save_log_until(Index{member_.commit_index()});
+}
+
+/// Returns true if the bucket has a complete snapshot from which the log leads to `position_`.
+bool BucketSaver::is_based() const {
+    const std::optional<PointEvidence> evidence = checker_.evidence();
+    return evidence && evidence->end() == position_;
+}
+
+Duration BucketSaver::maintenance_interval() const {
+    return std::min(options_.snapshot_interval, options_.keep.value_or(Duration{INT64_MAX}) / 4);
+}
+
+bool BucketSaver::can_retry() const {
+    const Duration limit = needs_snapshot() ? kUrgentRetryDelayMax : kRetryDelayMax;
+    return clock_.now() >= failed_at_ + std::min({retry_delay_, limit, maintenance_interval()});
+}
+
+/// Keeps the bucket from being polled for a cluster that has nothing to save.
+bool BucketSaver::is_log_still_empty() {
+    if (!empty_at_) return false;
+    const Result<pb::LogEntries> member = origin_.read_entries(Index{UINT64_MAX});
+    if (!member || Index{member->commit_index()} != *empty_at_) empty_at_.reset();
+    return empty_at_.has_value();
+}
+
+bool BucketSaver::is_maintenance_due() const {
+    if (needs_snapshot()) return true;
+    // Until the log has reached the member's snapshot, saving that snapshot would leave a gap. But a log that cannot be
+    // uploaded must not hold up expiry, because the bucket may be full.
+    if (raw(position_->index) < member_.snapshot_index() && !problems_.contains(Task::log)) return false;
+    // Until the bucket has a manifest of a raised level, version 0.4.0 would restore entries that it may misread.
+    if (member_.snapshot_feature_level() > saved_feature_level_) return true;
+    return clock_.now() >= maintenance_due_at_ || log_bytes_ >= options_.snapshot_log_bytes;
+}
+
+/// Remembers the outcome of an attempt for the reports.
+void BucketSaver::record(Task task, const Result<void>& result) {
+    const auto previous = problems_.extract(task);
+    if (result) return;
+    const Error& failure = result.error();
+    problems_.emplace(task, failure);
+    if (!previous || previous.mapped().message != failure.message)
+        origin_.warn(failure.message + "; retrying" + (failure.hint.empty() ? "" : " (" + failure.hint + ")"));
+    const bool is_foreign = failure.code == Errc::conflict || failure.code == Errc::too_new;
+    const bool has_lost_point = task == Task::check && failure.code == Errc::damaged;
+    if (task != Task::report && (is_foreign || has_lost_point)) start_over();
+}
+
+void BucketSaver::back_off() {
+    failed_at_ = clock_.now();
+    retry_delay_ = std::clamp(retry_delay_ * 2, kRetryDelay / 2, kRetryDelayMax);
+}
+
+/// Forgets what the bucket has, which stops all writes and deletions until load() succeeds.
+void BucketSaver::start_over() {
+    position_.reset();
+    is_overtaken_ = false;
+    checker_.discard_evidence();
+}
+
+/// Lists the bucket, and continues from the end of its newest snapshot and log. That also replaces lost log objects.
+Result<BucketSaver::Contents> BucketSaver::load() {
+    for (;;) {
+        const uint64_t losses = checker_.losses();
+        Result<Contents> contents = try_load();
+        if (contents || checker_.losses() == losses) return contents;
+        origin_.warn(contents.error().message + "; saving again what the cluster still has");
+    }
+}
+
+Result<BucketSaver::Contents> BucketSaver::try_load() {
+    TRY(member, origin_.read_entries(Index{UINT64_MAX}));
+    if (position_ && member.genesis() != member_.genesis()) return replaced_cluster_error();
+    member_ = std::move(member);
+    TRY(catalog, checker_.load(member_.genesis()));
+    Contents contents{std::move(catalog)};
+    TRY_VOID(find_newest(contents));
+    if (!contents.newest) {
+        if (checker_.evidence()) start_over();  // The backup was deleted.
+        return contents;
+    }
+    saved_feature_level_ = contents.newest->current.snapshot->feature_level;
+    TRY(end, checker_.adopt(contents.catalog, *contents.newest));
+    check_due_at_ = clock_.now() + options_.check_interval;
+    // After a gap, the log in the bucket is ahead of the newest snapshot's until the next snapshot has been saved.
+    const bool is_after_gap = is_overtaken_ || contents.newest->object.after < log_start_;
+    if (position_ && end.index <= position_->index && is_after_gap) return contents;
+    log_start_ = contents.newest->object.after;
+    if (end == position_) return contents;
+    LogPoint compared = end;
+    const Result<pb::LogEntries> log = read_after(compared);
+    if (!log) {
+        start_over();  // The evidence may be for another history.
+        return log.error();
+    }
+    position_ = end;
+    is_overtaken_ = log->is_trimmed();
+    return contents;
+}
+
+/// Finds the newest manifest that can be read. Cleaning changes the files of a snapshot, so several manifests can have
+/// the same entries. Among those, prefers a complete one, and then the one that has finished the most rounds.
+Result<void> BucketSaver::find_newest(Contents& contents) {
+    BucketCatalog& catalog = contents.catalog;
+    std::optional<SavedSnapshot>& newest = contents.newest;
+    const auto rank_of = [&](const SavedSnapshot& saved) {
+        const bool is_complete = catalog.find_missing(saved.manifest.parts) == nullptr;
+        return std::pair(is_complete, saved.current.snapshot->cleaning.finished);
+    };
+    for (size_t i = catalog.manifests().size(); i-- > 0;) {
+        const BackupObject& object = catalog.manifests()[i];
+        if (newest && (object.after != newest->object.after || object.last != newest->object.last)) break;
+        Result<SavedSnapshot> saved = catalog.read_snapshot(object);
+        if (!saved && saved.error().code != Errc::damaged) return saved.error();
+        if (saved && (!newest || rank_of(*saved) > rank_of(*newest))) newest = std::move(*saved);
+    }
+    return {};
+}
+
+/// Reads the entries after `point`, checks that they continue the log, and advances `point` to their end.
+Result<pb::LogEntries> BucketSaver::read_after(LogPoint& point) {
+    TRY(log, origin_.read_entries(point.index));
+    if (log.genesis() != member_.genesis()) return replaced_cluster_error();
+    const Index commit{log.commit_index()};
+    shorter_logs_ = commit < point.index && log.is_leader() ? shorter_logs_ + 1 : 0;
+    if (commit < point.index) {
+        const std::string reason =
+            fmt::format("the backup ends at entry {}, but the member's log ends at entry {}", point.index, commit);
+        if (shorter_logs_ >= (is_following_ ? kShorterLogsMax : 1)) return other_history_error(bucket_, reason);
+        return error(Errc::unavailable, reason, "raftctl status");
+    }
+    const std::optional<LogPoint> end = continue_log(point, as_bytes(log.entries()));
+    if (!end || (end->index == commit && end->chain != log.commit_chain()))
+        return other_history_error(
+            bucket_, fmt::format("the cluster ID is the same, but the data up to entry {} differs", point.index));
+    point = *end;
+    return log;
+}
+
+/// Calls save_entries() if the log can be continued, and schedules the next call in any case.
+void BucketSaver::advance_log() {
+    const bool can_continue = position_ && !is_overtaken_;
+    const Result<void> saved = can_continue ? save_entries() : Result<void>();
+    record(Task::log, saved);
+    if (!can_continue || !saved) log_due_at_ = clock_.now() + std::min(options_.log_interval, kRetryDelay);
+}
+
+/// Uploads the next log object, if there are new entries. One object is in flight at a time, so that an object that is
+/// missing before the last one means corruption.
+Result<void> BucketSaver::save_entries() {
+    const Instant started_at = clock_.now();
+    std::string entries;
+    std::optional<pb::LogEntries> first;
+    LogPoint end = *position_;
+    while (entries.size() < options_.log_object_bytes && (!first || raw(end.index) < first->commit_index())) {
+        TRY(log, read_after(end));
+        const bool has_entries = !log.entries().empty();
+        entries += std::exchange(*log.mutable_entries(), {});
+        member_ = log;
+        if (!first) first = std::move(log);
+        if (!has_entries) break;
+    }
+    if (!entries.empty()) {
+        BackupObject object{BackupObject::Kind::log, {},         position_->index, end.index, end.lsn_next,
+                            raw(end.timestamp_ms),   is_based(), member_.genesis()};
+        std::string content = compress_entries(entries);
+        object.set_content(content);
+        TRY_VOID(checker_.store_log(object, std::move(content), end));
+        written_bytes_ += object.info.bytes;
+        position_ = end;
+        log_bytes_ += entries.size();
+    }
+    is_overtaken_ = member_.is_trimmed();
+    const bool is_caught_up = raw(end.index) >= first->commit_index();
+    log_due_at_ = is_caught_up || entries.empty() ? started_at + options_.log_interval : started_at;
+    if (is_caught_up && first->is_leader()) {
+        caught_up_at_ = end.index;
+        caught_up_ms_ = first->time_ms();
+    }
+    return {};
+}
+
+Result<void> BucketSaver::save_log_until(Index last) {
+    while (position_->index < last) {
+        const Index before = position_->index;
+        TRY_VOID(save_entries());
+        TRY_VOID(check_and_report());
+        if (position_->index == before)
+            return error(Errc::unavailable,
+                         fmt::format("cannot read the entries after entry {}{}", before,
+                                     is_overtaken_ ? ", because they were trimmed or cleaned" : ""),
+                         "run raftctl snapshot save again");
+    }
+    return {};
+}
+
+/// Keeps the log, the checks and the reports flowing during other work. Fails if that work must be aborted.
+Result<void> BucketSaver::keep_up() {
+    if (!is_following_ || !position_ || clock_.now() < log_due_at_) return {};
+    advance_log();
+    return check_and_report();
+}
+
+/// Renews the evidence if that is due, and reports. Fails if the saver has no position, as after start_over().
+Result<void> BucketSaver::check_and_report() {
+    if (!is_following_) return {};
+    if (position_ && clock_.now() >= check_due_at_) {
+        const Result<void> checked = checker_.check();
+        record(Task::check, checked);
+        check_due_at_ = clock_.now() + (checked ? options_.check_interval : options_.log_interval);
+    }
+    report(problems_.contains(Task::check) ? std::nullopt : checker_.evidence());
+    if (position_) return {};
+    return error(Errc::unavailable, bucket_.location() + " has changed unexpectedly during the save");
+}
+
+void BucketSaver::report(const std::optional<PointEvidence>& evidence) {
+    SaverProgress progress;
+    progress.restorable = evidence;
+    if (evidence) {
+        progress.evidence_age = clock_.now() - evidence->checked_at();
+        progress.complete_until_ms =
+            std::max(raw(evidence->end().timestamp_ms), evidence->end().index >= caught_up_at_ ? caught_up_ms_ : 0);
+    }
+    if (position_) progress.saved_lsn_next = position_->lsn_next;
+    if (!problems_.empty()) progress.problem = problems_.begin()->second;
+    progress.has_gap = clock_.now() < gap_until_;
+    record(Task::report, origin_.report(progress));
+}
+
+void BucketSaver::maintain() {
+    record(Task::snapshot, update_snapshot());
+    // Only a log that continues the backup shows that the backup belongs to this cluster.
+    if (position_ && !is_overtaken_) record(Task::expiry, delete_expired());
+    if (problems_.contains(Task::snapshot) || problems_.contains(Task::expiry)) {
+        back_off();
+        maintenance_due_at_ = {};
+        check_due_at_ = {};  // The cause may be damage that also affects the reported point.
+        return;
+    }
+    retry_delay_ = {};
+    maintenance_due_at_ = clock_.now() + maintenance_interval();
+}
+
+/// Saves the cluster's snapshot if the bucket needs one or has an older one.
+Result<void> BucketSaver::update_snapshot() {
+    TRY(contents, load());  // Another saver may have done the work.
+    const SavedSnapshot* newest = contents.newest ? &*contents.newest : nullptr;
+    const Index saved = newest != nullptr ? newest->object.after : Index{};
+    const bool is_needed = needs_snapshot();
+    const bool is_old = !is_needed && position_->index > saved &&
+                        member_.time_ms() >= newest->object.time_ms + to_millis(options_.snapshot_age_max);
+    Index offered{member_.snapshot_index()};
+    if (offered == Index{} || (is_old && offered <= saved)) {
+        TRY(taken, origin_.take_snapshot());
+        offered = taken;
+    }
+    if (offered == Index{} && newest == nullptr) {
+        empty_at_ = Index{member_.commit_index()};
+        return {};
+    }
+    // An idle cluster takes only one snapshot after an erasure, so it must come from a member that has erased.
+    const uint64_t finished_min = is_needed ? 0 : member_.finished_round();
+    if (is_needed || offered > saved) TRY_VOID(save_snapshot(contents, std::max(offered, saved), finished_min));
+    log_bytes_ = 0;
+    return {};
+}
+
+/// Uploads a snapshot, and then looks for it as a restore would.
+Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents, Index index_min,
+                                                        uint64_t finished_min) {
+    if (contents.newest) finished_min = std::max(finished_min, contents.newest->current.snapshot->cleaning.finished);
+    TRY(info, origin_.begin_backup(index_min, finished_min));
+    SnapshotUpload upload(*this, contents, info);
+    client::BackupFetcher fetcher(info, upload);
+    TRY_VOID(origin_.download(fetcher));
+    TRY(manifest, upload.commit());
+    TRY(stored, load());
+    const std::optional<PointEvidence> evidence = checker_.evidence();
+    if (!evidence || stored.newest->object.after < manifest.after || evidence->end().index < manifest.last)
+        return error(
+            Errc::unavailable,
+            fmt::format("{} does not list all objects of the snapshot that was just saved", bucket_.location()),
+            "check that nothing else deletes objects, and that the server lists new objects at once");
+    return Summary{info, upload.fetched_archives(), *evidence};
+}
+
+bool Uptime::includes(LogTime time) const {
+    constexpr uint64_t kAheadMsMax = 10'000;  // a later timestamp comes from a clock that was wrong, and proves nothing
+    const WallTime written_at = wall_time_if_in_sync(time);
+    return until <= written_at + to_millis(length) && written_at <= until + kAheadMsMax;
+}
+
+Result<bool> BackupOrigin::was_running_at(LogTime time) {
+    TRY(length, find_longest_uptime());
+    TRY(member, read_entries(Index{UINT64_MAX}));
+    return Uptime{length, WallTime{member.time_ms()}}.includes(time);
+}
+
+/// The chain cannot be compared across a gap. Unless a member has outlasted the gap, only an operator can tell whether
+/// the cluster is still the same.
+Result<void> BucketSaver::mark_gap_unless_verified() {
+    TRY(is_verified, origin_.was_running_at(position_->timestamp_ms));
+    if (is_verified) return {};
+    const Bucket::Upload marker{kUnverifiedGapName, describe_unverified_gap(bucket_) + "\n"};
+    TRY_VOID(put({&marker, 1}));
+    origin_.warn(describe_unverified_gap(bucket_));
+    return {};
+}
+
+/// Uploads the log from the snapshot point `at` up to `complete_at`, unless the bucket has it.
+Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
+    const bool can_continue = position_ && !is_overtaken_ && at.index >= log_start_ &&
+                              (at.index <= position_->index || (is_following_ && is_based()));
+    if (!can_continue) {
+        if (is_overtaken_ && at.lsn_next > position_->lsn_next) gap_until_ = clock_.now() + kGapReportTime;
+        position_ = at;
+        log_start_ = at.index;
+        is_overtaken_ = false;
+        TRY_VOID(check_and_report());
+    }
+    return save_log_until(complete_at);
+}
+
+// No snapshot from the base on, listed or not, needs the deleted entries. See find_expired_parts() for the files.
+Result<void> BucketSaver::delete_expired() {
+    if (!options_.keep) return {};
+    TRY(catalog, checker_.load(member_.genesis()));
+    TRY(expiry, find_expiry(catalog));
+    if (!expiry) return {};
+    const Index base = expiry->base.object.after;
+    // Manifests go first and in order, so that an interruption leaves none without its parts or its successor.
+    std::vector<std::string> manifests;
+    for (const BackupObject& manifest : catalog.manifests())
+        if (manifest.after < base) manifests.push_back(manifest.info.name);
+    TRY(parts, find_expired_parts(catalog, *expiry));
+    std::vector<std::string> others(parts.begin(), parts.end());
+    TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
+    for (const BackupObject& object : log)
+        if (object.last <= base) others.push_back(object.info.name);
+    if (manifests.empty() && others.empty()) return {};
+    // The marker is stored before the manifest that follows its gap, so it must be read after the listing.
+    TRY(is_suspended, has_unverified_gap(bucket_));
+    if (is_suspended && is_following_)
+        return error(Errc::unavailable, describe_unverified_gap(bucket_),
+                     fmt::format("raftctl snapshot inspect {} lists the restorable periods", bucket_.location()));
+    if (is_suspended) {
+        origin_.warn(describe_unverified_gap(bucket_));
+        return {};
+    }
+    TRY(evidence, checker_.read_base(catalog, expiry->base));
+    TRY_VOID(remove(evidence, manifests, 1));
+    TRY_VOID(remove(evidence, others, kDeletionsPerCall));
+    std::set<std::string> deleted(manifests.begin(), manifests.end());
+    deleted.insert(others.begin(), others.end());
+    return check_deleted(deleted, base);
+}
+
+/// Reports the objects in `names` that the bucket still has, and no longer counts them as deleted. All of them begin
+/// before `base`.
+Result<void> BucketSaver::check_deleted(const std::set<std::string>& names, Index base) {
+    TRY(catalog, checker_.load(member_.genesis()));
+    TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
+    std::vector<ObjectInfo> listed;
+    for (const std::vector<BackupObject>* objects : {&catalog.manifests(), &catalog.parts(), &std::as_const(log)})
+        for (const BackupObject& object : *objects)
+            if (names.contains(object.info.name)) listed.push_back({object.info.name, 1});
+    if (listed.empty()) return {};
+    // A listing may be outdated, so only a read shows that an object exists.
+    TRY(contents, bucket_.get(std::span(listed).first(std::min(listed.size(), kDeletionsPerCall))));
+    if (std::ranges::none_of(contents, [](const auto& content) { return content.has_value(); })) return {};
+    deleted_objects_ -= listed.size();
+    const Error failure =
+        error(Errc::unavailable,
+              fmt::format("{} still has expired objects, although the server has accepted their deletion",
+                          bucket_.location()),
+              "check the server, and any proxy in front of it; erased records may remain in the bucket");
+    if (is_following_) return failure;
+    origin_.warn(failure.message + "; " + failure.hint);
+    return {};
+}
+
+/// Returns the parts of the earlier snapshots' files that the bound lacks. Unless the members clean their files, no
+/// later snapshot has such a file, whatever the listing omits. Otherwise a slower member may still have offered it, and
+/// a saver that did not know of the bound has then reused its parts.
+Result<std::set<std::string>> BucketSaver::find_expired_parts(BucketCatalog& catalog, const Expiry& expiry) {
+    std::set<std::string> expired;
+    const auto files = expiry.bound.manifest.files();
+    for (const BackupObject& part : catalog.parts())
+        if (part.after < expiry.bound.object.after && !files.contains(part.file())) expired.insert(part.info.name);
+    if (member_.round() == 0) return expired;
+    for (const BackupObject& object : catalog.manifests()) {
+        if (object.after < expiry.base.object.after || expired.empty()) continue;
+        const Result<SavedSnapshot> saved = catalog.read_snapshot(object);
+        if (!saved && saved.error().code != Errc::damaged) return saved.error();
+        if (!saved) continue;
+        for (const BackupObject& part : saved->manifest.parts) expired.erase(part.info.name);
+        TRY_VOID(keep_up());
+    }
+    return expired;
+}
+
+/// Finds the *base*, which is the newest complete backup that is older than the period to keep, and the *bound*, which
+/// is the newest manifest that is complete at or before the base's snapshot. That is the base itself unless the base is
+/// pruned. A file of an earlier snapshot that the bound lacks was gone from the cluster by the base's snapshot.
+Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalog& catalog) {
+    // Either clock may be wrong, and the earlier time deletes less. The member knows by how much the clocks have
+    // jumped.
+    state::ClockHistory clocks;
+    if (!clocks.decode(member_.clock_history())) return error(Errc::damaged, "the member's clock history is invalid");
+    const WallTime now = std::min(WallTime{member_.trusted_time_ms()}, clock_.wall());
+    const LogTime cutoff = clocks.expired_before(now, to_millis(*options_.keep));
+    std::optional<SavedSnapshot> base;
+    for (size_t i = catalog.manifests().size(); i-- > 0;) {
+        const BackupObject& object = catalog.manifests()[i];
+        if (base ? object.last > base->object.after : LogTime{object.time_ms} >= cutoff) continue;
+        Result<SavedSnapshot> saved = catalog.read_snapshot(object);
+        if (!saved && saved.error().code != Errc::damaged) return saved.error();
+        if (!saved || catalog.find_missing(saved->manifest.parts) != nullptr) continue;
+        if (base || object.last == object.after) return std::optional(Expiry{base.value_or(*saved), *saved});
+        TRY(log, checker_.find_completing_log(catalog, object));
+        if (log) base = std::move(*saved);
+    }
+    return std::optional<Expiry>();
+}
+
+/// Deletes objects that begin before `base`. No other function deletes anything.
+Result<void> BucketSaver::remove(const BaseEvidence& base, std::span<const std::string> names, size_t count_per_call) {
+    for (const std::string& name : names) CHECK(parse_object({name, 1}).value().after < base.index());
+    for (size_t count = 0; !names.empty(); names = names.subspan(count)) {
+        count = std::min(names.size(), count_per_call);
+        TRY_VOID(bucket_.remove(names.first(count)));
+        deleted_objects_ += count;
+        TRY_VOID(keep_up());
+    }
+    return {};
+}
+
+Result<void> BucketSaver::put(std::span<const Bucket::Upload> objects) {
+    TRY_VOID(checker_.store(objects));
+    for (const Bucket::Upload& object : objects) written_bytes_ += object.content.size();
+    return {};
+}
+
+}  // namespace raftd::backup

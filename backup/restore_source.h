@@ -1,0 +1,98 @@
+// Reads the data from which a cluster is restored: a backup or the data directory of a stopped member. These
+// functions block and never modify files. See restored_cluster.h for how the new cluster is written.
+#pragma once
+
+#include <functional>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "backup/bucket_reader.h"
+#include "backup/restore.h"
+#include "backup/restored_state.h"
+#include "snapshot/datadir/cluster_config.h"
+#include "state/state.h"
+#include "wal/types.h"
+
+namespace raftd::backup {
+
+/// The data from which a new cluster is restored: a snapshot, a member's log, or both.
+struct RestoreSource {
+    snapshot::DataDir dir;  // This is the stopped member's directory. For a backup, only `genesis` and `base` are set.
+    std::string member_dir, cluster_dir;  // These have the stopped member's raftd.toml and cluster.toml, if any.
+    /// The archives and the state at their end. Unset if the source has only a log.
+    std::optional<BackupReader> backup;
+    std::optional<bool> backup_has_tls;      // This is unset unless the backup records the use of TLS.
+    std::optional<RestorePoint> truncation;  // This is set if the restore ends within the archives.
+    bool has_log = false;                    // A log continues after the archives.
+    BucketReader* bucket = nullptr;          // This is set if the archives and the log are in a bucket.
+    Index complete_at{};                     // A restore from a bucket must include the log up to this entry.
+    LogPoint last;                           // This point follows the last entry to restore.
+    snapshot::ClusterConfig config;          // This is the newest configuration, committed or not.
+    Lsn first_lsn{};                         // This is the trim point.
+    Lsn gapless_lsn{};                       // The source has every record from this LSN on.
+    NodeId next_id{};                        // This is higher than every member ID ever used.
+    std::vector<std::string> warnings;       // These describe problems that do not prevent a restore.
+    /// The tokens and revoked keys at the end of the backup. Null unless the restore may end earlier.
+    std::shared_ptr<const pb::TokenTable> newest_tokens;
+    /// Returns true if the source has log entries after its archives.
+    bool has_log_entries() const { return has_log && last.index != dir.base.index; }
+    /// Returns the stopped member's own entry in `config`. Must not be called for a backup.
+    const snapshot::MemberInfo& self() const { return config.infos.at(dir.identity.id); }
+};
+
+/// Opens the backup file or backup directory at `path` as a restore source. Returns any error of
+/// BackupReader::open() or open_backup_dir().
+Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path);
+/// Opens the part of the backup in `bucket` that a restore to `upto` needs, and verifies its log. `bucket` must outlive
+/// the result. Returns any error of BucketReader::select().
+Result<RestoreSource> open_bucket_source(BucketReader& bucket, const std::optional<RestoreTarget>& upto);
+/// Opens the data directory of a stopped member as a restore source.
+///
+/// Errors: conflict if the directory is incomplete or mixes files of different members, if the member was
+/// removed, or if a snapshot installation was interrupted; not_found; damaged; too_new; io.
+Result<RestoreSource> open_member_source(io::Files& files, const std::string& data_dir);
+
+/// Verifies every entry in the archives and the log of `source`. Calls `should_continue` before each archive.
+/// Adds a warning for each archive whose index is corrupt, which the restore then rebuilds. Errors: failed if
+/// `should_continue` returns false; damaged; too_new; io.
+Result<void> verify_source(
+    io::Files& files, RestoreSource& source,
+    const std::function<bool(size_t archive)>& should_continue = [](size_t) { return true; });
+/// If the member's log is corrupt only after the batch that contains `lsn`, ends the source with that batch,
+/// or with the archives if they contain `lsn`. Leaves `source` unchanged if the whole log is readable or the
+/// corruption begins earlier.
+void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);
+/// Shortens `source` so that it ends with the last entry within `upto`. Errors: not_found if no record would
+/// remain or `upto` is an LSN after the last record; conflict if later entries have removed records from the
+/// snapshot; damaged; io.
+Result<void> truncate_source(io::Files& files, RestoreSource& source, const RestoreTarget& upto);
+
+/// Describes what protects and deletes records at the end of a RestoreSource, and which features are in use there.
+struct SourceRetention {
+    Lsn first_lsn{}, gapless_lsn{};
+    state::RetentionPolicy policy;
+    state::CursorMap holds;           // These cursors have a hold.
+    bool has_had_policy = false;      // A policy was set in the snapshot or anywhere in the log.
+    bool needs_pause = false;         // The new cluster could delete records of topics unless that is paused.
+    state::TopicLosses topic_losses;  // This is empty unless the restore ends within the archives.
+    state::ClockHistory clock_history;
+    /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
+    std::optional<EntryHeader> last_deletion;
+    uint32_t feature_level = 0;
+    std::shared_ptr<const pb::TokenTable> tokens;  // This includes the revoked keys.
+    bool has_token_command = false;                // A token exists in the snapshot or is created in the log.
+    bool has_kafka_groups = false;                 // The members of a consumer group were stored.
+};
+/// Applies the log of `source` to the state of its snapshot, and describes the result. Errors: failed if
+/// `should_continue` returns false; conflict if the log lacks the entry by which the files were cleaned; damaged;
+/// too_new; io.
+Result<SourceRetention> read_source_retention(
+    io::Files& files, const RestoreSource& source, const std::function<bool()>& should_continue = [] { return true; });
+
+/// Calls `visit` with successive chunks of complete entries from the source's log, from the end of the
+/// archives through `source.last`. Stops at the first error and returns it.
+Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
+                                const std::function<Result<void>(ByteView entries)>& visit);
+
+}  // namespace raftd::backup
