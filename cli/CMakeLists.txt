@@ -4,6 +4,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         backup/backup_session.cpp
         backup/cluster_origin.cpp
         backup/open_bucket.cpp
+        backup/suspended_retention.cpp
         backup/topic_losses.cpp
         cluster/confirm.cpp
         cluster/connect.cpp

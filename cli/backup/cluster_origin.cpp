@@ -231,8 +231,10 @@ Result<void> ClusterOrigin::move_hold(Lsn saved_lsn_next) {
 void ClusterOrigin::print_restorable(const pb::BackupPoint& point) {
     printed_lsn_ = point.lsn();
     warning_.clear();
-    const Json result = Json::object().add("file", location_).add("index", point.index()).add("lsn", point.lsn());
-    print_summary(context_, result, fmt::format("{}: restorable up to LSN {}\n", location_, point.lsn()));
+    if (context_.output == Output::text)
+        write_summary(context_, fmt::format("{}: restorable up to LSN {}\n", location_, point.lsn()));
+    else
+        print_json(Json::object().add("file", location_).add("index", point.index()).add("lsn", point.lsn()));
 }
 
 }  // namespace raftd::cli

@@ -43,8 +43,6 @@ Error file_read_error(const std::string& path) {
     return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot read " + path, err);
 }
 
-Error interrupted_error() { return error(Errc::failed, "interrupted"); }
-
 /// Copies standard input to an unlinked temporary file, because an upload must read its input twice.
 Result<UniqueFile> spool_stdin() {
     const char* tmpdir = nonempty_env("TMPDIR");
@@ -216,110 +214,115 @@ std::string describe_stored(const Checkpoint& checkpoint) {
     return fmt::format("checkpoint for LSN {}: {}", checkpoint.upto, format_bytes(checkpoint.size));
 }
 
-/// Trims the records that the stored `checkpoint` covers, and prints the result. A hold that stops the trim early is
-/// not an error, because holds and checkpoints are used together.
-ExitCode trim_covered_records(const Context& context, ClusterConnection& connection, const Checkpoint& checkpoint) {
+/// Trims the records that the stored `checkpoint` covers. A hold that stops the trim early is not an error, because
+/// holds and checkpoints are used together.
+Result<Report> trim_covered_records(const Context& context, Client& client, const Checkpoint& checkpoint) {
     // The records cannot be brought back, so first read back the bytes that will replace them.
-    const auto verified =
-        download_verified(context, connection.client, checkpoint, [](ByteView) { return Result<void>(); });
-    if (!verified)
-        return fail_with_cluster(context, connection, verified.error(),
-                                 "the checkpoint was stored, but nothing was trimmed: ");
-    const auto trimmed = connection.client.trim(checkpoint.upto + 1);
+    const auto verified = download_verified(context, client, checkpoint, [](ByteView) { return Result<void>(); });
+    if (!verified) return explain_failure(verified.error(), "the checkpoint was stored, but nothing was trimmed: ");
+
+    const auto trimmed = client.trim(checkpoint.upto + 1);
     if (!trimmed) {
         const char* const outcome = trimmed.error().code == Errc::unknown ? "may have failed" : "failed";
-        return fail_with_cluster(context, connection, trimmed.error(),
-                                 fmt::format("the checkpoint was stored, but the trim {}: ", outcome));
+        return explain_failure(trimmed.error(), fmt::format("the checkpoint was stored, but the trim {}: ", outcome));
     }
+
     const bool is_held = trimmed->first_lsn <= checkpoint.upto;
-    print_result(context, checkpoint_to_json(checkpoint)
-                              .add("first_lsn", trimmed->first_lsn)
-                              .add("held_by", is_held ? std::optional(trimmed->held_by) : std::nullopt));
-    print_note(context, fmt::format("{}; the first record is LSN {}", describe_stored(checkpoint), trimmed->first_lsn));
     if (is_held)
         print_important_warning(
             fmt::format("cursor {} still holds the records starting at LSN {}", trimmed->held_by, trimmed->first_lsn));
-    return finish_output(ExitCode::success);
+    Json json = checkpoint_to_json(checkpoint);
+    json.add("first_lsn", trimmed->first_lsn).add("held_by", is_held ? std::optional(trimmed->held_by) : std::nullopt);
+    return Report(json).note(
+        fmt::format("{}; the first record is LSN {}", describe_stored(checkpoint), trimmed->first_lsn), Formats::all);
 }
 
-Result<ExitCode> checkpoint_put(const Context& context, const CheckpointOptions& options) {
+Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& options) {
     TRY(upto, parse_upto(options.upto));
-    auto file = HashedFile::open(options.file);
-    if (!file && is_interrupted()) return ExitCode::interrupted;
-    if (!file) return file.error();
+    TRY(file, HashedFile::open(options.file));
     TRY(connection, connect(context));
     Client& client = connection.client;
+
     // Get confirmation before uploading anything.
     auto loss = options.trim ? preview_trim(client, {upto + 1, {}, upto}) : std::string();
-    if (auto end = confirm(context, connection, options.confirm, loss)) return print_report(context, *end);
+    if (auto end = confirm(context, connection, options.confirm, loss)) return *end;
+
     uint64_t sent = 0;
-    auto result = client.put_checkpoint(upto, file->size(), file->sha256(), [&](MutableBytes buffer) -> Result<void> {
-        if (is_interrupted()) return interrupted_error();
-        report_transfer_progress(context, sent, buffer.size(), file->size());
-        return file->read(buffer);
-    });
-    if (!result && is_interrupted()) return ExitCode::interrupted;
-    if (!result) return fail_with_cluster(context, connection, result.error());
-    if (options.trim) return trim_covered_records(context, connection, *result);
-    print_result(context, checkpoint_to_json(*result));
-    print_note(context, describe_stored(*result));
-    return finish_output(ExitCode::success);
+    const auto stored =
+        client.put_checkpoint(upto, file.size(), file.sha256(), [&](MutableBytes buffer) -> Result<void> {
+            if (is_interrupted()) return interrupted_error();
+            report_transfer_progress(context, sent, buffer.size(), file.size());
+            return file.read(buffer);
+        });
+    // An upload can be repeated, so after an interrupt its unknown outcome needs no message.
+    if (!stored) return is_interrupted() ? interrupted_error() : stored.error();
+
+    if (options.trim) return trim_covered_records(context, client, *stored);
+    return Report(checkpoint_to_json(*stored)).note(describe_stored(*stored), Formats::all);
 }
 
-Result<ExitCode> checkpoint_get(const Context& context, const CheckpointOptions& options) {
-    if (context.output != Output::text && options.file == "-")
-        return error(Errc::bad_input, "cannot write both the checkpoint and JSON to standard output",
-                     "raftctl checkpoint get state.bin -o json");
-    if (options.force && options.file == "-")
-        return error(Errc::bad_input, "--force requires FILE", "raftctl checkpoint get state.bin --force");
-    std::error_code ec;
-    if (options.file != "-")  // fail before downloading anything
-        TRY_VOID(resolve_output_file(options.file));
-    if (options.file != "-" && !options.force && std::filesystem::is_regular_file(options.file, ec))
+/// Checks where the checkpoint will be written, so that a mistake is reported before anything is downloaded.
+Result<void> check_download_target(const Context& context, const CheckpointOptions& options) {
+    if (options.file == "-") {
+        if (context.is_json())
+            return error(Errc::bad_input, "cannot write both the checkpoint and JSON to standard output",
+                         "raftctl checkpoint get state.bin -o json");
+        if (options.force)
+            return error(Errc::bad_input, "--force requires FILE", "raftctl checkpoint get state.bin --force");
+        return {};
+    }
+
+    TRY_VOID(resolve_output_file(options.file));
+    if (std::error_code ec; !options.force && std::filesystem::is_regular_file(options.file, ec))
         return error(Errc::conflict, options.file + " already exists", command_line_with_flag(context, "--force"));
+    return {};
+}
+
+/// Returns the error for a log that has no checkpoint and starts at `first_lsn`.
+Error no_checkpoint_error(Lsn first_lsn) {
+    if (first_lsn <= Lsn{1}) return error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
+
+    // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
+    return error(Errc::not_found,
+                 fmt::format("there is no checkpoint, and the records before LSN {} were trimmed", first_lsn),
+                 "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the "
+                 "trimmed records");
+}
+
+Result<Report> checkpoint_get(const Context& context, const CheckpointOptions& options) {
+    TRY_VOID(check_download_target(context, options));
     TRY(connection, connect(context));
     Client& client = connection.client;
-    auto checkpoints = client.checkpoints();
-    if (!checkpoints) return fail_with_cluster(context, connection, checkpoints.error());
-    const Checkpoint* newest = newest_checkpoint(*checkpoints);
+    TRY(checkpoints, client.checkpoints());
+    const Checkpoint* newest = newest_checkpoint(checkpoints);
     if (newest == nullptr) {
-        auto retention = client.retention();
-        if (!retention) return fail_with_cluster(context, connection, retention.error());
-        Error failure = error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
-        // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
-        if (retention->first_lsn > Lsn{1}) {
-            failure.message += fmt::format(", and the records before LSN {} were trimmed", retention->first_lsn);
-            failure.hint =
-                "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the "
-                "trimmed records";
-        }
-        return fail_with_cluster(context, connection, failure);
+        TRY(retention, client.retention());
+        return no_checkpoint_error(retention.first_lsn);
     }
-    auto downloaded = download_checkpoint(context, client, *newest, options.file);
-    if (!downloaded && is_interrupted()) return ExitCode::interrupted;
-    if (!downloaded && downloaded.error().code == Errc::closed) return finish_output(ExitCode::success);
-    if (!downloaded) return fail_with_cluster(context, connection, downloaded.error());
-    print_result(context, checkpoint_to_json(*newest));
-    const std::string next_step = fmt::format("raftctl tail --from {} -f", newest->upto + 1);
-    print_note(context, fmt::format("checkpoint for LSN {}; continue with: {}", newest->upto,
-                                    add_cluster_flag(context, next_step)));
-    return finish_output(ExitCode::success);
+
+    const Result<void> downloaded = download_checkpoint(context, client, *newest, options.file);
+    if (!downloaded && is_interrupted()) return interrupted_error();
+    // A reader such as `head` may close the pipe. The framework reports any other failure to write.
+    if (!downloaded && downloaded.error().code == Errc::closed) return Report();
+    TRY_VOID(downloaded);
+
+    const std::string next_step = add_cluster_flag(context, fmt::format("raftctl tail --from {} -f", newest->upto + 1));
+    print_note(context, fmt::format("checkpoint for LSN {}; continue with: {}", newest->upto, next_step));
+    return Report(checkpoint_to_json(*newest));
 }
 
-Result<ExitCode> checkpoint_list(const Context& context) {
+Result<Report> checkpoint_list(const Context& context) {
     TRY(connection, connect(context));
-    auto checkpoints = connection.client.checkpoints();
-    if (!checkpoints) return fail_with_cluster(context, connection, checkpoints.error());
-    print_list(context, "checkpoints", *checkpoints, checkpoint_to_json, [&] {
-        std::string text;
-        for (const Checkpoint& checkpoint : *checkpoints)
-            text += fmt::format(
-                "LSN {}  {}{}\n", checkpoint.upto, format_bytes(checkpoint.size),
-                checkpoint.is_complete ? "" : fmt::format("  ({} so far)", format_bytes(checkpoint.received_bytes)));
-        if (checkpoints->empty()) print_note(context, "there are no checkpoints");
-        write_stdout(text);
-    });
-    return finish_output(ExitCode::success);
+    TRY(checkpoints, connection.client.checkpoints());
+
+    Report report = Report::list("checkpoints", checkpoints, checkpoint_to_json);
+    for (const Checkpoint& checkpoint : checkpoints) {
+        const std::string progress =
+            checkpoint.is_complete ? "" : fmt::format("  ({} so far)", format_bytes(checkpoint.received_bytes));
+        report.line("LSN {}  {}{}", checkpoint.upto, format_bytes(checkpoint.size), progress);
+    }
+    if (checkpoints.empty()) report.note("there are no checkpoints");
+    return report;
 }
 
 /// Returns the checkpoint and the incomplete uploads for the LSN `upto`.
@@ -329,35 +332,38 @@ Result<std::vector<Checkpoint>> find_checkpoints_for(Client& client, Lsn upto) {
     return checkpoints;
 }
 
-Result<ExitCode> checkpoint_delete(const Context& context, const CheckpointOptions& options) {
+Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions& options) {
     const auto location = parse_location_argument(options.upto);
     if (!location || !location->number())
         return error(Errc::bad_input, fmt::format("invalid value `{}` for LSN: expected a number", options.upto),
                      "raftctl checkpoint list");
     const Lsn upto = as_lsn(*location->number());
+
     TRY(connection, connect(context));
-    const auto selected = find_checkpoints_for(connection.client, upto);
-    if (!selected) return fail_with_cluster(context, connection, selected.error());
-    if (selected->empty())
+    TRY(selected, find_checkpoints_for(connection.client, upto));
+    if (selected.empty())
         return error(Errc::not_found, fmt::format("there is no checkpoint for LSN {}", upto),
                      "raftctl checkpoint list");
     const std::string subject = fmt::format(
-        "the {} for LSN {}", newest_checkpoint(*selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
-    if (auto end = confirm(context, connection.cluster, options.confirm, "delete " + subject))
-        return print_report(context, *end);
-    for (const Checkpoint& checkpoint : *selected) {
+        "the {} for LSN {}", newest_checkpoint(selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
+    if (auto end = confirm(context, connection.cluster, options.confirm, "delete " + subject)) return *end;
+
+    for (const Checkpoint& checkpoint : selected) {
         const auto deleted = connection.client.delete_checkpoint(checkpoint);
         const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt
-        if (!is_gone) return fail_with_cluster(context, connection, deleted.error());
+        if (!is_gone) return deleted.error();
     }
+
+    // Only the checkpoints that the user has confirmed were deleted, and an application may have stored another.
     const auto remaining = find_checkpoints_for(connection.client, upto);
-    if (!remaining) return fail_with_cluster(context, connection, remaining.error(), subject + " is gone, but ");
+    if (!remaining) return explain_failure(remaining.error(), subject + " is gone, but ");
     if (!remaining->empty())
         return error(Errc::conflict, subject + " is gone, but that LSN has a new checkpoint or upload",
                      "raftctl checkpoint list");
-    print_summary(context, Json::object().add("upto", upto).add("deleted", true), "deleted " + subject + "\n");
-    print_note(context, "its data can stay on disk until records that were appended after it are erased");
-    return finish_output(ExitCode::success);
+
+    Report report(Json::object().add("upto", upto).add("deleted", true));
+    report.summary("deleted " + subject + "\n");
+    return report.note("its data can stay on disk until records that were appended after it are erased", Formats::all);
 }
 
 }  // namespace

@@ -95,51 +95,49 @@ Json snapshots_to_json(const MemberSnapshots& member) {
     return json.add("bytes", member.archive->bytes()).add("hash", member.archive->hash());
 }
 
-void print_snapshot_results(const Context& context, const std::vector<MemberSnapshots>& members, bool identical) {
+/// Returns a report with one line for each member that has responded.
+Report report_snapshots(const std::vector<MemberSnapshots>& members, bool identical) {
     Json list = Json::array();
     for (const MemberSnapshots& member : members) list.add(snapshots_to_json(member));
-    print_result(context, Json::object().add("identical", identical).add("members", list), [&] {
-        for (const MemberSnapshots& member : members) {
-            if (!member.snapshots) continue;
-            std::string line =
-                fmt::format("{}  index {}  LSN {}", member.name, member.snapshots->index(), member.snapshots->lsn());
-            if (member.archive != nullptr)
-                line += fmt::format("  {}  {}", format_bytes(member.archive->bytes()),
-                                    member.archive->hash().substr(0, kListedHashDigits));
-            write_summary(context, line + "\n");
-        }
-    });
+    Report report(Json::object().add("identical", identical).add("members", list));
+
+    for (const MemberSnapshots& member : members) {
+        if (!member.snapshots) continue;
+        std::string line =
+            fmt::format("{}  index {}  LSN {}", member.name, member.snapshots->index(), member.snapshots->lsn());
+        if (member.archive != nullptr)
+            line += fmt::format("  {}  {}", format_bytes(member.archive->bytes()),
+                                member.archive->hash().substr(0, kListedHashDigits));
+        report.summary(line + "\n");
+    }
+    return report;
 }
 
-/// Compares the members' archives and prints the result. `is_subset` is true if the user named specific
-/// members.
-ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSnapshots>& members, bool is_subset) {
-    std::vector<pb::Snapshots> reports;
+/// Compares the members' archives. `is_subset` is true if the user named specific members.
+Report compare_snapshots(const std::vector<MemberSnapshots>& members, bool is_subset) {
+    std::vector<pb::Snapshots> responses;
     for (const MemberSnapshots& member : members)
-        if (member.snapshots) reports.push_back(*member.snapshots);
-    const std::vector<std::string> differences = find_archive_differences(reports);
-    const auto missing = static_cast<size_t>(
-        std::ranges::count_if(members, [](const MemberSnapshots& member) { return !member.snapshots; }));
-    print_snapshot_results(context, members, differences.empty() && missing == 0);
-    if (!differences.empty()) {
-        const Error failure = error(Errc::damaged, "the members have different archives: " + differences.front(),
-                                    "run raftctl verify --deep to find the corrupt files");
-        return fail_after_result(context, failure);
-    }
-    if (missing == 0) {
-        std::string summary = is_subset ? "identical on these members\n" : "identical on all members\n";
-        if (members.size() == 1)
-            summary = fmt::format("snapshot taken on {}; nothing was compared\n", members.front().name);
-        if (context.output == Output::text) write_summary(context, summary);
-        return finish_output(ExitCode::success);
-    }
+        if (member.snapshots) responses.push_back(*member.snapshots);
+    const std::vector<std::string> differences = find_archive_differences(responses);
+    const bool have_all_responded = responses.size() == members.size();
+
+    Report report = report_snapshots(members, differences.empty() && have_all_responded);
+    if (!differences.empty())
+        return report.fail(error(Errc::damaged, "the members have different archives: " + differences.front(),
+                                 "run raftctl verify --deep to find the corrupt files"));
+    if (have_all_responded && members.size() == 1)
+        return report.summary(fmt::format("snapshot taken on {}; nothing was compared\n", members.front().name));
+    if (have_all_responded)
+        return report.summary(is_subset ? "identical on these members\n" : "identical on all members\n");
+
     for (const MemberSnapshots& member : members)
-        if (!member.snapshots) print_warning(context, fmt::format("{}: {}", member.name, member.failure));
-    if (const size_t responded = members.size() - missing; responded > 1)
-        print_note(context, fmt::format("the snapshots are identical on the {} members that responded", responded));
+        if (!member.snapshots) report.warning(fmt::format("{}: {}", member.name, member.failure), Formats::all);
+    if (responses.size() > 1)
+        report.note(fmt::format("the snapshots are identical on the {} members that responded", responses.size()),
+                    Formats::all);
     else
-        print_note(context, "nothing was compared");
-    return finish_output(ExitCode::degraded);
+        report.note("nothing was compared", Formats::all);
+    return report.set_outcome(Errc::degraded);
 }
 
 std::string format_archive_table(const std::vector<pb::Archive>& archives) {
@@ -189,21 +187,16 @@ Json snapshots_to_json(const pb::Snapshots& snapshots, const std::vector<pb::Arc
         .add("kept_files", archives_to_json(kept, true));
 }
 
-Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions& options) {
-    TRY(cluster, find_cluster(context));
-    TRY(members, select_snapshot_members(context, cluster, options.nodes));
-    TRY(index, begin_snapshot(context, cluster));
-    if (index == 0) {
-        print_note(context, "no snapshot was taken because the log is empty");
-        for (MemberSnapshots& member : members) member.snapshots.emplace();
-        print_snapshot_results(context, members, true);
-        return finish_output(ExitCode::success);
-    }
+/// Polls `members` until each one that responds has a snapshot at `index`. Fails if they make no progress, or at once
+/// if none of the remaining members can write.
+Result<void> wait_for_snapshots(const Context& context, const LocatedCluster& cluster,
+                                std::vector<MemberSnapshots>& members, uint64_t index) {
     const Duration query_timeout = std::min(context.timeout, kSnapshotQueryTimeout);
     const std::map<std::string, std::string> unwritable = find_unwritable_members(cluster);
     const auto is_pending = [&](const MemberSnapshots& member) {
         return member.snapshots && member.snapshots->index() < index;
     };
+
     Deadline deadline(context.timeout);
     while (!poll_snapshots(cluster, members, index, index, query_timeout)) {
         deadline.restart_on_progress(snapshot_progress(members, index));
@@ -211,7 +204,8 @@ Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions
             return !is_pending(member) || unwritable.contains(member.name);
         });
         if (!is_blocked && deadline.wait_to_poll(kSnapshotPollInterval)) continue;
-        if (is_interrupted()) return ExitCode::interrupted;
+        if (is_interrupted()) return interrupted_error();
+
         std::string names, reasons;
         for (const MemberSnapshots& member : members) {
             if (!is_pending(member)) continue;
@@ -225,11 +219,26 @@ Result<ExitCode> snapshot_take(const Context& context, const SnapshotTakeOptions
                                  is_blocked ? reasons : " after " + format_duration(context.timeout)),
                      "raftctl why");
     }
+
     poll_snapshots(cluster, members, index, 0, query_timeout);  // fetch the full archive lists for the comparison
-    return finish_snapshot_take(context, members, !options.nodes.empty());
+    return {};
 }
 
-Result<ExitCode> snapshot_list(const Context& context, const SnapshotListOptions& options) {
+Result<Report> snapshot_take(const Context& context, const SnapshotTakeOptions& options) {
+    TRY(cluster, find_cluster(context));
+    TRY(members, select_snapshot_members(context, cluster, options.nodes));
+    TRY(index, begin_snapshot(context, cluster));
+    if (index == 0) {
+        print_note(context, "no snapshot was taken because the log is empty");
+        for (MemberSnapshots& member : members) member.snapshots.emplace();
+        return report_snapshots(members, true);
+    }
+
+    TRY_VOID(wait_for_snapshots(context, cluster, members, index));
+    return compare_snapshots(members, !options.nodes.empty());
+}
+
+Result<Report> snapshot_list(const Context& context, const SnapshotListOptions& options) {
     TRY(cluster, find_cluster(context));
     std::vector<std::string> endpoints = cluster.endpoints;
     if (!options.node.empty()) {
@@ -238,6 +247,7 @@ Result<ExitCode> snapshot_list(const Context& context, const SnapshotListOptions
     }
     const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     if (auto first = find_responsive_endpoint(endpoints, cluster_id, context.timeout)) endpoints = {*first};
+
     std::vector<EndpointAttempt> tried;
     for (MemberResponse& reply : query_snapshots(endpoints, 0, context.timeout, cluster_id)) {
         if (!reply.response || !reply.response->has_snapshots()) {
@@ -247,11 +257,13 @@ Result<ExitCode> snapshot_list(const Context& context, const SnapshotListOptions
         const pb::Snapshots& snapshots = reply.response->snapshots();
         TRY(kept, snapshots.kept_files() != 0 ? query_kept_files(reply.endpoint, context.timeout, cluster_id)
                                               : std::vector<pb::Archive>());
-        print_result(context, snapshots_to_json(snapshots, kept), format_snapshot_files(snapshots, kept));
-        if (snapshots.archives().empty()) print_note(context, snapshots.name() + " has no snapshot yet");
-        return finish_output(ExitCode::success);
+        Report report(snapshots_to_json(snapshots, kept));
+        if (snapshots.archives().empty()) report.note(snapshots.name() + " has no snapshot yet", Formats::all);
+        return report.data(format_snapshot_files(snapshots, kept));
     }
-    return fail(context, denial_or(error(Errc::unreachable, "no member responded", "raftctl status")), tried);
+
+    record_member_attempts(std::move(tried));
+    return denial_or(error(Errc::unreachable, "no member responded", "raftctl status"));
 }
 
 }  // namespace

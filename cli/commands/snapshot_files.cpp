@@ -188,26 +188,19 @@ std::string format_inspection(const Inspection& inspection) {
                               format_bytes(info.file_bytes), snapshot::to_hex(info.hash));
 }
 
-ExitCode report_inspections(const Context& context, const std::vector<Inspection>& inspections, bool verify_contents) {
-    const Inspection* first_bad = nullptr;
-    Json list = Json::array();
-    for (const Inspection& inspection : inspections) {
-        list.add(inspection_to_json(inspection));
-        if (!inspection.info && first_bad == nullptr) first_bad = &inspection;
-    }
-    print_result(context, Json::object().add("ok", first_bad == nullptr).add("files", list), [&] {
-        for (const Inspection& inspection : inspections) {
-            if (!inspection.info) continue;
-            write_text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
-        }
-        if (first_bad != nullptr) return;
-        const auto archives = static_cast<uint64_t>(
-            std::ranges::count_if(inspections, [](const Inspection& inspection) { return !inspection.backup; }));
-        if (inspections.empty()) print_note(context, "no snapshot has been taken yet");
-        if (verify_contents) print_note(context, format_count(archives, "archive") + " verified");
-    });
-    if (first_bad != nullptr) return fail_after_result(context, first_bad->info.error());
-    return finish_output(ExitCode::success);
+Report report_inspections(const std::vector<Inspection>& inspections, bool verify_contents) {
+    const auto first_bad = std::ranges::find_if(inspections, [](const Inspection& each) { return !each.info; });
+    const bool is_ok = first_bad == inspections.end();
+    Report report(Json::object().add("ok", is_ok).add("files", Json::array_of(inspections, inspection_to_json)));
+    for (const Inspection& inspection : inspections)
+        if (inspection.info)
+            report.text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
+    if (!is_ok) return report.fail(first_bad->info.error());
+
+    const auto archives = std::ranges::count_if(inspections, [](const Inspection& each) { return !each.backup; });
+    if (inspections.empty()) report.note("no snapshot has been taken yet");
+    if (verify_contents) report.note(format_count(static_cast<uint64_t>(archives), "archive") + " verified");
+    return report;
 }
 
 Json period_to_json(const backup::RestorablePeriod& period) {
@@ -224,23 +217,26 @@ Result<void> verify_bucket(const Context& context, backup::BucketReader& reader)
     return {};
 }
 
-Result<ExitCode> inspect_bucket(const Context& context, const std::string& location, bool verify_contents) {
+Result<Report> inspect_bucket(const Context& context, const std::string& location, bool verify_contents) {
     TRY(bucket, open_bucket(location));
     TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
+
     Result<void> checked = verify_contents ? verify_bucket(context, *reader) : Result<void>();
     if (!checked && checked.error().code != Errc::damaged) return checked.error();
     TRY(periods, reader->periods());
     if (const auto warning = reader->find_gap_warning()) print_warning(context, *warning);
     if (checked && periods.empty()) checked = reader->select(std::nullopt).error();
-    Json file = Json::object(), list = Json::array();
-    for (const backup::RestorablePeriod& period : periods) list.add(period_to_json(period));
-    file.add("file", bucket->location()).add("ok", checked.has_value()).add("periods", list);
+
+    Json file = Json::object();
+    file.add("file", bucket->location())
+        .add("ok", checked.has_value())
+        .add("periods", Json::array_of(periods, period_to_json));
     if (!checked) {
         file.add("error", checked.error().message);
-        print_result(context, Json::object().add("ok", false).add("files", Json::array().add(file)));
-        return fail_after_result(context, checked.error());
+        return Report(Json::object().add("ok", false).add("files", Json::array().add(file))).fail(checked.error());
     }
+
     TRY(newest, reader->newest_snapshot());
     const snapshot::SnapshotManifest& manifest = *newest.current.snapshot;
     const uint64_t snapshots = reader->catalog().manifests().size();
@@ -251,32 +247,31 @@ Result<ExitCode> inspect_bucket(const Context& context, const std::string& locat
     }
     file.add("cluster", manifest.cluster_name).add("cluster_id", to_hex(manifest.cluster_id));
     file.add("lsn", periods.back().last_lsn).add("snapshots", snapshots).add("objects", objects).add("bytes", bytes);
-    print_result(context, Json::object().add("ok", true).add("files", Json::array().add(file)), [&] {
-        write_text(fmt::format("{}{}\n  cluster     {} ({})\n  content     {}, {}, {}\n", bucket->location(),
-                               verify_contents ? "  good" : "", escape_unprintable(manifest.cluster_name),
-                               to_hex(manifest.cluster_id), format_count(snapshots, "snapshot"),
-                               format_count(objects, "object"), format_bytes(bytes)));
-        for (const backup::RestorablePeriod& period : periods)
-            write_text("  restorable  " + backup::format_period(period) + "\n");
-    });
-    return finish_output(ExitCode::success);
+
+    Report report(Json::object().add("ok", true).add("files", Json::array().add(file)));
+    report.line("{}{}", bucket->location(), verify_contents ? "  good" : "");
+    report.line("  cluster     {} ({})", escape_unprintable(manifest.cluster_name), to_hex(manifest.cluster_id));
+    report.line("  content     {}, {}, {}", format_count(snapshots, "snapshot"), format_count(objects, "object"),
+                format_bytes(bytes));
+    for (const backup::RestorablePeriod& period : periods)
+        report.line("  restorable  {}", backup::format_period(period));
+    return report;
 }
 
-Result<ExitCode> run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
+Result<Report> run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
     if (std::ranges::any_of(options.files, backup::is_bucket_location)) {
         if (options.files.size() > 1) return error(Errc::bad_input, "an S3 location must be the only argument");
-        const Result<ExitCode> result = inspect_bucket(context, options.files.front(), verify_contents);
-        return result ? *result : fail_interruptible(context, result.error());
+        return inspect_bucket(context, options.files.front(), verify_contents);
     }
     TRY(inspections, inspect_all(context, options, verify_contents));
-    return report_inspections(context, inspections, verify_contents);
+    return report_inspections(inspections, verify_contents);
 }
 
-Result<ExitCode> snapshot_inspect(const Context& context, const SnapshotFilesOptions& options) {
+Result<Report> snapshot_inspect(const Context& context, const SnapshotFilesOptions& options) {
     return run_inspection(context, options, false);
 }
 
-Result<ExitCode> snapshot_verify(const Context& context, const SnapshotFilesOptions& options) {
+Result<Report> snapshot_verify(const Context& context, const SnapshotFilesOptions& options) {
     return run_inspection(context, options, true);
 }
 

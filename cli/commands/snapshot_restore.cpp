@@ -15,6 +15,7 @@
 #include "base/uuid.h"
 #include "cli/backup/backup_dir_lock.h"
 #include "cli/backup/open_bucket.h"
+#include "cli/backup/suspended_retention.h"
 #include "cli/backup/topic_losses.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/observe.h"
@@ -52,24 +53,26 @@ struct RestoreOptions {
     bool is_single_member() const { return recover && nodes == 0 && config.empty(); }
 };
 
+using backup::RestoredCluster;
+using backup::RestoreSource;
 using backup::RestoreTarget;
 
 /// A restore to a time does not warn of a smaller error, which the members' clocks may have at any time.
 constexpr uint64_t kRestoreErrorMsMax = 10'000;
 
-Result<conf::NodeSettings> load_member_settings(const backup::RestoreSource& source) {
+Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
     return conf::load_node_settings(source.member_dir + "/raftd.toml");
 }
 
 /// Returns the path of the stopped member's cluster.toml.
-std::string original_cluster_file(const backup::RestoreSource& source) {
+std::string original_cluster_file(const RestoreSource& source) {
     const auto settings = load_member_settings(source);
     return conf::resolve_relative_to_file(source.member_dir + "/raftd.toml",
                                           settings ? settings->cluster : "../cluster.toml");
 }
 
 /// Returns the stopped member's block in its cluster.toml, or an empty block for a backup or without that file.
-conf::MemberSpec load_original_member(const backup::RestoreSource& source) {
+conf::MemberSpec load_original_member(const RestoreSource& source) {
     if (source.member_dir.empty()) return {};
     const auto spec = conf::load_cluster_spec(original_cluster_file(source));
     if (!spec || spec->id != source.dir.genesis.cluster_id) return {};
@@ -78,7 +81,7 @@ conf::MemberSpec load_original_member(const backup::RestoreSource& source) {
 }
 
 /// Returns the spec of a new cluster whose members all run on this machine.
-Result<conf::ClusterSpec> make_local_spec(const backup::RestoreSource& source, const RestoreOptions& options,
+Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const RestoreOptions& options,
                                           const fs::path& directory) {
     conf::ClusterSpec spec;
     spec.name = source.dir.genesis.cluster_name;
@@ -105,7 +108,7 @@ Result<conf::ClusterSpec> make_local_spec(const backup::RestoreSource& source, c
     return spec;
 }
 
-Error same_cluster_id_error(const backup::RestoreSource& source, const std::string& config) {
+Error same_cluster_id_error(const RestoreSource& source, const std::string& config) {
     return error(Errc::conflict,
                  fmt::format("{} has the same ID as the original cluster ({}), so the same LSN could refer to "
                              "different records",
@@ -114,7 +117,7 @@ Error same_cluster_id_error(const backup::RestoreSource& source, const std::stri
 }
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
-std::optional<bool> source_uses_tls(const backup::RestoreSource& source) {
+std::optional<bool> source_uses_tls(const RestoreSource& source) {
     if (!source.dir.path.empty()) {  // a member, even if the restore ends before its log
         if (const auto settings = load_member_settings(source)) return !settings->tls.dir.empty();
     } else if (source.backup_has_tls) {
@@ -126,7 +129,7 @@ std::optional<bool> source_uses_tls(const backup::RestoreSource& source) {
 }
 
 /// Returns the settings of the new members. They are based on those of the stopped member, if there is one.
-conf::NodeSettings make_restored_settings(const backup::RestoreSource& source, const RestoreOptions& options) {
+conf::NodeSettings make_restored_settings(const RestoreSource& source, const RestoreOptions& options) {
     conf::NodeSettings settings;
     if (source.has_log && source.bucket == nullptr)
         if (auto old = load_member_settings(source)) settings = std::move(*old);
@@ -144,7 +147,7 @@ conf::NodeSettings make_restored_settings(const backup::RestoreSource& source, c
 }
 
 /// Adds a warning to `source` for each file or listener of the stopped member that the new `cluster` does not inherit.
-void add_settings_warnings(const backup::RestoredCluster& cluster, backup::RestoreSource& source) {
+void add_settings_warnings(const RestoredCluster& cluster, RestoreSource& source) {
     if (source.member_dir.empty()) return;
     if (const auto settings = load_member_settings(source); !settings && settings.error().code != Errc::not_found)
         source.warnings.push_back(
@@ -177,7 +180,7 @@ std::string normalize_restore_path(const fs::path& path) {
 
 /// Checks the target directory in advance. Otherwise, these problems would appear only after the entire
 /// staging directory has been written.
-Result<void> check_restore_target(const backup::RestoreSource& source, const backup::RestoredCluster& cluster) {
+Result<void> check_restore_target(const RestoreSource& source, const RestoredCluster& cluster) {
     const std::string& dir = cluster.dir;
     TRY_VOID(check_restore_target_is_empty(dir));
     std::error_code ec;
@@ -195,8 +198,8 @@ Result<void> check_restore_target(const backup::RestoreSource& source, const bac
     return check_writable_dir(parent_dir(dir), bytes * static_cast<uint64_t>(local_count));
 }
 
-Result<backup::RestoredCluster> plan_restore(const backup::RestoreSource& source, const RestoreOptions& options) {
-    backup::RestoredCluster cluster;
+Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreOptions& options) {
+    RestoredCluster cluster;
     const fs::path dir = options.dir.empty() ? source.cluster_dir + "-recovered" : options.dir;
     cluster.dir = normalize_restore_path(dir);
     if (options.config.empty()) {
@@ -311,7 +314,7 @@ private:
     io::FileId file_ = io::kNoFile;
 };
 
-Result<backup::RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy& copy) {
+Result<RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy& copy) {
     if (::isatty(STDIN_FILENO) != 0)
         return error(Errc::bad_input, "cannot read a backup from a terminal", "raftctl snapshot restore FILE DIR");
     const std::string dir = normalize_restore_path(options.dir);
@@ -323,7 +326,7 @@ Result<backup::RestoreSource> open_stdin_source(const RestoreOptions& options, S
 
 /// Finds the directories of the member and the cluster, which need not contain the data directory. `argument` is the
 /// absolute path that the user gave.
-void locate_member(const Context& context, const std::string& argument, backup::RestoreSource& source) {
+void locate_member(const Context& context, const std::string& argument, RestoreSource& source) {
     std::error_code ec;
     source.member_dir = fs::path(source.dir.path).parent_path().string();
     if (const auto cluster = load_cluster_file(context))
@@ -335,9 +338,9 @@ void locate_member(const Context& context, const std::string& argument, backup::
 
 /// Opens a backup or a member's data directory. For a data directory, also acquires `lock`, which prevents
 /// the member from starting. For a backup directory, acquires `backup_lock`, which prevents a save.
-Result<backup::RestoreSource> open_restore_source(const Context& context, const RestoreOptions& options,
-                                                  io::Files& files, std::optional<io::asio::DirectoryLock>& lock,
-                                                  std::optional<BackupDirLock>& backup_lock) {
+Result<RestoreSource> open_restore_source(const Context& context, const RestoreOptions& options, io::Files& files,
+                                          std::optional<io::asio::DirectoryLock>& lock,
+                                          std::optional<BackupDirLock>& backup_lock) {
     if (options.from.empty() || (options.dir.empty() && !options.recover))
         return error(Errc::bad_input, "a file or directory name is empty", "raftctl snapshot restore backup.tar fresh");
     std::error_code ec;
@@ -370,67 +373,9 @@ Result<backup::RestoreSource> open_restore_source(const Context& context, const 
     return source;
 }
 
-/// What the operator must do before the new cluster can safely delete records again, or serve Kafka clients.
-struct SuspendedRetention {
-    uint32_t feature_level = 0;
-    bool had_tokens = false, had_kafka_groups = false;
-    std::string resume_command;  // empty if there was no policy
-    state::CursorMap dropped_holds;
-    bool has_paused_rules = false;
-    state::TopicLosses topic_losses;
-};
-
-constexpr const char* kResumeRulesCommand = "raftctl retention set --resume";
-
-/// Returns the command that sets `policy`, or an empty string if the policy has no limit.
-std::string format_retention_command(const state::RetentionPolicy& policy) {
-    // The API accepts larger values than the flags do. Such values are never reached.
-    constexpr uint64_t kBytesMax = INT64_MAX, kAgeMsMax = kBytesMax / 1'000'000, kRecordsMax = 999'999'999'999'999'999;
-    const Duration age = milliseconds(static_cast<int64_t>(std::min(policy.age_ms, kAgeMsMax)));
-    std::string flags;
-    if (policy.bytes != 0) flags += " --bytes " + conf::format_bytes(std::min(policy.bytes, kBytesMax));
-    if (policy.age_ms != 0) flags += " --age " + conf::format_duration(age);
-    if (policy.records != 0) flags += fmt::format(" --records {}", std::min(policy.records, kRecordsMax));
-    return flags.empty() ? "" : "raftctl retention set" + flags;
-}
-
-Json add_retention_json(Json json, const SuspendedRetention& retention) {
-    Json holds = Json::array();
-    for (const auto& [name, hold] : retention.dropped_holds)
-        holds.add(Json::object()
-                      .add("name", name)
-                      .add("lsn", raw(hold.held_from()))
-                      .add("hold_max_bytes", null_if_empty(hold.hold_bytes_max)));
-    json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
-    json.add("resume_rules", null_if_empty(std::string(retention.has_paused_rules ? kResumeRulesCommand : "")));
-    return add_topic_losses(std::move(json), retention.topic_losses);
-}
-
-void warn_about_retention(const Context& context, const SuspendedRetention& retention) {
-    std::vector<std::string> holds;
-    for (const auto& [name, hold] : retention.dropped_holds)
-        holds.push_back(
-            fmt::format("{} (LSN {}{})", name, hold.held_from(),
-                        hold.hold_bytes_max == 0 ? "" : " with --hold-max " + conf::format_bytes(hold.hold_bytes_max)));
-    if (!holds.empty())
-        print_warning(context,
-                      fmt::format("the new cluster lacks {}: {}. Before you delete records, protect "
-                                  "them again with raftctl cursor set NAME LSN --hold",
-                                  format_count(holds.size(), "hold"), escape_unprintable(format_short_list(holds))));
-    if (!retention.resume_command.empty())
-        print_warning(context,
-                      "the retention policy is off in the new cluster, so that no restored record is deleted. To "
-                      "resume retention, run this command in the new cluster: " +
-                          retention.resume_command);
-    if (retention.has_paused_rules)
-        print_warning(context, fmt::format("the retention rules are paused in the new cluster, so that no restored "
-                                           "record expires. To resume them, run this command in the new cluster: {}",
-                                           kResumeRulesCommand));
-}
-
 /// Warns if the member's log has a trim or a topic deletion that the original cluster may never have executed. The
 /// entry is kept, because a member does not record every commit, and an acknowledged deletion must not be undone.
-void warn_about_deletion(const backup::RestoreSource& member, const EntryHeader& deletion) {
+void warn_about_deletion(const RestoreSource& member, const EntryHeader& deletion) {
     if (deletion.index <= known_commit_index(member).value_or(0)) return;
     std::string warning = fmt::format(
         "entry {} trims records or deletes topics. The new cluster applies the entry, even if it was "
@@ -450,7 +395,7 @@ void warn_about_clocks(const state::ClockHistory& history, WallTime time) {
 }
 
 /// Ends `source` at `upto`, if that is given, and prints the effect on the records.
-Result<SuspendedRetention> select_restored_log(const Context& context, io::Files& files, backup::RestoreSource& source,
+Result<SuspendedRetention> select_restored_log(const Context& context, io::Files& files, RestoreSource& source,
                                                const std::optional<RestoreTarget>& upto) {
     TRY(retention, backup::read_source_retention(files, source));
     SuspendedRetention suspended;
@@ -485,15 +430,18 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
 }
 
 /// Prints the extent of the member's log and asks for confirmation, because the member may lack committed
-/// records. Returns std::nullopt to proceed, or the exit code otherwise.
-std::optional<Result<Report>> confirm_recovery(const Context& context, const backup::RestoreSource& member,
+/// records. Returns the same as confirm().
+std::optional<Result<Report>> confirm_recovery(const Context& context, const RestoreSource& member,
                                                const RestoreOptions& options, const std::string& dir,
                                                const SuspendedRetention& retention) {
-    const bool is_summary = options.yes && !options.dry_run;  // otherwise the user decides based on this line
-    if (context.output == Output::text && !(is_summary && context.quiet)) write_text(format_survivor(member));
-    if (options.dry_run) {
-        return Report(add_retention_json(survivor_to_json(member).add_null("dir"), retention));
-    }
+    if (options.dry_run)
+        return Report(add_retention_json(survivor_to_json(member).add_null("dir"), retention))
+            .text(format_survivor(member));
+
+    // Without --yes, the user decides based on this text, so -q must not hide it.
+    Context prompting = context;
+    prompting.quiet = context.quiet && options.yes;
+    print_step(prompting, format_survivor(member));
     print_hint(context,
                "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
                "and choose the member with the highest term; if the terms are equal, choose the highest last entry");
@@ -503,8 +451,7 @@ std::optional<Result<Report>> confirm_recovery(const Context& context, const bac
                                dir));
 }
 
-Json restore_result_to_json(const backup::RestoreSource& source, const backup::RestoredCluster& cluster,
-                            bool is_recovery) {
+Json restore_result_to_json(const RestoreSource& source, const RestoredCluster& cluster, bool is_recovery) {
     if (is_recovery)  // for `recover`, `cluster_id` identifies the original cluster
         return survivor_to_json(source)
             .add("new_cluster_id", to_hex(cluster.spec.id))
@@ -519,30 +466,28 @@ Json restore_result_to_json(const backup::RestoreSource& source, const backup::R
         .add("lsn", raw(source.last.lsn_next) - 1);
 }
 
-void warn_about_tls(const Context& context, const backup::RestoreSource& source, const conf::TlsSettings& tls) {
-    if (!tls.members.empty())
-        return print_note(
-            context, "the new members use the certificate in " + tls.dir + ", which must be valid for their hosts");
+void warn_about_tls(Report& report, const RestoreSource& source, const conf::TlsSettings& tls) {
+    if (!tls.members.empty()) {
+        report.note("the new members use the certificate in " + tls.dir + ", which must be valid for their hosts",
+                    Formats::all);
+        return;
+    }
+
     const std::optional<bool> had_tls = source_uses_tls(source);
     if (!had_tls)
-        print_warning(context,
-                      "cannot determine whether the original cluster used TLS. TLS is disabled in the "
-                      "new cluster; to enable it, run raftctl tls init in its directory before you start it");
+        report.warning(
+            "cannot determine whether the original cluster used TLS. TLS is disabled in the "
+            "new cluster; to enable it, run raftctl tls init in its directory before you start it",
+            Formats::all);
     else if (*had_tls)
-        print_warning(context,
-                      "the original cluster used TLS, so the new cluster will not start until raftctl tls "
-                      "init has created its certificates. Clients need new certificates and tokens too");
-}
-
-void warn_about_gateways(const Context& context, const SuspendedRetention& original) {
-    if (original.had_tokens)
-        print_note(context, "the new cluster has no tokens; create them again with raftctl token create");
-    if (original.had_kafka_groups)
-        print_note(context, "the members of Kafka consumer groups must join the new cluster again");
+        report.warning(
+            "the original cluster used TLS, so the new cluster will not start until raftctl tls "
+            "init has created its certificates. Clients need new certificates and tokens too",
+            Formats::all);
 }
 
 /// Returns the steps that start the restored `cluster`, whose genesis has the hash `genesis`.
-std::string format_start_hint(const backup::RestoreSource& source, const backup::RestoredCluster& cluster,
+std::string format_start_hint(const RestoreSource& source, const RestoredCluster& cluster,
                               const RestoreOptions& options, const std::string& genesis) {
     const auto enclosing = find_enclosing_cluster();
     const bool had_tls =
@@ -561,9 +506,8 @@ std::string format_start_hint(const backup::RestoreSource& source, const backup:
     return hint;
 }
 
-void print_restore_result(const Context& context, const backup::RestoreSource& source,
-                          const backup::RestoredCluster& cluster, const snapshot::Genesis& manifest,
-                          const RestoreOptions& options, const SuspendedRetention& retention) {
+Report report_restore(const RestoreSource& source, const RestoredCluster& cluster, const snapshot::Genesis& manifest,
+                      const RestoreOptions& options, const SuspendedRetention& retention) {
     const std::string genesis = to_hex(snapshot::genesis_hash(manifest));
     Json members = Json::array();
     for (const conf::MemberSpec& member : cluster.spec.members) {
@@ -575,20 +519,29 @@ void print_restore_result(const Context& context, const backup::RestoreSource& s
     Json json = add_retention_json(restore_result_to_json(source, cluster, options.recover), retention);
     json.add("feature_level", uint64_t{retention.feature_level});
     json.add("dir", cluster.dir).add("genesis", genesis).add("members", members);
-    print_result(context, json, [&] {
-        print_note(context, fmt::format("created {}: new cluster {} with members {} and {} from {} ({})", cluster.dir,
-                                        to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
-                                        view::format_log_range(raw(source.first_lsn), raw(source.gapless_lsn),
-                                                               raw(source.last.lsn_next)),
-                                        source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
-    });
-    warn_about_gateways(context, retention);
-    warn_about_retention(context, retention);
-    warn_about_tls(context, source, cluster.settings.tls);
-    if (context.output == Output::text) print_hint(context, format_start_hint(source, cluster, options, genesis));
+
+    Report report(json);
+    if (!options.config.empty() && cluster.cluster_toml.empty())
+        report.note(fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
+                                cluster.dir, format_names_with_ids(cluster.spec)),
+                    Formats::all);
+    const std::string range =
+        format_log_range(raw(source.first_lsn), raw(source.gapless_lsn), raw(source.last.lsn_next));
+    report.note(fmt::format("created {}: new cluster {} with members {} and {} from {} ({})", cluster.dir,
+                            to_hex(cluster.spec.id), format_names_with_ids(cluster.spec), range,
+                            source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
+
+    // The operator must act on these, so they also accompany the JSON document.
+    if (retention.had_tokens)
+        report.note("the new cluster has no tokens; create them again with raftctl token create", Formats::all);
+    if (retention.had_kafka_groups)
+        report.note("the members of Kafka consumer groups must join the new cluster again", Formats::all);
+    for (const std::string& warning : describe_suspended_retention(retention)) report.warning(warning, Formats::all);
+    warn_about_tls(report, source, cluster.settings.tls);
+    return report.hint(format_start_hint(source, cluster, options, genesis));
 }
 
-Result<void> verify_with_progress(const Context& context, io::Files& files, backup::RestoreSource& source) {
+Result<void> verify_with_progress(const Context& context, io::Files& files, RestoreSource& source) {
     return backup::verify_source(files, source, [&](size_t archive) {
         if (is_progress_enabled(context))
             print_note(context, fmt::format("archive {} of {}", archive + 1, source.backup->snapshot().file_count()));
@@ -597,11 +550,11 @@ Result<void> verify_with_progress(const Context& context, io::Files& files, back
 }
 
 /// Like open_bucket_source(), but also reads the end of the backup if certificates may have been revoked after `upto`.
-Result<backup::RestoreSource> open_bucket_with_revocations(io::Files& files, backup::BucketReader& bucket,
-                                                           const std::optional<RestoreTarget>& upto) {
+Result<RestoreSource> open_bucket_with_revocations(io::Files& files, backup::BucketReader& bucket,
+                                                   const std::optional<RestoreTarget>& upto) {
     TRY(first_choice, backup::open_bucket_source(bucket, upto));
     if (!upto || first_choice.backup_has_tls != true) return first_choice;
-    const Result<backup::RestoreSource> whole = backup::open_bucket_source(bucket, std::nullopt);
+    const Result<RestoreSource> whole = backup::open_bucket_source(bucket, std::nullopt);
     const Result<backup::SourceRetention> end = whole ? backup::read_source_retention(files, *whole) : whole.error();
     TRY(source, backup::open_bucket_source(bucket, upto));  // a reader serves only its latest selection
     if (end)
@@ -613,8 +566,18 @@ Result<backup::RestoreSource> open_bucket_with_revocations(io::Files& files, bac
     return source;
 }
 
+/// Creates the new cluster's directory, and removes the unfinished directory after a failure.
+Result<snapshot::Genesis> write_restored_cluster(io::Files& files, const RestoreSource& source,
+                                                 RestoredCluster cluster) {
+    std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
+    cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
+    const Result<snapshot::Genesis> genesis = backup::create_restored_cluster(files, source, cluster);
+    if (!genesis && staging) (void)remove_tree(staging_dir_path(cluster.dir));
+    return genesis;
+}
+
 /// Restores from `bucket` if that is set, and otherwise from `options.from`.
-Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& options, backup::BucketReader* bucket) {
+Result<Report> execute_restore(const Context& context, const RestoreOptions& options, backup::BucketReader* bucket) {
     TRY(upto, parse_restore_limit(options));
     io::asio::FileTable table;
     OwnerFiles files(table);
@@ -627,69 +590,67 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
         return open_restore_source(context, options, files, lock, backup_lock);
     };
     TRY(source, open_source());
+
     // A second recovery would not replace the first one, so both could accept appends.
     if (options.recover && !options.dry_run) TRY_VOID(snapshot::check_not_replaced(files, source.dir.path));
     if (lock) TRY_VOID(check_cluster_is_lost(context, files, source));
     if (backup_lock && normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
         return error(Errc::bad_input, fmt::format("cannot restore to {}: it is inside the backup", options.dir),
                      "choose a directory outside " + options.from);
-    backup::RestoredCluster cluster;
+    RestoredCluster cluster;
     if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
         if (options.recover) backup::add_old_member_warning(cluster, source);
         add_settings_warnings(cluster, source);
     }
+
     if (lock && upto && upto->by == RestoreTarget::By::lsn) backup::ignore_log_after(files, source, Lsn{upto->value});
     // A bucket verifies each object as the restore copies it, which saves a second download.
     if (bucket == nullptr || options.dry_run) TRY_VOID(verify_with_progress(context, files, source));
     for (const std::string& warning : source.warnings) print_important_warning(warning);
     const Lsn source_end = bucket != nullptr ? bucket->end_lsn_next() : source.last.lsn_next;
     TRY(retention, select_restored_log(context, files, source, upto));
-    if (options.dry_run) warn_about_retention(context, retention);
+
+    if (options.dry_run)
+        for (const std::string& warning : describe_suspended_retention(retention)) print_warning(context, warning);
     if (lock)
-        if (auto end = confirm_recovery(context, source, options, cluster.dir, retention))
-            return print_report(context, *end);
+        if (auto end = confirm_recovery(context, source, options, cluster.dir, retention)) return *end;
     if (options.dry_run) {
         std::string loss = upto ? "omit " + format_count(source_end - source.last.lsn_next, "record") : "";
         if (upto && (bucket == nullptr || source.truncation)) loss += " and all of the backup's producers and cursors";
-        return print_report(
-            context, *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y",
-                              add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention)));
+        const Json json = add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention);
+        return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y", json);
     }
     if (bucket != nullptr && source.truncation)
         print_warning(context, "this point is inside a snapshot, so the new cluster has no producers or cursors");
     if (!lock && !retention.topic_losses.empty())
-        if (auto end = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above"))
-            return print_report(context, *end);
-    std::optional<Result<HeldDirectory>> staging;  // another restore may create the directory again if it is deleted
-    cluster.on_staging_created = [&] { staging.emplace(hold_directory(staging_dir_path(cluster.dir))); };
-    auto genesis = backup::create_restored_cluster(files, source, cluster);
-    if (!genesis && staging) (void)remove_tree(staging_dir_path(cluster.dir));
-    if (!genesis) return genesis.error();
-    if (!options.config.empty() && cluster.cluster_toml.empty())
-        print_note(context, fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
-                                        cluster.dir, format_names_with_ids(cluster.spec)));
-    print_restore_result(context, source, cluster, *genesis, options, retention);
-    return finish_output(ExitCode::success);
+        if (auto end = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above")) return *end;
+
+    TRY(genesis, write_restored_cluster(files, source, cluster));
+    return report_restore(source, cluster, genesis, options, retention);
 }
 
 /// Starts over after an object has turned out to be missing or corrupt. The next attempt then either uses other objects
 /// or names the newest restorable point.
-Result<ExitCode> restore_from_bucket(const Context& context, const RestoreOptions& options) {
+Result<Report> restore_from_bucket(const Context& context, const RestoreOptions& options) {
     if (options.dir.empty()) return error(Errc::bad_input, "the directory name is empty");
     TRY(bucket, open_bucket(options.from));
     TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
     for (;;) {
         const size_t lost = reader->lost_objects();
-        const Result<ExitCode> result = execute_restore(context, options, reader.get());
+        const Result<Report> result = execute_restore(context, options, reader.get());
         if (result) return result;
+
+        // A refused confirmation has nothing to do with the objects that were lost.
+        const Errc code = result.error().code;
+        if (code == Errc::bad_input || (code == Errc::failed && !is_interrupted())) return result;
         if (reader->lost_objects() == lost || is_interrupted()) return reader->explain(result.error());
     }
 }
 
-Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& given) {
+Result<Report> snapshot_restore(const Context& context, const RestoreOptions& given) {
     if (backup::is_bucket_location(given.dir))
         return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
                      "raftctl snapshot restore s3://BUCKET/PREFIX DIR");
@@ -703,8 +664,7 @@ Result<ExitCode> snapshot_restore(const Context& context, const RestoreOptions& 
         TRY(dir, follow_argument(normalize_restore_path(given.dir)));
         options.dir = dir;
     }
-    auto result = is_bucket ? restore_from_bucket(context, options) : execute_restore(context, options, nullptr);
-    return result ? *result : fail_interruptible(context, result.error());
+    return is_bucket ? restore_from_bucket(context, options) : execute_restore(context, options, nullptr);
 }
 
 void add_restore_flags(Command& command, RestoreOptions& options, const std::string& voters) {

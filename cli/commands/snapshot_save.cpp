@@ -67,28 +67,18 @@ std::string format_backup(const std::string& path, const pb::BackupStarted& info
                        info.member());
 }
 
-void print_backup_result(const Context& context, const std::string& path, const client::BackupFetcher& fetcher,
-                         backup::BackupFile& file) {
-    const std::string digest = snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(file.sha256()));
-    const std::string summary = format_backup(path, fetcher.info(), file.bytes());
-    if (path == "-") {  // Standard output carries the backup.
-        print_note(context, summary);
-        print_note(context, "sha256 " + digest);
-        return;
-    }
-    print_summary(context, backup_to_json(path, fetcher.info(), file.bytes()).add("sha256", digest),
-                  fmt::format("{}\nsha256 {}\n", summary, digest));
-}
-
-void print_backup_dir_result(const Context& context, const std::string& path, const client::BackupFetcher& fetcher,
-                             const backup::BackupDirWriter& writer) {
-    const pb::BackupStarted& info = fetcher.info();
+Report report_backup_dir(const std::string& path, const pb::BackupStarted& info,
+                         const backup::BackupDirWriter& writer) {
     Json json = backup_to_json(path, info, info.bytes());
     json.add("fetched_archives", writer.fetched_archives()).add("written_bytes", writer.written_bytes());
-    print_summary(
-        context, json.add("corrupt_archives", uint64_t{writer.corruptions().size()}),
-        fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, info, info.bytes()),
-                    format_count(writer.fetched_archives(), "archive"), format_bytes(writer.written_bytes())));
+    json.add("corrupt_archives", uint64_t{writer.corruptions().size()});
+    return Report(json).summary(fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, info, info.bytes()),
+                                            format_count(writer.fetched_archives(), "archive"),
+                                            format_bytes(writer.written_bytes())));
+}
+
+std::string format_digest(backup::BackupFile& file) {
+    return snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(file.sha256()));
 }
 
 /// Durably creates the directory `argument` unless it exists, and returns its path without symbolic links.
@@ -119,15 +109,17 @@ Result<backup::Uptime> query_uptime(MemberConnection& connection) {
                           WallTime{log.log_entries().time_ms()}};
 }
 
-Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
+Result<Report> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
     io::asio::FileTable table;
     OwnerFiles files(table);
     TRY(dir, create_backup_dir(files, options.dir));
     TRY_VOID(check_writable_dir(dir));
+
     // Check before locking, so that LOCK is never created in a directory that is refused.
     TRY_VOID(backup::BackupDirWriter(files, dir, {}).check_ownership(known_cluster_id(cluster)));
     TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::write));
+
     backup::Uptime source_uptime;
     const auto was_running_at = [&](LogTime time) {
         if (source_uptime.includes(time)) return true;
@@ -141,6 +133,7 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     TRY_VOID(writer.open(known_cluster_id(cluster), [] { return !is_interrupted(); }));
     for (const std::string& corruption : writer.corruptions())
         print_important_warning(corruption + "; the archive will be fetched again if it is still needed");
+
     TRY(session, begin_current_backup(context, cluster, options.node, writer.finished_round()));
     TRY_VOID(record_tls_usage(session.connection, writer));
     TRY(uptime, query_uptime(session.connection));
@@ -149,8 +142,7 @@ Result<void> save_into_dir(const Context& context, const LocatedCluster& cluster
     TRY_VOID(download_backup(context, session.connection, fetcher));
     TRY_VOID(writer.finish());
     report_backup_stored(session);
-    print_backup_dir_result(context, options.dir, fetcher, writer);
-    return {};
+    return report_backup_dir(options.dir, fetcher.info(), writer);
 }
 
 /// Runs until the cluster rejects a setting, or until a signal, after which it uploads the remaining entries. Whatever
@@ -172,77 +164,102 @@ Result<void> follow_log_into(backup::BucketSaver& saver, ClusterOrigin& origin) 
     return {};
 }
 
-Result<void> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
+Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY(bucket, open_bucket(options.dir, options.storage));
     const std::unique_ptr<client::Runner> runner = client::make_asio_runner({});
     ClusterOrigin origin(context, cluster, {options.node, options.hold, options.hold_bytes_max}, bucket->location());
     backup::BucketSaver saver(*bucket, origin, runner->clock(),
                               {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
-    if (options.follow) return follow_log_into(saver, origin);
+    if (options.follow) {
+        TRY_VOID(follow_log_into(saver, origin));
+        return Report();  // the origin has printed each result as it occurred
+    }
+
     TRY(saved, saver.save());
     origin.report_stored(saved.evidence);
     Json json = backup_to_json(bucket->location(), saved.info, saved.info.bytes());
     json.add("fetched_archives", saved.fetched_archives).add("written_bytes", saver.written_bytes());
-    print_summary(context, json.add("deleted_objects", saver.deleted_objects()),
-                  fmt::format("{}\nfetched {}, wrote {}, deleted {}\n",
-                              format_backup(bucket->location(), saved.info, saved.info.bytes()),
-                              format_count(saved.fetched_archives, "archive"), format_bytes(saver.written_bytes()),
-                              format_count(saver.deleted_objects(), "object")));
+    json.add("deleted_objects", saver.deleted_objects());
+    return Report(json).summary(fmt::format(
+        "{}\nfetched {}, wrote {}, deleted {}\n", format_backup(bucket->location(), saved.info, saved.info.bytes()),
+        format_count(saved.fetched_archives, "archive"), format_bytes(saver.written_bytes()),
+        format_count(saver.deleted_objects(), "object")));
+}
+
+/// Downloads the snapshot of `session` into the open `file`, completes the file and tells the member.
+Result<void> download_into_file(const Context& context, BackupSession& session, backup::BackupFile& file) {
+    TRY_VOID(record_tls_usage(session.connection, file));
+    client::BackupFetcher fetcher(session.info, file);
+    TRY_VOID(download_backup(context, session.connection, fetcher));
+    TRY_VOID(file.finish());
+    report_backup_stored(session);
     return {};
 }
 
-Result<ExitCode> save_to_file(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
-    const bool to_stdout = options.file == "-";
-    if (to_stdout && ::isatty(STDOUT_FILENO) != 0)
+Result<Report> save_to_stdout(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
+    if (::isatty(STDOUT_FILENO) != 0)
         return error(Errc::bad_input, "cannot write a backup to a terminal", "raftctl snapshot save FILE");
-    io::asio::FileTable table;
-    OwnerFiles files(table);
-    if (!to_stdout && (options.file.ends_with('/') || backup::is_backup_dir(files, options.file)))
-        return error(Errc::bad_input, options.file + " names a directory",
-                     "raftctl snapshot save --into " + shell_quote(options.file));
-    auto path = to_stdout ? Result<std::filesystem::path>(options.file) : resolve_output_file(options.file);
-    if (!path)
-        return wrap_error(path.error(), path.error().code, path.error().message,
-                          path.error().code == Errc::bad_input
-                              ? "use raftctl snapshot save - to write to standard output"
-                              : path.error().hint);
-    std::error_code ec;
-    if (!to_stdout && std::filesystem::exists(*path, ec)) {
-        if (!options.force)
-            return error(Errc::conflict, options.file + " already exists", "use --force to replace an existing backup");
-        if (!std::filesystem::is_empty(*path, ec) && !backup::starts_with_backup_file(files, path->string()))
-            return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
-                         "choose a different file name");
-    }
-    if (auto reachable = check_backup_member_reachable(context, cluster, options.node); !reachable)
-        return fail_interruptible(context, reachable.error());
-    auto session = begin_current_backup(context, cluster, options.node);
-    if (!session) return fail_interruptible(context, session.error());
-    const pb::BackupStarted& info = session->info;
-    const uint64_t mtime_s = info.time_ms() / 1000;
-    auto write_to_stdout = [](ByteView bytes) -> Result<void> {
+    TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
+    TRY(session, begin_current_backup(context, cluster, options.node));
+
+    const auto write_to_stdout = [](ByteView bytes) -> Result<void> {
         if (write_stdout(as_text(bytes))) return {};
         return error(Errc::closed, output_error_message());
     };
-    auto file = to_stdout
-                    ? std::make_unique<backup::BackupFile>(write_to_stdout, mtime_s)
-                    : std::make_unique<backup::BackupFile>(files, path->string(), to_hex(random_number()), mtime_s);
-    client::BackupFetcher fetcher(info, *file);
-    auto result = file->open(options.force);
-    if (result && !to_stdout) result = check_writable_dir(parent_dir(path->string()), info.bytes());
-    if (result) result = record_tls_usage(session->connection, *file);
-    if (result) result = download_backup(context, session->connection, fetcher);
-    if (result) result = file->finish();
-    if (!result) {
-        file->discard();
-        return fail_interruptible(context, result.error());
-    }
-    report_backup_stored(*session);
-    print_backup_result(context, options.file, fetcher, *file);
-    return finish_output(ExitCode::success);
+    backup::BackupFile file(write_to_stdout, session.info.time_ms() / 1000);
+    TRY_VOID(download_into_file(context, session, file));
+
+    // Standard output carries the backup, so there is no JSON document and no text.
+    print_note(context, format_backup(options.file, session.info, file.bytes()));
+    print_note(context, "sha256 " + format_digest(file));
+    return Report();
 }
 
-Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& options) {
+/// Returns the file to write for the argument FILE, after checking that a backup may be stored there.
+Result<std::string> resolve_backup_file(io::Files& files, const SaveOptions& options) {
+    if (options.file.ends_with('/') || backup::is_backup_dir(files, options.file))
+        return error(Errc::bad_input, options.file + " names a directory",
+                     "raftctl snapshot save --into " + shell_quote(options.file));
+    const Result<std::filesystem::path> path = resolve_output_file(options.file);
+    if (!path && path.error().code == Errc::bad_input)
+        return wrap_error(path.error(), Errc::bad_input, path.error().message,
+                          "use raftctl snapshot save - to write to standard output");
+    if (!path) return path.error();
+
+    std::error_code ec;
+    if (!std::filesystem::exists(*path, ec)) return path->string();
+    if (!options.force)
+        return error(Errc::conflict, options.file + " already exists", "use --force to replace an existing backup");
+    if (!std::filesystem::is_empty(*path, ec) && !backup::starts_with_backup_file(files, path->string()))
+        return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
+                     "choose a different file name");
+    return path->string();
+}
+
+Result<Report> save_to_file(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
+    io::asio::FileTable table;
+    OwnerFiles files(table);
+    TRY(path, resolve_backup_file(files, options));
+    TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
+    TRY(session, begin_current_backup(context, cluster, options.node));
+
+    backup::BackupFile file(files, path, to_hex(random_number()), session.info.time_ms() / 1000);
+    Result<void> saved = file.open(options.force);
+    if (saved) saved = check_writable_dir(parent_dir(path), session.info.bytes());
+    if (saved) saved = download_into_file(context, session, file);
+    if (!saved) {
+        file.discard();
+        return saved.error();
+    }
+
+    const std::string digest = format_digest(file);
+    Report report(backup_to_json(options.file, session.info, file.bytes()).add("sha256", digest));
+    return report.summary(
+        fmt::format("{}\nsha256 {}\n", format_backup(options.file, session.info, file.bytes()), digest));
+}
+
+/// Checks the combinations of flags that depend on the kind of destination.
+Result<void> check_save_options(const SaveOptions& options) {
     if (backup::is_bucket_location(options.file))
         return error(Errc::bad_input, "an S3 location needs --into", "raftctl snapshot save --into s3://BUCKET/PREFIX");
     const bool is_bucket = backup::is_bucket_location(options.dir);
@@ -254,15 +271,18 @@ Result<ExitCode> snapshot_save(const Context& context, const SaveOptions& option
                      "raftctl snapshot save --into s3://BUCKET/PREFIX --follow --keep 7d");
     if (!is_bucket && options.storage != backup::S3Storage{})
         return error(Errc::bad_input, "--sse and --storage-class need an S3 location");
-    TRY(cluster, find_cluster(context));
     if (options.dir == "-")
         return error(Errc::bad_input, "--into requires a directory",
                      "use raftctl snapshot save - to write to standard output");
-    if (!options.dir.empty()) {
-        const Result<void> saved = (is_bucket ? save_into_bucket : save_into_dir)(context, cluster, options);
-        return saved ? finish_output(ExitCode::success) : fail_interruptible(context, saved.error());
-    }
-    return save_to_file(context, cluster, options);
+    return {};
+}
+
+Result<Report> snapshot_save(const Context& context, const SaveOptions& options) {
+    TRY_VOID(check_save_options(options));
+    TRY(cluster, find_cluster(context));
+    if (backup::is_bucket_location(options.dir)) return save_into_bucket(context, cluster, options);
+    if (!options.dir.empty()) return save_into_dir(context, cluster, options);
+    return options.file == "-" ? save_to_stdout(context, cluster, options) : save_to_file(context, cluster, options);
 }
 
 std::string parse_sse_flag(backup::S3Storage& storage, const std::string& text) {

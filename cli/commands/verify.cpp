@@ -252,7 +252,7 @@ std::string difference_location(const Difference& difference) {
     return text;
 }
 
-void print_verification(const Context& context, const Verification& verification, bool deep) {
+void describe_verification(Report& report, const Verification& verification, bool deep) {
     for (const MemberReport& member : verification.members()) {
         if (!member.chain) continue;
         std::string line = fmt::format("{}  entries {}-{}  LSN up to {}", member.name, member.chain->base_index() + 1,
@@ -261,16 +261,16 @@ void print_verification(const Context& context, const Verification& verification
             line += "  " + format_count(static_cast<uint64_t>(member.snapshots->archives_size()), "archive") +
                     format_kept_count(member.snapshots->kept_files());
         if (deep && member.read_back) line += "  " + format_bytes(member.read_back->bytes()) + " read back";
-        write_text(line + "\n");
+        report.text(line + "\n");
     }
+
     const auto& differences = verification.comparison().differences;
     for (size_t i = 0; i < std::min(differences.size(), kDifferencesShown); ++i)
-        write_text(
-            fmt::format("{}  {}: {}\n", differences[i].kind, difference_location(differences[i]), differences[i].what));
-    if (differences.size() > kDifferencesShown)
-        write_stdout(fmt::format("and {} more\n", differences.size() - kDifferencesShown));
+        report.line("{}  {}: {}", differences[i].kind, difference_location(differences[i]), differences[i].what);
+    if (differences.size() > kDifferencesShown) report.line("and {} more", differences.size() - kDifferencesShown);
+
     for (const NotCompared& skipped : verification.comparison().not_compared)
-        print_note(context, fmt::format("not compared: {}, {}: {}", skipped.member, skipped.what, skipped.why));
+        report.note(fmt::format("not compared: {}, {}: {}", skipped.member, skipped.what, skipped.why));
 }
 
 Error difference_error(const Difference& first, bool is_single_member) {
@@ -284,55 +284,56 @@ Error difference_error(const Difference& first, bool is_single_member) {
                                  "making any changes");
 }
 
-/// Prints how much of the log was found to be identical.
-void print_agreement(const Verification& verification) {
+/// Returns how much of the log was found to be identical.
+std::string describe_agreement(const Verification& verification) {
     const Comparison& comparison = verification.comparison();
     const std::string upto = fmt::format("up to entry {}, LSN {}", comparison.index, comparison.lsn);
     if (verification.is_single_member())
-        write_text(fmt::format(
-            "the cluster has only one member, so there is nothing to compare; its log has entries {}\n", upto));
-    else if (comparison.compared_nothing())
-        write_text("nothing was compared\n");
-    else if (comparison.target_index == 0)
-        write_text("the log is empty: there is nothing to compare yet\n");
-    else
-        write_text(fmt::format("identical on {} of {} {}\n", comparison.member_count,
-                               format_count(verification.members().size(), "member"), upto));
+        return "the cluster has only one member, so there is nothing to compare; its log has entries " + upto;
+    if (comparison.compared_nothing()) return "nothing was compared";
+    if (comparison.target_index == 0) return "the log is empty: there is nothing to compare yet";
+    return fmt::format("identical on {} of {} {}", comparison.member_count,
+                       format_count(verification.members().size(), "member"), upto);
 }
 
-ExitCode report_verification(const Context& context, const Verification& verification, bool deep) {
-    const Comparison& comparison = verification.comparison();
-    print_result(context, verification_to_json(verification, deep), [&] {
-        print_verification(context, verification, deep);
-        if (comparison.differences.empty()) print_agreement(verification);
-    });
-    if (!comparison.differences.empty())
-        return fail_after_result(context,
-                                 difference_error(comparison.differences.front(), verification.is_single_member()));
-    return finish_output(verification.is_complete() ? ExitCode::success : ExitCode::degraded);
+Report report_verification(const Verification& verification, bool deep) {
+    Report report(verification_to_json(verification, deep));
+    describe_verification(report, verification, deep);
+
+    const std::vector<Difference>& differences = verification.comparison().differences;
+    if (!differences.empty())
+        return report.fail(difference_error(differences.front(), verification.is_single_member()));
+
+    report.line("{}", describe_agreement(verification));
+    return report.set_outcome(verification.is_complete() ? Errc::ok : Errc::degraded);
 }
 
-Result<ExitCode> run_verify(const Context& context, const VerifyOptions& options) {
+/// Fails unless a member has described its log.
+Result<void> check_any_responded(const std::vector<MemberReport>& members) {
+    std::vector<EndpointAttempt> tried;
+    for (const MemberReport& member : members) {
+        if (member.chain) return {};
+        tried.push_back({member.client, member.failure});
+    }
+    record_member_attempts(std::move(tried));
+    return denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start"));
+}
+
+Result<Report> run_verify(const Context& context, const VerifyOptions& options) {
     TRY(cluster, find_cluster(context));
     Verification verification(context, options, cluster);
-    if (verification.members().empty())
-        return denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start"));
-    verification.compare();
-    if (is_interrupted()) return ExitCode::interrupted;
-    const bool has_response = std::ranges::any_of(verification.members(),
-                                                  [](const MemberReport& member) { return member.chain.has_value(); });
-    if (!has_response) {
-        std::vector<EndpointAttempt> tried;
-        for (const MemberReport& member : verification.members()) tried.push_back({member.client, member.failure});
-        return fail(context, denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start")),
-                    tried);
+    if (!verification.members().empty()) {
+        verification.compare();
+        if (is_interrupted()) return interrupted_error();
     }
+    TRY_VOID(check_any_responded(verification.members()));
     if (const uint64_t last = verification.last_lsn(); last != 0 && options.from > last)
         return error(Errc::not_found, fmt::format("nothing was compared: the last record is LSN {}", last),
                      "raftctl verify");
-    if (options.deep && !verification.read_back()) return ExitCode::interrupted;
+
+    if (options.deep && !verification.read_back()) return interrupted_error();
     if (verification.all_refused()) return denial_or(error(Errc::denied, "all members denied access"));
-    return report_verification(context, verification, options.deep);
+    return report_verification(verification, options.deep);
 }
 
 }  // namespace

@@ -1,0 +1,31 @@
+// Describes what a restore suspends or drops so that the new cluster deletes no restored record, and how an operator
+// resumes it. All functions are pure.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "state/later_entries.h"
+#include "state/state.h"
+#include "view/json.h"
+
+namespace raftd::cli {
+
+/// What the operator must do before the new cluster can safely delete records again, or serve Kafka clients.
+struct SuspendedRetention {
+    uint32_t feature_level = 0;
+    bool had_tokens = false, had_kafka_groups = false;
+    std::string resume_command;  // empty if there was no policy
+    state::CursorMap dropped_holds;
+    bool has_paused_rules = false;
+    state::TopicLosses topic_losses;
+};
+
+/// Returns the command that sets `policy`, or an empty string if the policy has no limit.
+std::string format_retention_command(const state::RetentionPolicy& policy);
+/// Returns the object `json` with the keys that describe `retention`.
+view::Json add_retention_json(view::Json json, const SuspendedRetention& retention);
+/// Returns a warning for each thing that the operator must set again. Omits the losses of topics.
+std::vector<std::string> describe_suspended_retention(const SuspendedRetention& retention);
+
+}  // namespace raftd::cli
