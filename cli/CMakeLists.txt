@@ -73,6 +73,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         files/shell.cpp
         framework/aliases.cpp
         framework/command.cpp
+        framework/data_output.cpp
         framework/deadline.cpp
         framework/flags.cpp
         framework/report.cpp

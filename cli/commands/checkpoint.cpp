@@ -17,6 +17,7 @@
 #include "base/sha256.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
+#include "cli/framework/data_output.h"
 #include "cli/framework/flags.h"
 #include "cli/records/location_argument.h"
 #include "cli/records/trim_preview.h"
@@ -290,6 +291,7 @@ Error no_checkpoint_error(Lsn first_lsn) {
 }
 
 Result<Report> checkpoint_get(const Context& context, const CheckpointOptions& options) {
+    const DataOutputGuard guard(options.file == "-");
     TRY_VOID(check_download_target(context, options));
     TRY(connection, connect(context));
     Client& client = connection.client;
@@ -306,6 +308,7 @@ Result<Report> checkpoint_get(const Context& context, const CheckpointOptions& o
     if (!downloaded && downloaded.error().code == Errc::closed) return Report();
     TRY_VOID(downloaded);
 
+    // The report is printed after the guard has ended, so this note cannot be part of it.
     const std::string next_step = add_cluster_flag(context, fmt::format("raftctl tail --from {} -f", newest->upto + 1));
     print_note(context, fmt::format("checkpoint for LSN {}; continue with: {}", newest->upto, next_step));
     return Report(checkpoint_to_json(*newest));

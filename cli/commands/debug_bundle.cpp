@@ -10,6 +10,7 @@
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/files.h"
+#include "cli/framework/data_output.h"
 #include "cli/framework/flags.h"
 #include "cli/local/bundle.h"
 #include "conf/load.h"
@@ -161,6 +162,7 @@ Result<Report> debug_bundle(const Context& context, const DebugBundleOptions& op
     if (context.is_json() && options.file == "-")
         return error(Errc::bad_input, "cannot write both the bundle and JSON to standard output",
                      "raftctl debug bundle report.tar -o json");
+    const DataOutputGuard guard(options.file == "-");
     TRY(cluster, find_cluster(context));
     std::optional<BundleFile> file;  // create it first, to fail before doing any work
     if (options.file != "-") file.emplace(options.file);

@@ -22,6 +22,7 @@
 #include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
+#include "cli/framework/data_output.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
@@ -279,6 +280,7 @@ Result<void> check_save_options(const SaveOptions& options) {
 
 Result<Report> snapshot_save(const Context& context, const SaveOptions& options) {
     TRY_VOID(check_save_options(options));
+    const DataOutputGuard guard(options.file == "-");
     TRY(cluster, find_cluster(context));
     if (backup::is_bucket_location(options.dir)) return save_into_bucket(context, cluster, options);
     if (!options.dir.empty()) return save_into_dir(context, cluster, options);

@@ -86,6 +86,23 @@ class Backup(unittest.TestCase):
                 self.assertGreater(len(rest.result()), 10_000_000)
             self.assertEqual(save.returncode, 0)
 
+    def test_messages_stay_out_of_data_on_standard_output(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
+            file = cluster.work / "mixed"
+
+            def run_mixed(*arguments):  # as nohup does on a terminal
+                with open(file, "wb") as output:
+                    subprocess.run(["raftctl", *arguments, "-v", "--progress", "always"], cwd=cluster.dir,
+                                   env=ENVIRONMENT, stdout=output, stderr=output, check=True)
+
+            with self.subTest("checkpoint"):
+                run_mixed("checkpoint", "get")
+                self.assertEqual(file.read_text(), "state")
+            run_mixed("snapshot", "save", "-")
+            cluster.run("snapshot", "verify", file)
+
     def test_backup_includes_checkpoint_and_cursor_after_the_last_record(self):
         with Cluster(1) as cluster:
             for begin in (0, 100, 200):
