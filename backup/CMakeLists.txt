@@ -1,6 +1,7 @@
 # The format of a backup file, and its restore into one data directory. The simulator and the fuzzers need only this.
 raftd_add_library(raftd_backup_format PCH raftd_fmt_pch
     SOURCES
+        altered_backup.cpp
         backup_reader.cpp
         restore.cpp
         restored_state.cpp

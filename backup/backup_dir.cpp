@@ -4,6 +4,7 @@
 #include <cerrno>
 #include <cstdlib>
 
+#include "backup/altered_backup.h"
 #include "base/checksum.h"
 #include "base/features.h"
 #include "base/format.h"
@@ -51,7 +52,9 @@ Error empty_log_error() {
 Result<snapshot::SnapshotManifest> parse_downloaded_manifest(std::string_view current, const std::string& name,
                                                              std::string_view text) {
     if (current != name + " " + to_hex(checksum(as_bytes(text))) + "\n") return invalid_download_error(name);
-    return snapshot::parse_snapshot_manifest(text);
+    Result<snapshot::SnapshotManifest> manifest = snapshot::parse_snapshot_manifest(text);
+    if (!manifest) return with_upgrade_hint(manifest.error());
+    return manifest;
 }
 
 Result<void> check_backup_continues(const std::string& location, const snapshot::SnapshotManifest& previous,
@@ -163,7 +166,7 @@ Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
                               fmt::format("to replace the corrupt backup and reuse its valid archives, delete {} "
                                           "and save again",
                                           shell_quote(dir_ + "/CURRENT")));
-        if (!current) return current.error();
+        if (!current) return with_upgrade_hint(current.error());
         previous_ = std::move(current->snapshot);
         genesis_index_ = current->genesis.at.index;
     }

@@ -1,5 +1,6 @@
 #include "backup/backup_reader.h"
 
+#include "backup/altered_backup.h"
 #include "base/format.h"
 #include "snapshot/file_names.h"
 
@@ -12,19 +13,37 @@ uint64_t tar_entry_bytes_max(std::string_view name) {
     return name.ends_with(".kept.zst") ? snapshot::kArchiveFileBytesMax : snapshot::backup_file_bytes_max(name);
 }
 
+/// Returns the best explanation of why the headers of the tar file `path` were rejected with `failure`.
+Error explain_rejected_tar(io::Files& files, const std::string& path, const Error& failure) {
+    if (failure.code != Errc::damaged && failure.code != Errc::bad_input) return failure;
+    if (const std::optional<Error> altered = explain_altered_start(files, path)) return *altered;
+
+    // A newer version may add other kinds of files, and only its manifest tells that from corruption.
+    const auto tar = TarFiles::open(files, path, [](std::string_view name) {
+        const uint64_t bytes_max = tar_entry_bytes_max(name);
+        return bytes_max != 0 ? bytes_max : kTarFileBytesMax;
+    });
+    if (!tar) return failure;
+    const auto current = snapshot::read_current(**tar, path);
+    return !current && current.error().code == Errc::too_new ? with_upgrade_hint(current.error()) : failure;
+}
+
 }  // namespace
 
 Result<BackupReader> BackupReader::open(io::Files& files, const std::string& path) {
     BackupReader backup;
     backup.path_ = path;
-    TRY(tar, TarFiles::open(files, path, tar_entry_bytes_max));
-    backup.tar_ = std::move(tar);
+    auto tar = TarFiles::open(files, path, tar_entry_bytes_max);
+    if (!tar) return explain_rejected_tar(files, path, tar.error());
+    backup.tar_ = std::move(*tar);
+
     auto current = snapshot::read_current(*backup.tar_, path);
     if (!current) {
-        Error failure = current.error();
-        if (failure.reason != Reason::too_old) failure.hint = "this backup is unusable; try another backup";
+        Error failure = with_upgrade_hint(current.error());
+        if (failure.code != Errc::too_new) failure.hint = "this backup is unusable; try another backup";
         return failure;
     }
+
     backup.current_ = std::move(*current);
     if (!backup.current_.snapshot) return error(Errc::damaged, path + ": contains a genesis manifest but no snapshot");
     TRY_VOID(backup.check_file_list());

@@ -4,6 +4,7 @@
 #include <cerrno>
 #include <optional>
 
+#include "backup/altered_backup.h"
 #include "base/check.h"
 #include "base/format.h"
 
@@ -129,6 +130,17 @@ Error TarFiles::corruption_error(uint64_t offset, std::string_view reason) const
                          "this backup is unusable; if it is a copy, copy it again, and otherwise try another backup");
 }
 
+Error TarFiles::truncation_error(uint64_t offset, const std::string& name) const {
+    return error_in_file(Errc::damaged, {path_, offset, name + " is truncated"},
+                         "if this is a copy, copy it again, or join all of its parts with cat; otherwise the save did "
+                         "not finish, so try another backup");
+}
+
+Error TarFiles::unsupported_entry_error(uint64_t offset, std::string_view reason) const {
+    return error_in_file(Errc::damaged, {path_, offset, std::string(reason)},
+                         std::string("if another program has packed this file, extract it; ") + kRepackHint);
+}
+
 Error TarFiles::read_error(uint64_t offset, int err) const {
     return os_error(Errc::io, fmt::format("{} at byte {}", path_, offset), err);
 }
@@ -158,7 +170,7 @@ Result<void> TarFiles::read_headers(const SizeLimitFn& size_limit) {
         if (offset == 0 && (!is_complete || !has_magic(header)))
             return error(Errc::bad_input, path_ + " is not a backup: it does not start with a tar header",
                          "create a backup with raftctl snapshot save FILE");
-        if (!is_complete) return corruption_error(offset, "the tar file is truncated");
+        if (!is_complete) return truncation_error(offset, "the tar file");
         TRY(next, parse_header(offset, header, size_limit));
         if (offset == 0) group_ = get_field_text(header, kGroupName);
         offset = next;
@@ -172,33 +184,33 @@ Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header
         return corruption_error(offset, "tar header checksum mismatch");
     const char type = static_cast<char>(header[kType.offset]);
     if (type != '0' && type != '\0')
-        return corruption_error(offset, fmt::format("the tar entry is not a regular file (type {})",
-                                                    type > ' ' && type <= '~' ? type : '?'));
+        return unsupported_entry_error(offset, fmt::format("the tar entry is not a regular file (type {})",
+                                                           type > ' ' && type <= '~' ? type : '?'));
     if (!get_field_text(header, kLink).empty() || !get_field_text(header, kPrefix).empty())
-        return corruption_error(offset, "the tar entry has a link target or a directory prefix");
+        return unsupported_entry_error(offset, "the tar entry has a link target or a directory prefix");
     const std::string name(get_field_text(header, kNameField));
     const uint64_t bytes_max = size_limit(name);
-    if (bytes_max == 0) return corruption_error(offset, "unexpected file name in a backup");
+    if (bytes_max == 0) return unsupported_entry_error(offset, "unexpected file name in a backup");
     const std::optional<uint64_t> bytes = get_octal_field(header, kSize);
     const uint64_t data_offset = offset + kTarBlockBytes;
     if (!bytes || *bytes > bytes_max)
         return corruption_error(offset, name + " has a size that is invalid or too large");
-    if (data_offset > bytes_ || *bytes > bytes_ - data_offset) return corruption_error(offset, name + " is truncated");
+    if (data_offset > bytes_ || *bytes > bytes_ - data_offset) return truncation_error(offset, name);
     if (!entries_.emplace(name, Entry{data_offset, *bytes}).second)
         return corruption_error(offset, name + " appears twice");
     return data_offset + *bytes + tar_padding(*bytes);
 }
 
 Result<void> TarFiles::check_end(uint64_t offset) {
-    if (bytes_ < offset + kTarEndBytes) return corruption_error(offset, "the tar file is truncated");
-    if (bytes_ - offset > kTarEndBytes + kTrailingZerosMax)
-        return corruption_error(offset, "unexpected data after the end of the tar file");
-    std::vector<std::byte> rest(bytes_ - offset);
+    if (bytes_ < offset + kTarEndBytes) return truncation_error(offset, "the tar file");
+    std::vector<std::byte> rest(std::min(bytes_ - offset, kTarEndBytes + kTrailingZerosMax));
     const io::FileResult result = files_.read(file_, offset, rest);
     if (result.error != 0) return read_error(offset, result.error);
-    if (result.bytes != rest.size()) return corruption_error(offset, "the tar file is truncated");
-    if (!is_zero(rest)) return corruption_error(offset, "unexpected data after the end of the tar file");
-    return {};
+    if (result.bytes != rest.size()) return truncation_error(offset, "the tar file");
+
+    if (!is_zero(ByteView(rest).first(kTarEndBytes))) return corruption_error(offset, "invalid end of the tar file");
+    if (is_zero(rest) && offset + rest.size() == bytes_) return {};
+    return trailing_data_error(path_, offset + kTarEndBytes, as_text(ByteView(rest).subspan(kTarEndBytes)));
 }
 
 std::map<std::string, uint64_t> TarFiles::sizes() const {

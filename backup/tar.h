@@ -106,6 +106,9 @@ private:
     Result<uint64_t> parse_header(uint64_t offset, const TarHeader& header, const SizeLimitFn& size_limit);
     Result<void> check_end(uint64_t offset);
     Error corruption_error(uint64_t offset, std::string_view reason) const;
+    Error truncation_error(uint64_t offset, const std::string& name) const;
+    /// Returns the error for a valid tar entry that a backup never has.
+    Error unsupported_entry_error(uint64_t offset, std::string_view reason) const;
     Error read_error(uint64_t offset, int err) const;
 
     io::Files& files_;

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "backup/altered_backup.h"
 #include "backup/backup_dir.h"
 #include "backup/backup_reader.h"
 #include "backup/bucket_reader.h"
@@ -105,6 +106,16 @@ std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& da
     return inspections;
 }
 
+/// Fails if `file`, which is no tar file, is not an archive either. A corrupt archive is recognized by its name.
+Result<void> check_could_be_archive(io::Files& files, const std::string& file) {
+    const auto opened = snapshot::ArchiveReader::open(files, file);
+    if (opened || opened.error().code != Errc::damaged) return {};
+    if (file.ends_with(".zst") && !file.ends_with(".tar.zst")) return {};
+
+    if (const std::optional<Error> altered = backup::explain_altered_start(files, file)) return *altered;
+    return error(Errc::bad_input, file + " is not an archive or a backup", "raftctl snapshot verify --help");
+}
+
 Result<std::vector<Inspection>> inspect_all(const Context& context, const SnapshotFilesOptions& options,
                                             bool verify_contents) {
     io::asio::FileTable table;
@@ -125,6 +136,7 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
             TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::read));
             add(inspect_backup(backup::open_backup_dir(files, dir), dir, verify_contents));
         } else if (std::filesystem::is_directory(file, ec)) {
+            TRY_VOID(backup::check_not_unpacked(files, file));
             if (verify_contents)
                 return error(Errc::bad_input, file + " is not a backup directory",
                              "check a stopped member with raftctl fsck " + shell_quote(argument) +
@@ -132,10 +144,8 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
             add(inspect_data_dir(files, resolve_data_dir(file)));
         } else if (backup::looks_like_backup(files, file)) {
             add(inspect_backup(backup::BackupReader::open(files, file), named, verify_contents));
-        } else if (auto opened = snapshot::ArchiveReader::open(files, file);
-                   !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst")) {
-            return error(Errc::bad_input, file + " is not an archive or a backup", "raftctl snapshot verify --help");
         } else {
+            TRY_VOID(check_could_be_archive(files, file));
             inspections.push_back(inspect_archive(files, file, verify_contents));
             inspections.back().path = named;
         }
@@ -195,7 +205,7 @@ Report report_inspections(const std::vector<Inspection>& inspections, bool verif
     for (const Inspection& inspection : inspections)
         if (inspection.info)
             report.text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
-    if (!is_ok) return report.fail(first_bad->info.error());
+    if (!is_ok) return report.fail(backup::with_upgrade_hint(first_bad->info.error()));
 
     const auto archives = std::ranges::count_if(inspections, [](const Inspection& each) { return !each.backup; });
     if (inspections.empty()) report.note("no snapshot has been taken yet");
@@ -261,7 +271,9 @@ Result<Report> inspect_bucket(const Context& context, const std::string& locatio
 Result<Report> run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
     if (std::ranges::any_of(options.files, backup::is_bucket_location)) {
         if (options.files.size() > 1) return error(Errc::bad_input, "an S3 location must be the only argument");
-        return inspect_bucket(context, options.files.front(), verify_contents);
+        const Result<Report> report = inspect_bucket(context, options.files.front(), verify_contents);
+        if (!report) return backup::with_upgrade_hint(report.error());
+        return report;
     }
     TRY(inspections, inspect_all(context, options, verify_contents));
     return report_inspections(inspections, verify_contents);

@@ -8,6 +8,7 @@
 #include <cerrno>
 #include <filesystem>
 
+#include "backup/altered_backup.h"
 #include "backup/backup_dir.h"
 #include "backup/restored_cluster.h"
 #include "base/features.h"
@@ -278,7 +279,7 @@ std::string format_names_with_ids(const conf::ClusterSpec& spec) {
 /// which is impossible with a pipe. The copy has no name, so its space is freed however the process exits.
 class StdinCopy final : public OwnerFiles {
 public:
-    static constexpr const char* kName = "standard input";
+    static constexpr const char* kName = backup::kStdinPath;
     using OwnerFiles::OwnerFiles;
     io::FileId open(std::string_view, io::OpenMode, int& error) override {
         error = 0;
@@ -295,7 +296,7 @@ public:
         if (file_ == io::kNoFile) return file_error("create", path, err);
         remove(path);
         std::vector<std::byte> buffer(1u << 20);
-        for (uint64_t offset = 0; offset < backup::kTarBlockBytes || backup::looks_like_backup(*this, kName);) {
+        for (uint64_t offset = 0; offset < backup::kExaminedBytes || backup::looks_like_backup(*this, kName);) {
             pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
             const int ready = ::poll(fds, 2, -1);
             if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was created");
@@ -364,6 +365,7 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
     }
     if (!options.recover && (backup_lock || !fs::is_directory(path, ec)))
         return backup::open_backup_source(files, real.empty() ? options.from : real.string());
+    TRY_VOID(backup::check_not_unpacked(files, path.string()));
     TRY(acquired,
         lock_data_dir(path.string(),
                       "the member is running, so the cluster may not need recovery; check with raftctl status"));
@@ -664,7 +666,11 @@ Result<Report> snapshot_restore(const Context& context, const RestoreOptions& gi
         TRY(dir, follow_argument(normalize_restore_path(given.dir)));
         options.dir = dir;
     }
-    return is_bucket ? restore_from_bucket(context, options) : execute_restore(context, options, nullptr);
+
+    const Result<Report> report =
+        is_bucket ? restore_from_bucket(context, options) : execute_restore(context, options, nullptr);
+    if (!report) return backup::with_upgrade_hint(report.error());
+    return report;
 }
 
 void add_restore_flags(Command& command, RestoreOptions& options, const std::string& voters) {

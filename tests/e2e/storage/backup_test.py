@@ -454,6 +454,28 @@ class Backup(unittest.TestCase):
             restore(cluster, cluster.work / "missing.tar", cluster.work / "bad", check=6)
             self.assertFalse((cluster.work / "bad").exists())
 
+    def test_hints_make_an_altered_backup_usable(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            self.save(cluster)
+
+            def shell(command, directory=cluster.work):
+                subprocess.run(command, shell=True, cwd=directory, check=True)
+
+            def refuse(name):
+                self.assertIn("hint: ", cluster.run("snapshot", "verify", cluster.work / name, check=False).stderr)
+                done = restore(cluster, cluster.work / name, cluster.work / "new", "-o", "json", check=False)
+                return json.loads(done.stdout)["error"]["hint"]
+
+            shell("zstd -q save.tar; echo done | cat save.tar - >trailing; echo start | cat - save.tar >leading")
+            for name in ("save.tar.zst", "trailing", "leading"):
+                with self.subTest(name):
+                    shell(refuse(name))
+                    cluster.run("snapshot", "verify", cluster.work / f"{name}.fixed.tar")
+            shell("mkdir unpacked && tar -C unpacked -xf save.tar")
+            shell(refuse("unpacked").rpartition(": ")[2], cluster.work / "unpacked")
+            cluster.run("snapshot", "verify", cluster.work / "repacked.tar")
+
     def expect_refused(self, cluster, good, change, code):
         entries = [(tarfile.TarInfo(member.name), content) for member, content in good]
         for info, content in entries:

@@ -5,6 +5,8 @@
 #include <cerrno>
 
 #include "backup/restore.h"
+#include "base/checksum.h"
+#include "base/format.h"
 #include "base/random.h"
 #include "tests/support/backup_source.h"
 #include "tests/support/faulty_files.h"
@@ -189,6 +191,56 @@ TEST(Backup, RejectsTruncationAndTrailingData) {
     EXPECT_EQ(rig.expect_rejected(tar + std::string(512, 'x')).code, Errc::damaged);
     EXPECT_EQ(rig.expect_rejected(tar + std::string(4u << 20, '\0')).code, Errc::damaged);
     EXPECT_EQ(rig.expect_rejected("#!/bin/sh\n" + std::string(4096, 'x')).code, Errc::bad_input);
+}
+
+// Otherwise an operator who is told that the backup is unusable discards the only copy of the data.
+TEST(Backup, SaysHowToUndoWhatOtherToolsDid) {
+    BackupRig rig;
+    const std::string tar = make_tar(rig.contents), nohup = "nohup: ignoring input\n";
+    std::string with_crlf;
+    for (const char c : tar) with_crlf += c == '\n' ? std::string("\r\n") : std::string(1, c);
+
+    const struct {
+        std::string content, message, hint;
+    } cases[] = {
+        {tar + "sha256 1234\n", "other data follows", fmt::format("head -c {} /save >", tar.size())},
+        {tar + std::string(4u << 20, '\0'), "other data follows", fmt::format("head -c {} /save >", tar.size())},
+        {tar + "done\n" + tar, "another backup was appended", fmt::format("tail -c +{} /save >", tar.size() + 6)},
+        {nohup + tar, "22 bytes of other data", "tail -c +23 /save >"},
+        {with_crlf, "CR LF", "binary mode"},
+        {"\xff\xfe" + tar, "UTF-16", "save the backup again"},
+        {"\x1f\x8b\x08", "compressed with gzip", "gzip -dc /save >"},
+        {"\x28\xb5\x2f\xfd" + tar, "compressed with zstd", "zstd -dc /save >"},
+        {"", "is empty", "has failed"},
+        {tar.substr(0, tar.size() / 2), "is truncated", "join all of its parts"},
+        {with_tar_field(tar, 0, 156, "5"), "not a regular file", "tar --format=ustar"},
+        {with_tar_field(tar, 0, 156, "x"), "not a regular file", "tar --format=ustar"},
+        {with_tar_field(tar, 0, 0, "./CURRENT"), "unexpected file name", "tar --format=ustar"},
+    };
+    for (const auto& [content, message, hint] : cases) {
+        const Error failure = rig.expect_rejected(content);
+        EXPECT_NE(failure.message.find(message), std::string::npos) << failure.message;
+        EXPECT_NE(failure.hint.find(hint), std::string::npos) << message << ": " << failure.hint;
+    }
+}
+
+TEST(Backup, AdvisesUpgradeForBackupOfNewerVersion) {
+    for (const std::string key : {"\"format\":", "\"feature_level\":"}) {
+        BackupRig rig;
+        std::string& current = rig.contents[rig.index_of("CURRENT")].second;
+        const std::string name = current.substr(0, current.find(' '));
+        std::string& manifest = rig.contents[rig.index_of(name)].second;
+        manifest.insert(manifest.find(key) + key.size(), "9");
+        current = fmt::format("{} {:016x}\n", name, checksum(as_bytes(manifest)));
+
+        Contents with_unknown_file = rig.contents;
+        with_unknown_file.emplace_back("index-1", "x");
+        for (const Contents& contents : {rig.contents, with_unknown_file}) {
+            const Error failure = rig.expect_rejected(make_tar(contents));
+            EXPECT_EQ(failure.code, Errc::too_new) << failure.message;
+            EXPECT_TRUE(failure.hint.starts_with("upgrade raftctl")) << failure.hint;
+        }
+    }
 }
 
 TEST(Backup, RejectsMissingDuplicateOrExtraFiles) {
