@@ -113,6 +113,15 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
     return {};
 }
 
+Error explain_unresponsive_member(Error failure, const std::string& outcome) {
+    if (failure.code != Errc::unavailable && failure.code != Errc::unreachable) return failure;
+    if (failure.hint.empty())
+        failure.hint =
+            "check the members with raftctl status, and save again; --member chooses another member, and --timeout "
+            "waits longer";
+    return with_prefix(outcome + ": ", std::move(failure));
+}
+
 void report_backup_stored(BackupSession& session) {
     pb::Request request;
     request.mutable_end_backup()->set_id(session.info.id());

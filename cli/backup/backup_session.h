@@ -49,6 +49,10 @@ Result<void> record_tls_usage(MemberConnection& connection, Destination& destina
 /// Fetches the files of a backup. Fails with conflict if the member aborts the backup because it has repaired a file.
 Result<void> download_backup(const Context& context, MemberConnection& connection, client::BackupFetcher& fetch);
 
+/// Returns `failure`, which has ended a save, with `outcome` and a hint if its code is unavailable or unreachable.
+/// The error for a member that has stopped responding otherwise names only an address.
+Error explain_unresponsive_member(Error failure, const std::string& outcome);
+
 /// Tells the member that the backup is verified and stored, which the member reports to the monitoring system.
 void report_backup_stored(BackupSession& session);
 

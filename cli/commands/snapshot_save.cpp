@@ -278,13 +278,25 @@ Result<void> check_save_options(const SaveOptions& options) {
     return {};
 }
 
+Result<Report> save_backup(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
+    if (backup::is_bucket_location(options.dir)) return save_into_bucket(context, cluster, options);
+    if (!options.dir.empty()) return save_into_dir(context, cluster, options);
+    return options.file == "-" ? save_to_stdout(context, cluster, options) : save_to_file(context, cluster, options);
+}
+
 Result<Report> snapshot_save(const Context& context, const SaveOptions& options) {
     TRY_VOID(check_save_options(options));
     const DataOutputGuard guard(options.file == "-");
     TRY(cluster, find_cluster(context));
-    if (backup::is_bucket_location(options.dir)) return save_into_bucket(context, cluster, options);
-    if (!options.dir.empty()) return save_into_dir(context, cluster, options);
-    return options.file == "-" ? save_to_stdout(context, cluster, options) : save_to_file(context, cluster, options);
+
+    const Result<Report> report = save_backup(context, cluster, options);
+    if (report) return report;
+
+    // A bucket can be unavailable too, even after the backup has been stored.
+    if (backup::is_bucket_location(options.dir) && report.error().reason != Reason::response_timeout) return report;
+    // Only a stream keeps the bytes that were written before the failure.
+    return explain_unresponsive_member(
+        report.error(), options.file == "-" ? "no complete backup was written" : "no backup was written");
 }
 
 std::string parse_sse_flag(backup::S3Storage& storage, const std::string& text) {

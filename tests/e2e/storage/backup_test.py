@@ -86,6 +86,19 @@ class Backup(unittest.TestCase):
                 self.assertGreater(len(rest.result()), 10_000_000)
             self.assertEqual(save.returncode, 0)
 
+    def test_save_says_that_there_is_no_backup_if_the_member_fails(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "-q", stdin="".join(os.urandom(500_000).hex() + "\n" for _ in range(20)))
+            for failure, timeout in ((signal.SIGSTOP, "2s"), (signal.SIGKILL, "5m")):
+                with subprocess.Popen(["raftctl", "snapshot", "save", "-", "--timeout", timeout], cwd=cluster.dir,
+                                      env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as save:
+                    save.stdout.read(1)
+                    cluster.signal("n1", failure)
+                    stderr = save.communicate()[1].decode()
+                if failure == signal.SIGSTOP:
+                    cluster.signal("n1", signal.SIGCONT)
+                self.assertRegex(stderr, "no complete backup was written: .*\nhint: .*--member")
+
     def test_messages_stay_out_of_data_on_standard_output(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
