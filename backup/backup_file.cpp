@@ -60,6 +60,10 @@ Result<void> BackupFile::write_bytes(ByteView bytes) {
     hasher_.add(bytes);
     if (files_ == nullptr) return write_(bytes);
     const io::FileResult result = files_->write(file_, offset_, bytes);
+    if (result.error == EFBIG)
+        return os_error(Errc::io, "cannot write " + temp_path_, EFBIG,
+                        "FAT32 limits a file to 4 GiB, and ulimit -f may limit it too; raftctl snapshot save --into "
+                        "DIR writes smaller files");
     if (result.error != 0) return io::file_error("write", temp_path_, result.error);
     if (result.bytes != bytes.size()) return io::file_error("write", temp_path_, ENOSPC);
     offset_ += bytes.size();

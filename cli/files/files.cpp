@@ -185,9 +185,19 @@ Result<fs::path> resolve_output_file(const fs::path& path) {
     return file_access_error("follow", path, ELOOP);
 }
 
+bool is_mount_point(const fs::path& path) {
+    struct statx info = {};
+    return ::statx(AT_FDCWD, path.c_str(), AT_SYMLINK_NOFOLLOW, 0, &info) == 0 &&
+           (info.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0;
+}
+
 Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
     TRY_VOID(check_held_directories(path));
     TRY(file, resolve_output_file(path));
+    if (is_mount_point(file) && ::eaccess(file.c_str(), W_OK) != 0 && errno == EROFS)
+        return error(Errc::io, fmt::format("cannot write {}: the file is mounted read-only", file.string()),
+                     "mount the file writable, or use a copy of it");
+
     std::string temp_path = file.string() + ".tmp-XXXXXX";  // unique, so concurrent writers do not collide
     struct stat old_stat {};
     int fd = -1, err = 0;
@@ -220,10 +230,33 @@ Result<void> AtomicFileWriter::commit() {
     int err = posix::sync_all(fd_, temp_path_);
     const ScopedImpersonation as_owner(absolute_parent(path_));
     if (err == 0) err = posix::rename_file(temp_path_, path_.string());
+    if (err == EBUSY) return overwrite_mount_point();
     if (err == 0) temp_path_.clear();
     if (err == 0) err = posix::sync_dir(absolute_parent(path_).string());
     if (err != 0) return file_access_error("write", path_, err);
     return {};
+}
+
+Result<void> AtomicFileWriter::overwrite_mount_point() {
+    // The temporary file must survive a crash, because it may then be the only complete version.
+    int err = posix::sync_dir(absolute_parent(path_).string());
+    const int target = err == 0 ? posix::open_file(path_.string(), O_WRONLY, err) : -1;
+    if (target < 0) return file_access_error("write", path_, err);
+
+    std::vector<std::byte> buffer(1u << 20);
+    for (uint64_t at = 0; err == 0 && at < offset_; at += buffer.size()) {
+        const io::FileResult read = posix::read_at(fd_, at, buffer);
+        err = read.error;
+        if (err == 0) err = posix::write_at(target, at, ByteView(buffer).first(read.bytes)).error;
+    }
+    if (err == 0 && ::ftruncate(target, static_cast<off_t>(offset_)) != 0) err = errno;
+    if (err == 0) err = posix::sync_all(target, path_.string());
+    ::close(target);
+    if (err == 0) return {};
+
+    const std::string kept = std::exchange(temp_path_, {});
+    return os_error(Errc::io, fmt::format("cannot write {}, which may now be incomplete", path_.string()), err,
+                    fmt::format("remove the cause, and run: cp {} {}", shell_quote(kept), shell_quote(path_.string())));
 }
 
 Result<void> replace_file(const fs::path& path, std::string_view content) {

@@ -45,9 +45,13 @@ Result<std::string> follow_argument(const std::string& path);
 /// symlink; any error of check_writable_dir().
 Result<std::filesystem::path> resolve_output_file(const std::filesystem::path& path);
 
+/// Returns true if something is mounted at `path`, such as a single file in a container. No rename can replace it.
+bool is_mount_point(const std::filesystem::path& path);
+
 /// Replaces a file atomically by writing a temporary file and renaming it, so a crash leaves either the old
 /// or the new content. An existing file keeps its owner, group and mode, except that a .key file never stays
 /// world-readable. A new file is accessible only to its owner. For a symlink, the target is replaced.
+/// A mount point is overwritten in place. If a crash interrupts that, the temporary file has the new content.
 class AtomicFileWriter {
 public:
     /// Creates the temporary file for `path`. Errors: denied, io, and any error of resolve_output_file().
@@ -66,6 +70,8 @@ public:
 private:
     AtomicFileWriter(std::filesystem::path path, std::string temp_path, int fd)
         : path_(std::move(path)), temp_path_(std::move(temp_path)), fd_(fd) {}
+    Result<void> overwrite_mount_point();
+
     std::filesystem::path path_;
     std::string temp_path_;
     int fd_;

@@ -14,6 +14,7 @@
 //                       address, or `hang` to block lookups until it changes. Without a file, lookups fail.
 //                       Each lookup appends a line `PID NAME` to the file `lookups`.
 //   RAFTD_SHIM_SOCKETS  a file with a SocketFault, which makes one kind of socket call fail; may change at any time
+//   RAFTD_SHIM_NO_LINKS if set, hard links and the flags of renameat2() fail, as on exFAT through FUSE
 //   RAFTD_SHIM_OPENSSL  if set, the shim makes OpenSSL allocate memory before main() runs
 //
 // The shim makes raw system calls, so it never intercepts its own calls.
@@ -477,7 +478,18 @@ int posix_fadvise(int descriptor, off_t offset, off_t bytes, int advice) noexcep
 int posix_fadvise64(int descriptor, off_t offset, off_t bytes, int advice) noexcept {
     return posix_fadvise(descriptor, offset, bytes, advice);
 }
+int linkat(int from_dir, const char* from, int to_dir, const char* to, int flags) noexcept {
+    if (std::getenv("RAFTD_SHIM_NO_LINKS") != nullptr) {
+        errno = EPERM;
+        return -1;
+    }
+    return static_cast<int>(syscall(SYS_linkat, from_dir, from, to_dir, to, flags));
+}
 int renameat2(int from_dir, const char* from, int to_dir, const char* to, unsigned flags) noexcept {
+    if (flags != 0 && std::getenv("RAFTD_SHIM_NO_LINKS") != nullptr) {
+        errno = EINVAL;
+        return -1;
+    }
     Lock lock;
     init_locked();
     if (const FullPath path(from_dir, from); is_watched_path(path.text) && flags != RENAME_NOREPLACE) {

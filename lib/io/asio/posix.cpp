@@ -205,6 +205,13 @@ int rename_by_link(const Location& from, const Location& to) {
     if (has_type(from, S_IFDIR, info)) return rename_file(from, to);
     const int error = ::linkat(from.directory, from.name.c_str(), to.directory, to.name.c_str(), 0) == 0 ? 0 : errno;
     if (error == 0) unlink_file(from);  // a leftover link is harmless
+
+    // exFAT and many FUSE file systems have no hard links either. Only a separate check remains, which misses a file
+    // that appears between the two calls.
+    if (error == EPERM || error == EOPNOTSUPP || error == ENOSYS) {
+        if (::fstatat(to.directory, to.name.c_str(), &info, AT_SYMLINK_NOFOLLOW) == 0) return EEXIST;
+        return errno == ENOENT ? rename_file(from, to) : errno;
+    }
     return is_file_system_failure(error) ? on_sync_failed("link", to.path, error) : error;
 }
 
