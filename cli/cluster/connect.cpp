@@ -124,10 +124,6 @@ Result<ClusterConnection> connect(const Context& context, client::SessionOptions
     return connection;
 }
 
-ExitCode fail_with_cluster(const Context& context, const ClusterConnection&, Error error, const std::string& prefix) {
-    return fail(context, explain_failure(std::move(error), prefix));
-}
-
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node) {
     for (const auto& member : connection.admin.cluster().members)
         if (member.name == node && member.connected) return {};

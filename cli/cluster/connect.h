@@ -37,10 +37,6 @@ Result<ClusterConnection> open_connection(const Context& context, client::Sessio
 Result<ClusterConnection> connect(const Context& context, client::SessionOptions options = {},
                                   Requirement requirement = Requirement::leader);
 
-/// Prints explain_failure() and returns the exit code.
-ExitCode fail_with_cluster(const Context& context, const ClusterConnection& connection, Error error,
-                           const std::string& prefix = {});
-
 /// Checks that the member named `node` is running, before a read that must be served by that member. Returns
 /// an `unreachable` error if the member is down and does not come back within two seconds. An unknown name or
 /// an interrupt counts as success.

@@ -211,7 +211,7 @@ static std::string default_hint(const Context& context, const Error& error) {
     return error.code == Errc::bad_input ? help : "";
 }
 
-ExitCode fail(const Context& context, const Error& original, const std::vector<EndpointAttempt>& tried) {
+ExitCode fail(const Context& context, const Error& original) {
     Error error = original;
     error.code = effective_error_code(original);
     error.hint = add_cluster_flag(context, error.hint);
@@ -228,7 +228,7 @@ ExitCode fail(const Context& context, const Error& original, const std::vector<E
         return exit;
     }
     Json endpoints = Json::array();
-    for (const EndpointAttempt& attempt : add_recorded_results(tried.empty() ? member_attempts : tried))
+    for (const EndpointAttempt& attempt : add_recorded_results(member_attempts))
         endpoints.add(Json::object()
                           .add("endpoint", attempt.endpoint)
                           .add("result", attempt.result.empty() ? "not asked" : attempt.result));
@@ -246,16 +246,6 @@ ExitCode fail_as_text(Context context, const Error& error) {
     return fail(context, error);
 }
 
-ExitCode fail_after_result(const Context& context, const Error& error) {
-    return finish_output(context.output == Output::text ? fail(context, error)
-                                                        : to_exit_code(effective_error_code(error)));
-}
-
-ExitCode fail_interruptible(const Context& context, const Error& error) {
-    const ExitCode exit = fail(context, error);
-    return is_interrupted() ? ExitCode::interrupted : exit;
-}
-
 void print_note(const Context& context, std::string_view line) {
     if (!context.quiet) write_stderr_line(escape_message(line));
 }
@@ -266,12 +256,15 @@ void print_important_warning(const std::string& message) { write_stderr_line(esc
 void print_hint(const Context& context, const std::string& hint) {
     print_note(context, "hint: " + add_cluster_flag(context, hint));
 }
+bool is_stderr_mixed_with_stdout() {
+    struct stat output = {};
+    struct stat messages = {};
+    if (::fstat(STDOUT_FILENO, &output) != 0 || ::fstat(STDERR_FILENO, &messages) != 0) return false;
+    return output.st_dev == messages.st_dev && output.st_ino == messages.st_ino && ::isatty(STDOUT_FILENO) == 0;
+}
+
 void note_default_limit(const Context& context, std::string_view line) {
-    struct stat output {};
-    struct stat errors {};
-    if (::isatty(STDOUT_FILENO) == 1 || ::fstat(STDOUT_FILENO, &output) != 0 || ::fstat(STDERR_FILENO, &errors) != 0)
-        return;
-    if (output.st_dev != errors.st_dev || output.st_ino != errors.st_ino) print_note(context, line);
+    if (::isatty(STDOUT_FILENO) == 0 && !is_stderr_mixed_with_stdout()) print_note(context, line);
 }
 void print_progress(const Context& context, std::string_view line) {
     if (is_progress_enabled(context)) write_stderr_line(escape_message(line), true);
@@ -299,25 +292,6 @@ bool write_stdout(std::string_view bytes) {
 }
 
 bool print_json(const Json& object) { return write_stdout(object.to_line()); }
-
-void print_result(const Context& context, const Json& json, const std::function<void()>& print_text) {
-    if (context.output == Output::text)
-        print_text();
-    else
-        print_json(json);
-}
-
-void print_result(const Context& context, const Json& json, std::string_view text) {
-    print_result(context, json, [&] {
-        if (!text.empty()) write_stdout(text);
-    });
-}
-
-void print_summary(const Context& context, const Json& json, std::string_view text) {
-    print_result(context, json, [&] {
-        if (!text.empty()) write_summary(context, text);
-    });
-}
 
 Json interrupted_json() {
     return Json::object().add("error", Json::object()

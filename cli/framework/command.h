@@ -62,17 +62,11 @@ Error with_prefix(const std::string& prefix, Error failure);
 /// Reports `error` and returns the matching exit code. In text mode, prints `raftctl: MESSAGE` and `hint: ...` to
 /// standard error. In JSON modes, prints an error document to standard output. After an interrupt, returns
 /// ExitCode::interrupted, unless the outcome of an append is unknown.
-ExitCode fail(const Context& context, const Error& error, const std::vector<EndpointAttempt>& tried = {});
+ExitCode fail(const Context& context, const Error& error);
 /// Like fail() in text mode, whatever the output format. For an error that follows a JSON document.
 ExitCode fail_as_text(Context context, const Error& error);
-/// Reports an `error` that the result, which is already printed, describes. Returns the matching exit code. Prints the
-/// error only in text mode, because JSON output must remain a single document.
-ExitCode fail_after_result(const Context& context, const Error& error);
-/// Reports `error` with fail(). Returns ExitCode::interrupted if the command was interrupted, and otherwise
-/// the exit code for `error`.
-ExitCode fail_interruptible(const Context& context, const Error& error);
-/// Records the latest result of contacting `endpoint`: "ok", or the reason for the failure. fail() adds the
-/// recorded results to those that its caller passes.
+/// Records the latest result of contacting `endpoint`: "ok", or the reason for the failure. fail() lists the
+/// recorded results in its JSON document.
 void record_endpoint_result(const std::string& endpoint, std::string result);
 /// Records the client's last attempt on each member, which fail() lists before all other results.
 void record_member_attempts(std::vector<EndpointAttempt> attempts);
@@ -104,28 +98,8 @@ bool write_stdout(std::string_view bytes);
 /// fails.
 bool print_json(const Json& object);
 
-/// Prints the result of a command in the format that the user has chosen: `json` with -o json or jsonl, and otherwise
-/// whatever `print_text` prints, including notes and hints that only accompany the text.
-void print_result(const Context& context, const Json& json, const std::function<void()>& print_text);
-/// Prints `json`, or `text` unchanged. Without `text`, the result has no text form.
-void print_result(const Context& context, const Json& json, std::string_view text = {});
-/// Prints the result of a completed action: `json`, or `text` as write_summary() does.
-void print_summary(const Context& context, const Json& json, std::string_view text);
-/// Prints a result that is a list. -o json prints one object with the array `key`, and -o jsonl prints one line for
-/// each item. Otherwise calls `print_text`. `item_to_json` receives references to the elements of `items`.
-template <class Items, class ItemToJson>
-void print_list(const Context& context, std::string_view key, const Items& items, ItemToJson item_to_json,
-                const std::function<void()>& print_text) {
-    switch (context.output) {
-        case Output::text: print_text(); break;
-        case Output::json: print_json(Json::object().add(key, Json::array_of(items, item_to_json))); break;
-        case Output::jsonl: {
-            std::string lines;
-            for (const auto& item : items) lines += item_to_json(item).to_line();
-            write_stdout(lines);
-        }
-    }
-}
+/// Returns true if standard error goes to the same file or pipe as standard output, as under nohup or with 2>&1.
+bool is_stderr_mixed_with_stdout();
 
 /// Returns the JSON error document for a command that was interrupted by a signal.
 Json interrupted_json();

@@ -106,7 +106,8 @@ Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::Member
         if (is_unchanged) continue;
 
         TRY(settings, local ? conf::load_node_settings(local->config_file()) : predict_settings(cluster, list, member));
-        const PlannedMember planned{member, settings, local ? visible_pid(find_process(daemon_of(*local))).value_or(0) : 0};
+        const PlannedMember planned{member, settings,
+                                    local ? visible_pid(find_process(daemon_of(*local))).value_or(0) : 0};
         if (current == nullptr || current->peer() != member.peer)
             TRY_VOID(check_new_address(cluster, planned, member.peer, settings.listen_peer));
         if (current == nullptr || current->client() != member.client)
