@@ -48,6 +48,22 @@ def varint(number):
     return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
 
 
+def field(number, value):
+    """Encodes a protobuf field whose value is a number or bytes."""
+    if isinstance(value, int):
+        return varint(number << 3) + varint(value)
+    return varint(number << 3 | 2) + varint(len(value)) + value
+
+
+def control_request(stream, message):
+    return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
+
+
+def kafka_string(text):
+    data = text.encode() if isinstance(text, str) else text
+    return struct.pack(">h", len(data)) + data
+
+
 def put_checkpoint(stream, upto, size, sha256, data):
     """Returns a request that uploads the first part of a checkpoint."""
     part = b"\x08" + varint(upto) + b"\x10" + varint(size) + b"\x1a\x20" + sha256 + b"\x2a" + varint(len(data)) + data

@@ -7,14 +7,8 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, until
+from tests.harness.helpers import address
 from tests.harness.tiers import fast_tier
-
-
-def address(cluster, key, name="n1"):
-    """Returns the host and port of a member's `key` address in cluster.toml."""
-    block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{name}"')[1]
-    host, port = block.split(f'{key} = "')[1].split('"')[0].split(":")
-    return host, int(port)
 
 
 class Settings(unittest.TestCase):

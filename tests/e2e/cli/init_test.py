@@ -12,12 +12,9 @@ import unittest
 
 from tests.harness import small_disk
 from tests.harness.bounded import disk_usage
-from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, main, raftctl, until
+from tests.harness.helpers import hints_of, last_hint, run_hint
 from tests.harness.tiers import fast_tier
-
-
-def hints_of(done):
-    return [line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: ")]
 
 
 class InTemporaryDirectory(unittest.TestCase):
@@ -26,16 +23,6 @@ class InTemporaryDirectory(unittest.TestCase):
     def setUp(self):
         self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
         self.addCleanup(shutil.rmtree, self.work, ignore_errors=True)
-
-
-def last_hint(done):
-    return done.stderr.split("hint: ")[-1].strip()
-
-
-def run_hint(hint, cwd):
-    """Runs the hint in a shell."""
-    return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
-                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
 
 
 class Defaults(InTemporaryDirectory):

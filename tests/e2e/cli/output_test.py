@@ -12,30 +12,8 @@ import tempfile
 import unittest
 
 from tests.harness.cluster import Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+from tests.harness.helpers import commands, run_hint, shell
 from tests.harness.tiers import fast_tier
-
-
-def shell(command, cwd):
-    done = subprocess.run(["bash", "-c", command], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
-                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
-    return done.returncode, done.stdout, done.stderr
-
-
-def run_hint(hint, cwd):
-    """Runs the hint in a shell."""
-    return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
-                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
-
-
-def commands():
-    """Yields each command and subcommand as a list of words."""
-    lines = raftctl("help", "all").stdout.split("global flags, accepted")[0].splitlines()
-    for name in (line.split()[0] for line in lines if line.startswith("  ") and line[2] != " "):
-        yield [name]
-        text = raftctl(name, "--help").stdout
-        for line in text.partition("Subcommands:\n")[2].split("\n\n")[0].splitlines():
-            if line[2] != " ":  # skip continuation lines
-                yield [name, line.split()[0]]
 
 
 class Inspection(unittest.TestCase):

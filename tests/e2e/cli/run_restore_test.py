@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.e2e.cli.run_test import OTHER_ID, RunTest, address
+from tests.e2e.cli.run_test import OTHER_ID, RunTest, member_address
 from tests.harness.cluster import Cluster, main, until
 from tests.harness.tiers import long_tier
 
@@ -19,7 +19,7 @@ class Restore(RunTest):
     def test_only_a_new_installation_restores_the_backup(self):
         n1, n2, n3 = (self.member(name, RESTORE="../backup", RESTORE_TO=2, HTTP="off") for name in ("n1", "n2", "n3"))
         n1.start(), n2.start()
-        n1.wait_for("ready", f"waiting for {address('n3')}")  # n3 may have the data of a cluster.
+        n1.wait_for("ready", f"waiting for {member_address('n3')}")  # n3 may have the data of a cluster.
         self.assert_healthy(n1, n2, n3.start())
         self.assertEqual(["cluster_restored" in member.log() for member in (n1, n2, n3)], [True, False, False])
         cluster_id = n1.status()["cluster_id"]
@@ -39,7 +39,7 @@ class Restore(RunTest):
 
     @long_tier
     def test_a_later_member_prevents_a_second_restore(self):
-        n1, n2, n3 = (self.container(name, INITIAL_MEMBERS=f"n1={address('n1')},n2={address('n2')}",
+        n1, n2, n3 = (self.container(name, INITIAL_MEMBERS=f"n1={member_address('n1')},n2={member_address('n2')}",
                                      RESTORE=self.backup, HTTP="off") for name in ("n1", "n2", "n3"))
         self.assert_healthy(n1.start(), n2.start(), n3.start())
         n3.run("append", "new")
@@ -147,8 +147,8 @@ class SecondRecovery(RunTest):
         n1, n2, _ = self.members
         self.recover(n1).stop()
         self.recover(n2)
-        alias = address("n2").replace("127.0.0.1", "localhost")
-        n1.start(INITIAL_MEMBERS=f"n1={address('n1')},n2={alias}").wait_for("ready", "^ready|recovered twice")
+        alias = member_address("n2").replace("127.0.0.1", "localhost")
+        n1.start(INITIAL_MEMBERS=f"n1={member_address('n1')},n2={alias}").wait_for("ready", "^ready|recovered twice")
         self.assertNotIn("recovered twice", n1.log())
 
     @long_tier

@@ -24,7 +24,7 @@ OTHER_ID = "0123456789abcdef0123456789abcdef"
 BASE_ENVIRONMENT = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RAFTD_")}
 
 
-def address(name, offset=0):
+def member_address(name, offset=0):
     return f"127.0.0.1:{BASE_PORT + int(name[1:]) + offset}"
 
 
@@ -39,7 +39,7 @@ class Container:
     def __init__(self, work, name, settings):
         self.name, self.volume, self.output = name, work / name, work / f"{name}.out"
         self.dir = self.volume / "cluster"
-        self.settings = {"NAME": name, "ADDRESS": address(name), "LOG_SEGMENT_BYTES": "4MiB",
+        self.settings = {"NAME": name, "ADDRESS": member_address(name), "LOG_SEGMENT_BYTES": "4MiB",
                          "RAFT_ELECTION_TIMEOUT": LONG_ELECTION_TIMEOUT, **settings}
         self.process = None
         self.volume.mkdir()
@@ -149,7 +149,7 @@ class RunTest(unittest.TestCase):
 
     def member(self, name, **settings):
         """Returns a container whose initial members are n1, n2 and n3."""
-        initial = ",".join(f"{each}={address(each)}" for each in ("n1", "n2", "n3"))
+        initial = ",".join(f"{each}={member_address(each)}" for each in ("n1", "n2", "n3"))
         return self.container(name, INITIAL_MEMBERS=initial, **settings)
 
     def three(self, **settings):
@@ -235,7 +235,7 @@ class OneMember(RunTest):
         before = files_in(one.volume)
         for settings, text in (({"CLUSTER_ID": OTHER_ID}, f"but RAFTD_CLUSTER_ID is {OTHER_ID}"),
                                ({"NAME": "n2"}, "belongs to member n1, not n2"),
-                               ({"ADDRESS": address("n2")}, f"is a member at {address('n1')}")):
+                               ({"ADDRESS": member_address("n2")}, f"is a member at {member_address('n1')}")):
             self.assertIn(text, one.refusal(7, LOGGING_LEVEL="debug", **settings))
             self.assertEqual(files_in(one.volume), before)
         # Unchanged settings need no disk space.
@@ -289,7 +289,7 @@ class SeveralMembers(RunTest):
     def test_form_a_cluster_and_replace_a_wiped_volume(self):
         n1, n2, n3 = map(self.member, ("n1", "n2", "n3"))
         n1.start(), n2.start()
-        n1.wait_for("ready", f"^not ready: n1 has not joined a cluster yet: waiting for {address('n3')}")
+        n1.wait_for("ready", f"^not ready: n1 has not joined a cluster yet: waiting for {member_address('n3')}")
         self.assertRegex(n1.probe("live"), "^live: ")
         self.assertIn("n1 has not joined a cluster yet", n1.run("status", check=4).stderr)
         n2.wait_for("live", "^live: n2 has not joined")
@@ -344,7 +344,8 @@ class SeveralMembers(RunTest):
         follower = next(member for member in members if member.name != name)
         for _ in range(20):
             tail = self.enterContext(subprocess.Popen(
-                ["raftctl", "--endpoint", address(name, 100), "tail", "-f", "--member", name], env=BASE_ENVIRONMENT,
+                ["raftctl", "--endpoint", member_address(name, 100), "tail", "-f", "--member", name],
+                env=BASE_ENVIRONMENT,
                 stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
             self.addCleanup(tail.kill)
         until(lambda: "too many connections" in follower.run("status", check=False).stdout, "the leader is full")
@@ -379,7 +380,7 @@ class SeveralMembers(RunTest):
 
     @long_tier
     def test_the_only_initial_member_loses_its_volume(self):
-        n1, n2, n3 = members = [self.container(name, INITIAL_MEMBERS=f"n1={address('n1')}")
+        n1, n2, n3 = members = [self.container(name, INITIAL_MEMBERS=f"n1={member_address('n1')}")
                                 for name in ("n1", "n2", "n3")]
         n1.start().ready().run("append", "one")
         cluster_id = n1.status()["cluster_id"]
@@ -394,11 +395,12 @@ class SeveralMembers(RunTest):
 
     @long_tier
     def test_a_blank_volume_ignores_another_cluster_that_dials_it(self):
-        n1, n2, n3 = (self.container(name, INITIAL_MEMBERS=f"n1={address('n1')},n2={address('n2')}", HTTP="off")
+        n1, n2, n3 = (self.container(name, INITIAL_MEMBERS=f"n1={member_address('n1')},n2={member_address('n2')}",
+                                     HTTP="off")
                       for name in ("n1", "n2", "n3"))
         self.assert_healthy(n1.start(), n2.start(), n3.start())
         n3.wipe()
-        n3.start(INITIAL_MEMBERS=f"n3={address('n3')}").ready()
+        n3.start(INITIAL_MEMBERS=f"n3={member_address('n3')}").ready()
         self.assertEqual(n3.names, ["n3"])
 
     @long_tier
@@ -456,7 +458,7 @@ class AnotherCa(RunTest):
             self.enterContext(unittest.mock.patch.dict(environment, RAFTD_SHIM_HOSTS=str(hosts),
                                                        LD_PRELOAD=str(BUILD / "libraftd_disk_shim.so")))
         (self.work / "secret").write_text("s" * 32)
-        addresses = {name: address(name).replace("127.0.0.1", f"{name}.test") for name in ("n1", "n2", "n3")}
+        addresses = {name: member_address(name).replace("127.0.0.1", f"{name}.test") for name in ("n1", "n2", "n3")}
         for name in addresses:
             (hosts / f"{name}.test").write_text("127.0.0.1")
             self.container(name, INITIAL_MEMBERS=",".join(map("=".join, addresses.items())), ADDRESS=addresses[name],
@@ -476,7 +478,7 @@ class AnotherCa(RunTest):
 
     def test_a_waiting_volume_refuses_a_hello_that_needs_too_much_memory(self):
         directory = install(self.work / "tls", Authority(self.work).issue("IP:127.0.0.1"))
-        members = ",".join(f"{name}={address(name)}" for name in ("n1", "n2"))
+        members = ",".join(f"{name}={member_address(name)}" for name in ("n1", "n2"))
         n1 = self.container("n1", INITIAL_MEMBERS=members, TLS_DIR=directory, HTTP="off").start()
         n1.wait_for("ready", "has not joined a cluster yet")
         with socket.create_connection(("127.0.0.1", BASE_PORT + 1), TIMEOUT) as connection:
@@ -487,7 +489,7 @@ class AnotherCa(RunTest):
         authority = Authority(self.work)
         files = authority.issue("IP:127.0.0.1")
         directory = install(self.work / "tls", files)
-        members = ",".join(f"{name}={address(name)}" for name in ("n1", "n2"))
+        members = ",".join(f"{name}={member_address(name)}" for name in ("n1", "n2"))
         n1, n2 = (self.container(name, INITIAL_MEMBERS=members, TLS_DIR=directory, HTTP="off") for name in ("n1", "n2"))
         self.assert_healthy(n1.start(), n2.start())
         n2.kill()
@@ -554,7 +556,7 @@ class Recovery(RunTest):
         for old in (n1.start(), n2.start()):
             old.wait_for("ready", "a recovery has replaced its cluster")
             self.assertEqual(old.children(), [])
-        self.assertIn(f"old_member peer={address('n1')}", n3.run("status", "--check", check=10).stdout)
+        self.assertIn(f"old_member peer={member_address('n1')}", n3.run("status", "--check", check=10).stdout)
         return n1, n2, n3, old_id
 
     def test_old_volumes_come_back(self):
@@ -638,7 +640,7 @@ class Recovery(RunTest):
         with socket.create_server(("127.0.0.1", BASE_PORT + 102)):
             n1.start(RECOVER=setting, CLUSTER_ID=OTHER_ID)
             until(lambda: "recovery_waiting" in n1.log(), "n1 waits")
-            n1.wait_for("live", f"^live: .*{address('n2', 100)} accepts connections but does not respond")
+            n1.wait_for("live", f"^live: .*{member_address('n2', 100)} accepts connections but does not respond")
         self.assertEqual(n1.ready().status()["cluster_id"], OTHER_ID)
 
     @long_tier
@@ -687,8 +689,8 @@ class Recovery(RunTest):
             cluster.run("snapshot", "save", self.work / "backup.tar")
         config = self.work / "restored.toml"
         config.write_text(f'format = 1\n[cluster]\nname = "demo"\nid = "{OTHER_ID}"\n'
-                          f'[[member]]\nid = 1\nname = "n1"\npeer = "{address("n1")}"\ndata = "n1"\n')
-        n1, n2, n3 = (self.member(name, KAFKA=address(name, 250)) for name in ("n1", "n2", "n3"))
+                          f'[[member]]\nid = 1\nname = "n1"\npeer = "{member_address("n1")}"\ndata = "n1"\n')
+        n1, n2, n3 = (self.member(name, KAFKA=member_address(name, 250)) for name in ("n1", "n2", "n3"))
         raftctl("snapshot", "restore", self.work / "backup.tar", n1.dir, "--config", config)
         originals = {path: path.read_text() for path in (n1.dir / "cluster.toml", n1.dir / "n1/raftd.toml")}
         self.assert_healthy(n1.start(), n2.start(), n3.start())
@@ -727,14 +729,14 @@ class OwnFiles(RunTest):
         self.assertEqual({path: path.read_text() for path in one.dir.rglob("*.toml")}, before)
         self.assertIn("n1 is already running", one.refusal(7))
         self.assertIn("raftctl run supervises n1", one.run("restart", check=7).stderr)
-        one.run("member", "set", "n1", "--http", address("n1", 200))
-        until(lambda: serves("http://" + address("n1", 200)), "the gateway moves")
+        one.run("member", "set", "n1", "--http", member_address("n1", 200))
+        until(lambda: serves("http://" + member_address("n1", 200)), "the gateway moves")
         self.assertIsNotNone(one.pid("raftgate"))
         one.kill()
 
         shutil.rmtree(one.dir / "n1/data")
         self.assertIn("does not exist", one.refusal(23))
-        self.assertIn("is empty", one.refusal(7, INITIAL_MEMBERS=f"n1={address('n1')}"))
+        self.assertIn("is empty", one.refusal(7, INITIAL_MEMBERS=f"n1={member_address('n1')}"))
         self.assertFalse((one.dir / "n1/data").exists())
 
 

@@ -4,29 +4,11 @@ import os
 import subprocess
 import unittest
 
-from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, EXPIRING, TIMEOUT, main, raftctl, until
+from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, EXPIRING, main, raftctl, until
+from tests.harness.helpers import edit, follow, hints_of
 from tests.harness.tiers import fast_tier
 
 LONG = "600s"  # longer than TIMEOUT, so a command that waits in vain fails the test
-
-
-def hints_of(done):
-    return [line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: ")]
-
-
-def follow(hint, cwd):
-    done = subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
-                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
-    if done.returncode != 0:
-        raise AssertionError(f"{hint}: exit {done.returncode}\n{done.stderr}")
-    return done
-
-
-def edit(file, old, new):
-    text = file.read_text()
-    if old not in text:
-        raise AssertionError(f"{file} does not contain {old}")
-    file.write_text(text.replace(old, new, 1))
 
 
 class Preflight(unittest.TestCase):

@@ -16,6 +16,7 @@ import termios
 import unittest
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, EXPIRING, IMPATIENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.helpers import last_hint, run_hint
 from tests.harness.tiers import fast_tier, long_tier
 
 TERMINAL = dict(ENVIRONMENT, TERM="xterm")
@@ -49,16 +50,6 @@ class Terminal:
         self.process.wait()
         os.close(self.master)
         os.close(self.slave)
-
-
-def last_hint(done):
-    return done.stderr.split("hint: ")[-1].strip()
-
-
-def run_hint(hint, cwd):
-    """Runs the hint in a shell."""
-    return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
-                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
 
 
 class Status(unittest.TestCase):

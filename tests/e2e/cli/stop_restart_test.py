@@ -10,30 +10,8 @@ import tempfile
 import unittest
 
 from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, running, until, verify
+from tests.harness.helpers import edit, follow, hints_of, last_hint
 from tests.harness.tiers import fast_tier, long_tier
-
-
-def hints_of(done):
-    return [line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: ")]
-
-
-def follow(hint, cwd):
-    done = subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
-                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
-    if done.returncode != 0:
-        raise AssertionError(f"{hint}: exit {done.returncode}\n{done.stderr}")
-    return done
-
-
-def edit(file, old, new):
-    text = file.read_text()
-    if old not in text:
-        raise AssertionError(f"{file} does not contain {old}")
-    file.write_text(text.replace(old, new, 1))
-
-
-def last_hint(done):
-    return done.stderr.split("hint: ")[-1].strip()
 
 
 class Quorum(unittest.TestCase):

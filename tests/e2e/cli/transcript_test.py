@@ -66,7 +66,7 @@ def mask(lines):
     return [next(rows) if line.startswith("nX ") else line for line in lines]
 
 
-def is_listening(port):
+def is_port_open(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
@@ -74,7 +74,7 @@ def is_listening(port):
 class Examples(unittest.TestCase):
     def setUp(self):
         # The examples must not append to a cluster that the user has left running after the tour.
-        if busy := list(filter(is_listening, DEFAULT_PORTS)):
+        if busy := list(filter(is_port_open, DEFAULT_PORTS)):
             self.skipTest(f"NOT TESTED: the examples in README.md (another program listens on port {busy[0]})")
         self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftd-e2e-")))
         self.addCleanup(stop_processes_in, self.work)
@@ -159,13 +159,13 @@ class Examples(unittest.TestCase):
                          (0, ["5", "1 hello", "2 replicated", "3 world", "4 from curl", "5 from Python"]))
         self.check_step(*cleanup)
         self.assertEqual(os.listdir(self.variables["PWD"]), [])
-        self.assertEqual(list(filter(is_listening, DEFAULT_PORTS)), [])
+        self.assertEqual(list(filter(is_port_open, DEFAULT_PORTS)), [])
 
     def test_tutorial(self):
         self.variables["HOME"] = str(self.work)
         self.check_blocks("docs/guides/tutorial.md")
         self.assertFalse(os.path.exists(self.variables["work"]))
-        self.assertEqual(list(filter(is_listening, DEFAULT_PORTS)), [])
+        self.assertEqual(list(filter(is_port_open, DEFAULT_PORTS)), [])
 
     def test_recipes(self):
         recipes = sorted(ROOT.glob("docs/recipes/*.md"))

@@ -13,7 +13,7 @@ def current_log(cluster, name):
     return lines[starts[-1]:]
 
 
-def events(cluster, name, event):
+def log_lines_of(cluster, name, event):
     return [line for line in current_log(cluster, name) if f" {event} " in line]
 
 
@@ -31,7 +31,8 @@ class GracefulStop(unittest.TestCase):
             for _ in range(5):
                 old = cluster.wait_leader()
                 cluster.run("stop", old)
-                self.assertEqual(len(events(cluster, old, "leadership_transferred")), 1, current_log(cluster, old)[-5:])
+                self.assertEqual(len(log_lines_of(cluster, old, "leadership_transferred")), 1,
+                                 current_log(cluster, old)[-5:])
                 load.progress()
                 cluster.run("start", old)
             self.appends_never_fail(cluster, load)
@@ -66,7 +67,7 @@ class GracefulStop(unittest.TestCase):
                 cluster.wait_leader()
                 cluster.run("stop")
                 for name in cluster.names:
-                    self.assertEqual(events(cluster, name, "leadership_transferred"), [])
+                    self.assertEqual(log_lines_of(cluster, name, "leadership_transferred"), [])
                     lines = current_log(cluster, name)
                     stopping = next(n for n, line in enumerate(lines) if " stopping " in line)
                     self.assertFalse([line for line in lines[stopping:] if " became_leader " in line], name)
@@ -76,7 +77,7 @@ class GracefulStop(unittest.TestCase):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
             cluster.run("stop")
-            self.assertEqual(events(cluster, "n1", "leadership_transferred"), [])
+            self.assertEqual(log_lines_of(cluster, "n1", "leadership_transferred"), [])
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, main, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.tiers import long_tier
+from tests.harness.wire import kafka_string as string
 
 OFFSET_COMMIT, JOIN_GROUP, CREATE_TOPICS = 8, 11, 19
 
@@ -100,10 +101,6 @@ class Slots(LimitCase):
         for connection in self.connections:
             connection.close()
         self.expect_no_alarm()
-
-
-def string(text):
-    return struct.pack(">h", len(text)) + text.encode()
 
 
 @long_tier

@@ -30,7 +30,7 @@ def with_length(prefix, data):
     return struct.pack(prefix, len(data)) + data
 
 
-def request(key, version, body=b""):
+def kafka_request(key, version, body=b""):
     return with_length(">i", struct.pack(">hhi", key, version, 1) + with_length(">h", b"test") + body)
 
 
@@ -38,19 +38,20 @@ def produce_request(codec, records, acks=-1, invalid_partitions=0):
     """Returns a Produce request for the topic t, with a batch that claims to have one record."""
     covered = struct.pack(">hiqqqhii", codec, 0, 0, 0, -1, -1, -1, 1) + records
     batch = bytes(8) + with_length(">i", struct.pack(">ibI", -1, 2, crc32c(covered)) + covered)
-    return request(PRODUCE, 7, struct.pack(">hhiih1sii", -1, acks, 30000, 1, 1, b"t", 1 + invalid_partitions, 0)
+    return kafka_request(PRODUCE, 7, struct.pack(">hhiih1sii", -1, acks, 30000, 1, 1, b"t", 1 + invalid_partitions, 0)
                    + with_length(">i", batch) + struct.pack(">ii", -1, 0) * invalid_partitions)
 
 
 def join_request(group, metadata_bytes):
     """Returns a JoinGroup request with a session of one hour."""
-    return request(JOIN_GROUP, 0, with_length(">h", group) + struct.pack(">ih", 3_600_000, 0)
+    return kafka_request(JOIN_GROUP, 0, with_length(">h", group) + struct.pack(">ih", 3_600_000, 0)
                    + with_length(">h", b"consumer") + struct.pack(">ih1s", 1, 1, b"p")
                    + with_length(">i", bytes(metadata_bytes)))
 
 
 def commit_request(offset):
-    return request(OFFSET_COMMIT, 2, struct.pack(">h1sihqih1siiqh", 1, b"g", -1, 0, -1, 1, 1, b"t", 1, 0, offset, 0))
+    return kafka_request(OFFSET_COMMIT, 2,
+                         struct.pack(">h1sihqih1siiqh", 1, b"g", -1, 0, -1, 1, 1, b"t", 1, 0, offset, 0))
 
 
 def zstd_zeros(size):
@@ -148,7 +149,7 @@ class WithoutTls(GatewayCase):
         until(lambda: "the client uses TLS" in self.cluster.gateway_log("n1"), "the reason in the gateway's log")
 
     def test_an_oversized_request_is_rejected_before_it_is_sent(self):
-        self.assert_disconnects(self.connect(), struct.pack(">i", 16 * MIB + 1) + request(PRODUCE, 7)[4:],
+        self.assert_disconnects(self.connect(), struct.pack(">i", 16 * MIB + 1) + kafka_request(PRODUCE, 7)[4:],
                                 "but the limit is 16777216")
 
 
@@ -179,13 +180,13 @@ class TwoCallers(GatewayCase):
         error, generation, size = struct.unpack_from(">hi3xh", joined)  # the leader is the member itself
         self.assertEqual(error, 0)
         member = with_length(">h", group) + struct.pack(">i", generation) + joined[9:11 + size]
-        self.assertEqual(self.call(connection, request(SYNC_GROUP, 0, member + bytes(4)))[:2], bytes(2))
+        self.assertEqual(self.call(connection, kafka_request(SYNC_GROUP, 0, member + bytes(4)))[:2], bytes(2))
         return member
 
     def assert_victim_is_served(self):
-        self.assertEqual(self.call(self.victim, request(HEARTBEAT, 0, self.member)), bytes(2))
+        self.assertEqual(self.call(self.victim, kafka_request(HEARTBEAT, 0, self.member)), bytes(2))
         fetch = struct.pack(">iiiibih1siiqi", -1, 0, 1, MIB, 0, 1, 1, b"t", 1, 0, 0, MIB)
-        self.assertGreater(len(self.call(self.victim, request(FETCH, 4, fetch))), 500_000)
+        self.assertGreater(len(self.call(self.victim, kafka_request(FETCH, 4, fetch))), 500_000)
         self.assertEqual(self.call(self.victim, produce_request(NONE, RECORD))[15:17], bytes(2))
 
     def buffered_bytes(self):
@@ -208,7 +209,7 @@ class TwoCallers(GatewayCase):
         self.join(self.attacker(), b"large", 8 * MIB)
         connections = [self.attacker() for _ in range(60)]
         for connection in connections:
-            connection.sendall(request(DESCRIBE_GROUPS, 0, struct.pack(">ih5s", 1, 5, b"large")) * 10)
+            connection.sendall(kafka_request(DESCRIBE_GROUPS, 0, struct.pack(">ih5s", 1, 5, b"large")) * 10)
         until(lambda: self.buffered_bytes() > 16 * MIB, "unread responses")
         self.assert_victim_is_served()
         self.assertNotIn("not_reading", self.cluster.gateway_log("n1"))  # the victim did not wait for a timeout
@@ -223,7 +224,7 @@ class TwoCallers(GatewayCase):
                 connection.settimeout(0.15)
                 with contextlib.suppress(TimeoutError):  # the gateway has stopped reading
                     connection.sendall(data)
-            self.assertEqual(self.call(self.victim, request(HEARTBEAT, 0, self.member)), bytes(2))
+            self.assertEqual(self.call(self.victim, kafka_request(HEARTBEAT, 0, self.member)), bytes(2))
         self.assert_victim_is_served()
         self.assert_memory_is_released(connections)
 
@@ -236,7 +237,7 @@ class TwoCallers(GatewayCase):
             client.close()
         until(lambda: len(self.cluster.records("n1")) > 1, "the record with acks=0")
         self.assertEqual(self.cluster.records("n1")[1:], [(2, "ok")])
-        query = request(OFFSET_FETCH, 1, struct.pack(">h1sih1sii", 1, b"g", 1, 1, b"t", 1, 0))
+        query = kafka_request(OFFSET_FETCH, 1, struct.pack(">h1sih1sii", 1, b"g", 1, 1, b"t", 1, 0))
         committed = self.call(self.victim, query)
         self.assertEqual(struct.unpack_from(">q", committed, 15)[0], 100)
 
@@ -255,9 +256,9 @@ class WithTls(GatewayCase):
 
     def can_authenticate(self, connection, token):
         try:
-            self.call(connection, request(SASL_HANDSHAKE, 1, with_length(">h", b"PLAIN")))
-            self.call(connection, request(SASL_AUTHENTICATE, 1, with_length(">i", b"\0user\0" + token.encode())))
-            return self.call(connection, request(API_VERSIONS, 0)) is not None
+            self.call(connection, kafka_request(SASL_HANDSHAKE, 1, with_length(">h", b"PLAIN")))
+            self.call(connection, kafka_request(SASL_AUTHENTICATE, 1, with_length(">i", b"\0user\0" + token.encode())))
+            return self.call(connection, kafka_request(API_VERSIONS, 0)) is not None
         except OSError:
             return False
 
@@ -270,7 +271,7 @@ class WithTls(GatewayCase):
 
     def test_unauthenticated_clients_cannot_produce_or_send_large_requests(self):
         self.assert_disconnects(self.connect(), produce_request(NONE, RECORD), "authentication required")
-        self.assert_disconnects(self.connect(), struct.pack(">i", 65537) + request(API_VERSIONS, 0)[4:],
+        self.assert_disconnects(self.connect(), struct.pack(">i", 65537) + kafka_request(API_VERSIONS, 0)[4:],
                                 "but the limit is 65536")
         self.assertEqual(self.cluster.records("n1"), [])
 

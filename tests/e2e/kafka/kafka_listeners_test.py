@@ -7,7 +7,6 @@ import pathlib
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import unittest
@@ -17,6 +16,7 @@ import urllib.request
 from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl, running, suspend,
                                    until)
+from tests.harness.helpers import is_listening
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.tiers import long_tier
 
@@ -33,12 +33,6 @@ def kcat(address, *arguments):
 
 def brokers(address):
     return {broker["id"]: broker["name"] for broker in json.loads(kcat(address, "-L", "-J"))["brokers"]}
-
-
-def is_listening(address):
-    host, port = address.split(":")
-    with socket.socket() as probe:
-        return probe.connect_ex((host, int(port))) == 0
 
 
 def get(url, **headers):

@@ -1,7 +1,6 @@
 """Tests membership changes made by editing cluster.toml and running `raftctl member apply`, including changes under
 load and while the leader is killed."""
 
-import json
 import os
 import re
 import shutil
@@ -10,12 +9,8 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, main, raftctl, verify
+from tests.harness.helpers import members
 from tests.harness.tiers import fast_tier, long_tier
-
-
-def members(cluster):
-    listed = json.loads(cluster.run("member", "list", "-o", "json").stdout)["members"]
-    return {member["name"]: member for member in listed}
 
 
 class File:

@@ -1,17 +1,12 @@
 """Tests interrupted membership changes and `raftctl events -f`."""
 
-import json
 import signal
 import subprocess
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until, verify
+from tests.harness.helpers import voters
 from tests.harness.tiers import fast_tier
-
-
-def voters(cluster):
-    listed = json.loads(cluster.run("member", "list", "-o", "json").stdout)["members"]
-    return sorted(member["name"] for member in listed if member["role"] == "voter")
 
 
 class Changes(unittest.TestCase):

@@ -11,7 +11,7 @@ from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main
 from tests.harness.tiers import long_tier
 
 
-def edit(file, old, new):
+def replace_all(file, old, new):
     text = file.read_text()
     assert old in text, f"{file} lacks {old}"
     file.write_text(text.replace(old, new))
@@ -25,7 +25,7 @@ def move_data(cluster, name):
     """Moves the member's data out of the cluster's directory, sets data_dir, and returns the new place."""
     (cluster.work / "disk").mkdir()
     data = (cluster.dir / name / "data").rename(cluster.work / "disk" / "raft")
-    edit(cluster.dir / name / "raftd.toml", 'data_dir = "data"', f'data_dir = "{data}"')
+    replace_all(cluster.dir / name / "raftd.toml", 'data_dir = "data"', f'data_dir = "{data}"')
     return data
 
 
@@ -98,7 +98,7 @@ class MemberLayout(unittest.TestCase):
     def test_replacement_follows_cluster_toml_and_dangling_links(self):
         with Cluster(3, start=False, gateways=0) as cluster:
             member = (cluster.dir / "n3").rename(cluster.dir / "third")
-            edit(cluster.dir / "cluster.toml", 'data = "n3"', 'data = "third"')
+            replace_all(cluster.dir / "cluster.toml", 'data = "n3"', 'data = "third"')
             (member / "data").symlink_to((member / "data").rename(cluster.work / "linked"))
             self.start(cluster)
             cluster.run("stop", "n3")

@@ -10,12 +10,9 @@ import unittest
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.directories import copy_directory
+from tests.harness.helpers import last_hint
 from tests.harness.terminal import run_on_tty
 from tests.harness.tiers import long_tier
-
-
-def last_hint(done):
-    return done.stderr.split("hint: ")[-1].strip()
 
 
 class Mistakes(unittest.TestCase):

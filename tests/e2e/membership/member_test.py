@@ -2,36 +2,18 @@
 
 import json
 import shutil
-import socket
 import subprocess
 import unittest
 
 from tests.harness.cluster import (ENVIRONMENT, EXPIRING, IMPATIENT, Cluster, Load, SteadyWriter, main, raftctl,
                                    run_foreground, until, verify)
 from tests.harness.directories import remove_directory_in_use
+from tests.harness.helpers import is_listening, members, voters
 from tests.harness.tiers import fast_tier, long_tier
 
 
 def steady_load(cluster):
     return Load(cluster, writer_type=SteadyWriter)
-
-
-def members(cluster):
-    listed = json.loads(cluster.run("member", "list", "-o", "json").stdout)
-    return {member["name"]: member for member in listed["members"]}
-
-
-def voters(cluster):
-    return sorted(name for name, member in members(cluster).items() if member["role"] == "voter")
-
-
-def listens(address):
-    host, port = address.rsplit(":", 1)
-    try:
-        socket.create_connection((host, int(port)), timeout=1).close()
-        return True
-    except OSError:
-        return False
 
 
 class Members(unittest.TestCase):
@@ -202,7 +184,7 @@ class Members(unittest.TestCase):
             (cluster.work / "n4").symlink_to(cluster.dir / "n4")
             raftctl("--cluster", cluster.work, "start", "--wait", "none")
             cluster.names.append("n4")
-            until(lambda: listens(peer), "n4 to listen")
+            until(lambda: is_listening(peer), "n4 to listen")
             cluster.run("member", "add", "n4", "--peer", peer)
             self.assertEqual(voters(cluster), ["n1", "n2", "n3", "n4"])
             cluster.run("append", "from here")

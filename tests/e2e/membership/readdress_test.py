@@ -4,13 +4,13 @@ the cluster's configuration."""
 import contextlib
 import http.client
 import itertools
-import json
 import socket
 import subprocess
 import tomllib
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.helpers import is_listening, members
 
 
 def occupy(address):
@@ -23,20 +23,9 @@ def occupy(address):
     return taken
 
 
-def listens(address):
-    host, port = address.rsplit(":", 1)
-    with contextlib.suppress(OSError), socket.create_connection((host, int(port)), timeout=5):
-        return True
-    return False
-
-
 def shifted(address, by):
     host, port = address.rsplit(":", 1)
     return f"{host}:{int(port) + by}"
-
-
-def members(cluster):
-    return {m["name"]: m for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)["members"]}
 
 
 def move(cluster, before, **to):
@@ -92,7 +81,7 @@ class Readdress(unittest.TestCase):
             cluster.run("stop")
             cluster.run("start")
             cluster.run("wait", "healthy")
-            self.assertTrue(listens(fresh))
+            self.assertTrue(is_listening(fresh))
 
     def test_unusable_address_is_rejected(self):
         with Cluster(3) as cluster:
@@ -168,7 +157,7 @@ class Readdress(unittest.TestCase):
             with occupy(new):
                 done = cluster.run("member", "set", "n1", "--http", new, check=7)
             self.assertIn(f"the gateway cannot listen: {new} is in use", done.stderr)
-            self.assertTrue(listens(old))
+            self.assertTrue(is_listening(old))
 
 
 if __name__ == "__main__":

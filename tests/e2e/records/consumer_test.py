@@ -9,15 +9,12 @@ import time
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from tests.harness.helpers import numbers
 from tests.harness.tiers import fast_tier
 
 PRINT = "cat; echo"
 # Prints the record. For LSN 3, then waits until the test writes a line to the named pipe `resume`.
 PAUSE_AT_3 = PRINT + "; if [ $RAFTD_LSN = 3 ]; then read line <resume; fi"
-
-
-def numbers(first, last):
-    return "".join(f"{n}\n" for n in range(first, last + 1))
 
 
 class Usage(unittest.TestCase):

@@ -6,11 +6,8 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
+from tests.harness.helpers import numbers
 from tests.harness.tiers import fast_tier
-
-
-def numbers(first, last):
-    return "".join(f"{n}\n" for n in range(first, last + 1))
 
 
 class Retention(unittest.TestCase):

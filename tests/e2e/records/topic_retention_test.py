@@ -8,14 +8,11 @@ import unittest
 
 from tests.e2e.storage.erasure_test import erase_briefly
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+from tests.harness.helpers import numbers
 from tests.harness.tiers import fast_tier, long_tier
 
 YEAR_MS = 365 * 86_400_000
 MIB = 1 << 20
-
-
-def numbers(first, last):
-    return "".join(f"{n}\n" for n in range(first, last + 1))
 
 
 class TopicRetention(unittest.TestCase):

@@ -11,16 +11,13 @@ import unittest
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.corruption import archives, flip, small_log
+from tests.harness.helpers import document
 from tests.harness.terminal import run_on_tty
 from tests.harness.tiers import fast_tier, long_tier
 
 
 def objects(cluster, *arguments):
     return [json.loads(line) for line in cluster.run(*arguments, "-o", "jsonl").stdout.splitlines()]
-
-
-def document(cluster, *arguments):
-    return json.loads(cluster.run(*arguments, "-o", "json").stdout)
 
 
 def append(cluster, topic, *arguments, **options):
@@ -45,7 +42,7 @@ def interleave(cluster, rounds, record_bytes=1):
                    stdin="".join(f"{topic}-{number}-{n}-{'z' * record_bytes}\n" for n in range(3)))
 
 
-def run_hint(cluster, done):
+def output_of_hint(cluster, done):
     """Runs the hint that a failed command has printed, and returns its output."""
     return subprocess.run(["bash", "-c", done.stderr.split("hint: ")[1]], cwd=cluster.dir, env=ENVIRONMENT, text=True,
                           stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT, check=True).stdout
@@ -201,7 +198,7 @@ class Topics(unittest.TestCase):
             done = cluster.run("append", "--topic", "orders", "--expect-position", 3, "--batch", 1, "h", "i", check=7)
             self.assertIn("nothing was appended: the next position is 8, not 3", done.stderr)
             append(cluster, "other", "does not affect the condition")
-            self.assertEqual(run_hint(cluster, done), "c\nd\ne\nf\ng\n")
+            self.assertEqual(output_of_hint(cluster, done), "c\nd\ne\nf\ng\n")
             self.assertEqual(append(cluster, "orders", "--expect-position", 8, "h", "i"), [8, 9])
             self.assertEqual(append(cluster, "orders", "--expect-lsn", 12, "j"), [10])
             self.assertEqual(tail(cluster, "orders"), list("abcdefghij"))
@@ -237,7 +234,7 @@ class Topics(unittest.TestCase):
                                        (f"--from {start} --to {end}", 6, 8), (f"--to {end} -n 2", 7, 8)):
                 self.assertEqual(tail(cluster, "t", *flags.split()), [str(n) for n in range(first, last + 1)], flags)
             self.assertEqual(tail(cluster, "t", "-n", 1, "--with-lsn", "--with-position"), ["24", "12", "12"])
-            self.assertEqual(run_hint(cluster, cluster.run("get", "--topic", "t", 13, check=6)), "12")
+            self.assertEqual(output_of_hint(cluster, cluster.run("get", "--topic", "t", 13, check=6)), "12")
             self.assertIn("hint: raftctl tail --topic t --from 14 -f",
                           cluster.run("tail", "--topic", "t", "--from", 14, check=6).stderr)
             with background(cluster, "tail", "--topic", "t", "--from", "14", "-f") as reader:
@@ -251,7 +248,7 @@ class Topics(unittest.TestCase):
             interleave(cluster, 2)
             cluster.run("cursor", "set", "c", 18)
             self.assertEqual(cluster.run("cursor", "list").stdout.split()[:3], ["NAME", "LSN", "LAG"])
-            run_hint(cluster, cluster.run("tail", "--topic", "a", "--cursor", "c", check=6))
+            output_of_hint(cluster, cluster.run("tail", "--topic", "a", "--cursor", "c", check=6))
             self.assertEqual(len(tail(cluster, "a", "--cursor", "c", "--exec", "cat; echo", "--count", 2)), 2)
             consume = ("tail", "--topic", "b", "--cursor", "c", "--exec",
                        'test $RAFTD_POSITION != 4 && echo "$RAFTD_TOPIC:$RAFTD_POSITION:$RAFTD_LSN"')
@@ -274,7 +271,7 @@ class Topics(unittest.TestCase):
             self.assertEqual(re.findall(r'raftd_cursor_lag_records\{.*cursor="c"(.*)\} (\d+)', metrics),
                              [(',topic="a"', "4"), ("", "1"), (',topic="b"', "0")])
             self.assertRegex(metrics, r"raftd_topics\{.*\} 2\n")
-            run_hint(cluster, cluster.run("cursor", "set", "c", 9, "--topic", "a", check=6))
+            output_of_hint(cluster, cluster.run("cursor", "set", "c", 9, "--topic", "a", check=6))
             cluster.run("cursor", "delete", "c", "--topic", "b")
             self.assertEqual([c.get("position") for c in objects(cluster, "cursor", "list")], [None, 7])
             cluster.run("snapshot", "take")

@@ -4,7 +4,6 @@ cursors would delay the gateways' heartbeats until the leases expire, and the re
 import re
 import socket
 import ssl
-import struct
 import threading
 import unittest
 
@@ -12,21 +11,11 @@ from tests.harness import wire
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.tiers import long_tier
+from tests.harness.wire import control_request, field
 
 ERROR, CURSORS, CHANGE_CURSOR = 1, 83, 84  # field numbers in the messages Request and Response
 CURSOR_COUNT, CONNECTIONS, PIPELINED = 6000, 300, 64
 REQUESTS = 20  # of the other team
-
-
-def field(number, value):
-    """Encodes a protobuf field whose value is a number or bytes."""
-    if isinstance(value, int):
-        return wire.varint(number << 3) + wire.varint(value)
-    return wire.varint(number << 3 | 2) + wire.varint(len(value)) + value
-
-
-def request(message):
-    return wire.frame(40, 1, struct.pack("<I", 4 + len(message)) + message)
 
 
 @long_tier
@@ -61,14 +50,14 @@ class GreedyQueries(unittest.TestCase):
         for first in range(0, CURSOR_COUNT, 50):
             for number in range(first, first + 50):
                 cursor = field(2, b"shop-%0100d" % number) + field(3, 1) + field(7, topic)
-                root.sendall(request(field(CHANGE_CURSOR, cursor)))
+                root.sendall(control_request(1, field(CHANGE_CURSOR, cursor)))
             for _ in range(50):
                 response = wire.receive(root)[1][4:]
                 self.assertNotEqual(response[0] >> 3, ERROR, response)
 
     def flood(self, connection, stop, lists):
         """Keeps PIPELINED lists in progress, and adds an item to `lists` for each one that succeeds."""
-        query = request(field(CURSORS, field(4, b"")))
+        query = control_request(1, field(CURSORS, field(4, b"")))
         try:
             connection.sendall(query * PIPELINED)
             while not stop.is_set():

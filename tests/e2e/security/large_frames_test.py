@@ -1,21 +1,15 @@
 """Tests that a client that announces large frames and never sends them cannot block the large appends of others."""
 
 import socket
-import ssl
 import struct
 import unittest
 import urllib.request
 
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main
+from tests.harness.helpers import unverified_context
 
 MIB = 1 << 20
-
-
-def unverified_context():
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
 
 
 class AnnouncedFrames(unittest.TestCase):

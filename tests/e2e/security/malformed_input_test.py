@@ -8,14 +8,8 @@ import unittest
 
 from tests.harness import wire
 from tests.harness.cluster import Cluster, TIMEOUT, main
+from tests.harness.helpers import address
 from tests.harness.tiers import fast_tier
-
-
-def address(cluster, key, name="n1"):
-    """Returns the host and port of a member from cluster.toml."""
-    block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{name}"')[1]
-    host, port = block.split(f'{key} = "')[1].split('"')[0].split(":")
-    return host, int(port)
 
 
 @fast_tier

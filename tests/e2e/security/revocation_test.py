@@ -18,7 +18,7 @@ from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver
 
 
-def address(cluster, key):
+def first_address(cluster, key):
     return re.search(rf'(?m)^{key} = "(.*?)"', (cluster.dir / "cluster.toml").read_text())[1]
 
 
@@ -28,10 +28,10 @@ def tls_context(ca, certificate, key):
     return context
 
 
-def get(cluster, holder, path):
+def get_as(cluster, holder, path):
     """Returns the response of the first gateway, once its headers have arrived."""
     context = tls_context(*(cluster.dir / holder / name for name in ("clients-ca.pem", "client.pem", "client.key")))
-    connection = http.client.HTTPSConnection(address(cluster, "http"), context=context, timeout=TIMEOUT)
+    connection = http.client.HTTPSConnection(first_address(cluster, "http"), context=context, timeout=TIMEOUT)
     connection.request("GET", path, headers={"Connection": "close"})
     return connection.getresponse()
 
@@ -48,7 +48,7 @@ class OwnCa(unittest.TestCase):
     def test_a_gateway_that_starts_without_a_leader_serves_only_metrics(self):
         with Cluster(3, flags=["--tls"]) as cluster:
             def status(holder, path):
-                with get(cluster, holder, path) as response:
+                with get_as(cluster, holder, path) as response:
                     return response.status
 
             issue(cluster, "revoked")
@@ -57,7 +57,7 @@ class OwnCa(unittest.TestCase):
             cluster.run("stop")
             cluster.run("start", "n1", "--wait", "ready")
             until(lambda: status("revoked", "/metrics") == 401, "n1 has replayed the revocation")
-            with get(cluster, "valid", "/metrics") as response:
+            with get_as(cluster, "valid", "/metrics") as response:
                 self.assertIn(b'\nraftd_accepts_appends{cluster="demo"} 0\n', response.read())
             for holder in ("revoked", "valid"):
                 self.assertEqual(status(holder, "/v1/records?stale"), 503)
@@ -68,7 +68,7 @@ class OwnCa(unittest.TestCase):
             for directory in ("first", "second"):
                 issue(cluster, directory)
             follow = ["raftctl", "--credentials", "first", "tail", "--from", "first", "-f"]
-            with (get(cluster, "second", "/v1/records?follow") as stream,
+            with (get_as(cluster, "second", "/v1/records?follow") as stream,
                   subprocess.Popen(follow, cwd=cluster.dir, env=ENVIRONMENT, text=True, stdout=subprocess.PIPE,
                                    stderr=subprocess.PIPE) as tail):
                 try:
@@ -83,7 +83,7 @@ class OwnCa(unittest.TestCase):
             issue(cluster, "third")
             for holder, code, status in (("first", 9, 401), ("second", 9, 401), ("third", 0, 200)):
                 cluster.run("--credentials", holder, "append", "x", check=code)
-                with get(cluster, holder, "/v1/cursors") as response:
+                with get_as(cluster, holder, "/v1/cursors") as response:
                     self.assertEqual(response.status, status)
             for key in result["keys"]:
                 cluster.run("tls", "unrevoke", key)

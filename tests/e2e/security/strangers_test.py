@@ -20,6 +20,7 @@ import urllib.request
 
 from tests.harness import wire
 from tests.harness.cluster import BUILD, ENVIRONMENT, IMPATIENT, TIMEOUT, main, until
+from tests.harness.helpers import unverified_context
 from tests.harness.kafka import KafkaCluster
 from tests.harness.tiers import long_tier
 
@@ -31,12 +32,6 @@ def ports_of(cluster):
     """Returns the peer, client, HTTP and Kafka ports."""
     text = (cluster.dir / "cluster.toml").read_text()
     return [int(port) for port in re.findall(r'^(?:peer|client|http|kafka) = ".*:(\d+)"', text, re.M)]
-
-
-def unverified_context():
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
 
 
 def vector(data):

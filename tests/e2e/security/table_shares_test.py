@@ -13,21 +13,11 @@ from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.tiers import long_tier
+from tests.harness.wire import control_request, field, kafka_string
 
 OPEN_PRODUCER, CLOSE_PRODUCER = 20, 21  # field numbers in the messages Request and Response
 OFFSET_COMMIT, JOIN_GROUP = 8, 11  # Kafka's requests
 OFFSET_METADATA_TOO_LARGE, INVALID_COMMIT_OFFSET_SIZE = 12, 28
-
-
-def field(number, value):
-    """Encodes a protobuf field whose value is a number or bytes."""
-    if isinstance(value, int):
-        return wire.varint(number << 3) + wire.varint(value)
-    return wire.varint(number << 3 | 2) + wire.varint(len(value)) + value
-
-
-def request(stream, message):
-    return wire.frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
 
 
 def producer_id(payload):
@@ -35,10 +25,6 @@ def producer_id(payload):
     assert payload[4:6] == wire.varint(OPEN_PRODUCER << 3 | 2) and payload[7] == 1 << 3, payload
     length = len(list(itertools.takewhile(lambda byte: byte >= 128, payload[8:]))) + 1
     return sum((byte & 127) << 7 * at for at, byte in enumerate(payload[8:8 + length]))
-
-
-def kafka_string(text):
-    return struct.pack(">h", len(text)) + text.encode()
 
 
 @long_tier
@@ -164,7 +150,8 @@ class TableShares(unittest.TestCase):
 
     def run_jobs(self, member, topic, numbers):
         """Opens a named producer for each number, appends one record with it, and closes it."""
-        member.sendall(b"".join(request(number, field(OPEN_PRODUCER, field(1, b"%d" % number))) for number in numbers))
+        member.sendall(b"".join(control_request(number, field(OPEN_PRODUCER, field(1, b"%d" % number)))
+                                for number in numbers))
         ids = [producer_id(wire.receive(member)[1]) for _ in numbers]
         record = struct.pack("<I", 1) + b"a"
         member.sendall(b"".join(wire.append(id_, 1, record, topic=topic, producer=(id_, 1, 1)) for id_ in ids))
@@ -175,7 +162,8 @@ class TableShares(unittest.TestCase):
             count, = struct.unpack_from("<I", payload, 4)
             codes += [struct.unpack_from("<I", payload, 28 + 32 * at)[0] for at in range(count)]
         self.assertEqual(set(codes), {0})
-        member.sendall(b"".join(request(id_, field(CLOSE_PRODUCER, field(1, id_) + field(2, 1))) for id_ in ids))
+        member.sendall(b"".join(control_request(id_, field(CLOSE_PRODUCER, field(1, id_) + field(2, 1)))
+                                for id_ in ids))
         for _ in ids:
             self.assertEqual(wire.receive(member)[1][4:], field(OPEN_PRODUCER, b""))
 

@@ -9,6 +9,7 @@ import unittest
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, EXPIRING, TIMEOUT, main, until
 from tests.harness.kafka import KafkaCluster
+from tests.harness.wire import field, kafka_string
 
 # Field numbers in the messages Request and Response.
 STATUS, ERROR, OPEN_PRODUCER, CLOSE_PRODUCER, CHANGE_CURSOR, CREATE_TOPICS, DELETE_TOPICS = 1, 1, 20, 21, 84, 90, 91
@@ -18,17 +19,6 @@ GRANTS = {
     "exact": ["--allow=read:part"],
 }
 ATTEMPTS = 20  # of a race
-
-
-def field(number, value):
-    """Encodes a protobuf field whose value is a number or bytes."""
-    if isinstance(value, int):
-        return wire.varint(number << 3) + wire.varint(value)
-    return wire.varint(number << 3 | 2) + wire.varint(len(value)) + value
-
-
-def kafka_string(text):
-    return struct.pack(">h", len(text)) + text
 
 
 def colliding_name(prefix, target):

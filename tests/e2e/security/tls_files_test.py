@@ -44,7 +44,7 @@ class Endpoint:
         return uri.split("/", 3)[3]
 
 
-def connect(member, client_dir, kind, ca_file):
+def connect_with_tls(member, client_dir, kind, ca_file):
     """Connects `client_dir` to `member` (both directories) and returns the verified identities as (client, server)."""
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(member / "member.pem", member / "member.key")
@@ -81,12 +81,12 @@ class Certificates(unittest.TestCase):
 
     def test_init_with_tls_issues_certificates(self):
         self.init("--tls")
-        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem"),
+        self.assertEqual(connect_with_tls(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem"),
                          ("client/admin/admin", "member/1"))
-        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "n3/tls", "member", "members-ca.pem"),
+        self.assertEqual(connect_with_tls(self.dir / "n1/tls", self.dir / "n3/tls", "member", "members-ca.pem"),
                          ("member/3", "member/1"))
         with self.assertRaises(ssl.SSLError):  # a client cannot impersonate a member
-            connect(self.dir / "n1/tls", self.dir / "tls", "client", "members-ca.pem")
+            connect_with_tls(self.dir / "n1/tls", self.dir / "tls", "client", "members-ca.pem")
         self.run_("config", "check")
         self.run_("fsck")
         self.assertIsNone(json.loads(self.run_("tls", "show", "-o", "json").stdout)["tokens"], "no member is running")
@@ -128,7 +128,7 @@ class Certificates(unittest.TestCase):
         shutil.move(self.dir / "n3", self.work / "n3")
         self.assertIn("--into DIR", self.run_("tls", "renew", "n3", check=6).stderr)
         self.run_("tls", "renew", "n3", "--into", "for-n3")
-        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "for-n3", "member", "members-ca.pem"),
+        self.assertEqual(connect_with_tls(self.dir / "n1/tls", self.dir / "for-n3", "member", "members-ca.pem"),
                          ("member/3", "member/1"))
         self.run_("destroy", "--yes")  # n3 still exists and needs the certificate authority
         self.assertTrue((self.dir / "tls/authority/members-ca.key").exists())
@@ -137,7 +137,7 @@ class Certificates(unittest.TestCase):
         self.init("--tls")
         self.run_("tls", "client", "ingest", "--permissions", "append")
         self.run_("tls", "client", "alice", "--permissions", "read+append", "--into", "../a")
-        meets = [connect(self.dir / "n2/tls", directory, "client", "clients-ca.pem")[0]
+        meets = [connect_with_tls(self.dir / "n2/tls", directory, "client", "clients-ca.pem")[0]
                  for directory in (self.dir / "ingest-tls", self.work / "a")]
         self.assertEqual(meets, ["client/append/ingest", "client/append+read/alice"])
         self.run_("tls", "client", "ingest", "--permissions", "admin", check=7)
@@ -183,8 +183,8 @@ class Certificates(unittest.TestCase):
         self.run_("tls", "init")
         self.assertNotEqual(self.files()["tls/client.key"], (self.work / "stolen/client.key").read_bytes())
         with self.assertRaises(ssl.SSLError):
-            connect(self.dir / "n1/tls", self.work / "stolen", "client", "clients-ca.pem")
-        self.assertEqual(connect(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem")[0],
+            connect_with_tls(self.dir / "n1/tls", self.work / "stolen", "client", "clients-ca.pem")
+        self.assertEqual(connect_with_tls(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem")[0],
                          "client/admin/admin")
 
     def test_renew_uses_id_from_data_directory(self):
@@ -193,7 +193,7 @@ class Certificates(unittest.TestCase):
         file = self.dir / "cluster.toml"
         file.write_text(file.read_text().replace("id = 1\n", "id = 4\n"))
         self.run_("tls", "renew", "n1")
-        identity, _ = connect(self.dir / "n2/tls", self.dir / "n1/tls", "member", "members-ca.pem")
+        identity, _ = connect_with_tls(self.dir / "n2/tls", self.dir / "n1/tls", "member", "members-ca.pem")
         self.assertEqual(identity, "member/1")
 
     def test_renew_reads_ca_after_acquiring_lock(self):
@@ -276,8 +276,8 @@ class Joining(unittest.TestCase):
             cluster.run("member", "add", "n2", "--local")
             cluster.run("member", "add", "n3", "--peer", "127.0.0.1:9", "--prepare-dir", "for-n3")
             ours = cluster.dir / "n1/tls"
-            self.assertEqual(connect(ours, cluster.dir / "n2/tls", "member", "members-ca.pem")[0], "member/2")
-            self.assertEqual(connect(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0], "member/3")
+            self.assertEqual(connect_with_tls(ours, cluster.dir / "n2/tls", "member", "members-ca.pem")[0], "member/2")
+            self.assertEqual(connect_with_tls(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0], "member/3")
             self.assertIn('dir = "tls"', (cluster.dir / "for-n3/n3/raftd.toml").read_text())
 
 

@@ -77,7 +77,7 @@ def start_fixture(cluster):
     cluster.run("member", "apply")
 
 
-def start_restored(cluster, backup):
+def replace_with_restored(cluster, backup):
     """Replaces the unpacked cluster with one that is restored from its `backup`, and starts it."""
     with StubServer() as server, server.configured():
         server.objects = read_tree(cluster.dir / "bucket")
@@ -206,7 +206,7 @@ class DiskFormat(unittest.TestCase):
             for backup in "backup.tar", "backup", LOCATION:
                 with self.subTest(file.name, backup=backup), unpacked(file) as (cluster, issued):
                     with own_clock(cluster, issued["frozen_s"] + DECADES_S):
-                        start_restored(cluster, backup)
+                        replace_with_restored(cluster, backup)
                     self.check_contents(cluster)
 
     def test_credentials_and_clock_history(self):

@@ -10,14 +10,11 @@ import unittest
 from tests.e2e.storage.erasure_test import erase_briefly, search
 from tests.harness.cluster import Cluster, main, until
 from tests.harness.corruption import archives, data_files, flip
+from tests.harness.helpers import document
 
 AUDIT = [f"audit {n}" for n in range(1, 7)]
 PATIENT = ("--timeout", "50s")
 AGE_LIMIT = ("--age", "7d")
-
-
-def document(cluster, *arguments):
-    return json.loads(cluster.run(*arguments, "-o", "json").stdout)
 
 
 def kept_files(cluster, name):

@@ -32,7 +32,7 @@ def wait_for_exit(pids):
     until(lambda: not any(map(running, pids)), "the members and gateways stop")
 
 
-def exchange(directory, replacement, moved):
+def swap_directory(directory, replacement, moved):
     directory.rename(moved)
     replacement.rename(directory)
 
@@ -146,7 +146,7 @@ class MovedDirectories(unittest.TestCase):
                 try:
                     # A gateway that is still starting would open the replacement.
                     until(lambda: cluster.run("status", "--check", check=False).returncode == 0, "a healthy cluster")
-                    exchange(cluster.dir, cluster.work / "other", cluster.work / "old")
+                    swap_directory(cluster.dir, cluster.work / "other", cluster.work / "old")
                     before = state_of(cluster.dir)
                     self.assertIn("while it was in use", process.communicate(timeout=TIMEOUT)[0])
                 finally:
@@ -164,7 +164,7 @@ class MovedDirectories(unittest.TestCase):
             with subprocess.Popen(["raftctl", "destroy", "--yes", "--cluster", cluster.dir], env=ENVIRONMENT, text=True,
                                   cwd=cluster.work, stderr=subprocess.PIPE) as process:
                 until(lambda: has_opened(process.pid, cluster.dir), "destroy waits for the lock")
-                exchange(cluster.dir, cluster.work / "other", cluster.work / "old")
+                swap_directory(cluster.dir, cluster.work / "other", cluster.work / "old")
                 os.close(lock)
                 self.assertIn("another one has taken its place", process.communicate(timeout=TIMEOUT)[1])
             self.assertEqual({path.name for path in cluster.dir.rglob("*")}, before)
@@ -238,7 +238,7 @@ class MovedDirectories(unittest.TestCase):
                                         stderr=subprocess.DEVNULL):
                 load.progress()
                 time.sleep(delay)
-                exchange(cluster.dir, new, old)
+                swap_directory(cluster.dir, new, old)
                 if is_deleted:
                     remove_directory_in_use(old)
                 wait_for_exit(pids)

@@ -9,12 +9,9 @@ import unittest
 
 from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
 from tests.harness.corruption import archives, flip
+from tests.harness.helpers import document
 
 RECOVER = ("recover", "--force-new-cluster", "n1/data")
-
-
-def document(cluster, *arguments):
-    return json.loads(cluster.run(*arguments, "-o", "json").stdout)
 
 
 def append_singly(cluster, count):

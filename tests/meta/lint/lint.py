@@ -277,6 +277,34 @@ def sockets(tree):
                 yield path, number, found.group(0)
 
 
+# These print for as long as they run, or run other commands.
+STREAMING_COMMANDS = ("append", "debug_bundle", "debug_wal", "events", "logs", "run", "status", "tail", "top")
+
+
+@rule("reports", "a command returns a Report, for which the framework chooses the output and the exit code",
+      {"cli/commands/a.cpp": "// A.\nint f() { return fail(context, error); }\n"})
+def reports(tree):
+    pattern = re.compile(r"\bExitCode\b|\bOutput::|(?<![.\w:])(?:fail|fail_as_text|finish_output|print_report)\(")
+    for path, text in tree.matching("cli/commands/*.cpp"):
+        if path.removeprefix("cli/commands/").removesuffix(".cpp") in STREAMING_COMMANDS:
+            continue
+        for number, line in enumerate(text.splitlines(), 1):
+            if found := pattern.search(line):
+                yield path, number, found.group(0)
+
+
+@rule("helpers", "two test programs must not define the same helper; share it in tests/harness/, or rename one",
+      {"tests/e2e/a/a_test.py": '"""A."""\ndef f():\n    pass\n',
+       "tests/e2e/a/b_test.py": '"""B."""\ndef f():\n    pass\n'})
+def helpers(tree):
+    first_paths = {}
+    for path, text in tree.matching("tests/e2e/*_test.py"):
+        for number, line in enumerate(text.splitlines(), 1):
+            found = re.match(r"def (?!setUpModule|tearDownModule)(\w+)", line)
+            if found and first_paths.setdefault(found[1], path) != path:
+                yield path, number, f"{found[1]} is also in {first_paths[found[1]]}"
+
+
 @rule("file-length", f"a file of more than {FILE_LINES_MAX} lines should be split by topic",
       {"conf/a.cpp": "// A.\n" * (FILE_LINES_MAX + 1)})
 def file_length(tree):
