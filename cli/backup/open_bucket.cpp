@@ -1,6 +1,6 @@
 #include "cli/backup/open_bucket.h"
 
-#include "cli/files/processes.h"
+#include "cli/files/shell.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
 

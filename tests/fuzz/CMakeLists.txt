@@ -59,5 +59,5 @@ if(NOT RAFTD_FUZZ)
         target_precompile_headers(${program} REUSE_FROM raftd_proto_pch)
         target_compile_options(${program} PRIVATE -fPIC)  # The flags must match those of the precompiled header.
     endforeach()
-    target_link_libraries(fuzz_replay_ci PRIVATE raftd_daemon raftd_gateway raftd_backup)
+    target_link_libraries(fuzz_replay_ci PRIVATE raftd_daemon raftd_gateway raftd_backup raftd_asio)
 endif()

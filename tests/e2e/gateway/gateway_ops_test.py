@@ -30,7 +30,7 @@ def addresses(directory, key="http"):
     return {member["name"]: member.get(key) for member in members}
 
 
-def send(url, method="GET", token=None, ca=None):
+def call(url, method="GET", token=None, ca=None):
     """Returns the status and the body of the response. The status is 0 if there is no response."""
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     context = ssl.create_default_context(cafile=ca) if ca else None
@@ -112,14 +112,14 @@ class Changes(unittest.TestCase):
         with Cluster(1) as cluster:
             original = addresses(cluster.dir)["n1"]
             cluster.run("member", "set", "n1", "--http", SPARE_ADDRESS)
-            self.assertEqual([send(f"http://{item}/healthz")[0] for item in (original, SPARE_ADDRESS)], [0, 200])
+            self.assertEqual([call(f"http://{item}/healthz")[0] for item in (original, SPARE_ADDRESS)], [0, 200])
             self.assertIn("without TLS", cluster.run("member", "set", "n1", "--http", "0.0.0.0:1", check=2).stderr)
             with socket.create_server(("127.0.0.1", BASE_PORT + 200)):
                 self.assertIn("is in use", cluster.run("member", "set", "n1", "--http", original, check=7).stderr)
             cluster.run("member", "diff")
             shutil.copy(cluster.dir / "cluster.toml", cluster.dir / "other.toml")
             cluster.run("member", "set", "n1", "--http", "off")
-            self.assertEqual(send(f"http://{SPARE_ADDRESS}/healthz")[0], 0)
+            self.assertEqual(call(f"http://{SPARE_ADDRESS}/healthz")[0], 0)
             self.assertEqual(cluster.run("member", "diff", "other.toml", check=8).stdout,
                              f"~ n1: http off -> {SPARE_ADDRESS}\n")
             cluster.run("member", "apply", "other.toml")
@@ -128,7 +128,7 @@ class Changes(unittest.TestCase):
             self.assertEqual(cluster.run("member", "diff", check=8).stdout,
                              f"~ n1: http {SPARE_ADDRESS} -> {original}\n")
             cluster.run("member", "apply", "--dry-run")
-            self.assertEqual(send(f"http://{SPARE_ADDRESS}/healthz")[0], 200)
+            self.assertEqual(call(f"http://{SPARE_ADDRESS}/healthz")[0], 200)
 
     def test_member_commands_manage_kafka_addresses(self):
         first, second, spare = (f"127.0.0.1:{BASE_PORT + offset}" for offset in (250, 251, 260))
@@ -160,7 +160,7 @@ class Changes(unittest.TestCase):
     def test_the_gateway_follows_its_only_member_to_another_address(self):
         with Cluster(1) as cluster:
             cluster.run("member", "set", "n1", "--client", f"127.0.0.1:{BASE_PORT + 150}")
-            until(lambda: send(cluster.url() + "/readyz")[0] == 200, "the gateway is ready")
+            until(lambda: call(cluster.url() + "/readyz")[0] == 200, "the gateway is ready")
 
     def test_replaced_members_have_gateways_and_removed_members_do_not(self):
         with Cluster(3, gateways=3) as cluster:
@@ -185,11 +185,11 @@ class Changes(unittest.TestCase):
                                                          cwd=cluster.dir, env=ENVIRONMENT,
                                                          stderr=subprocess.DEVNULL))
             self.addCleanup(gateway.kill)
-            until(lambda: send(url + "/healthz")[0] == 200, "the gateway starts")
+            until(lambda: call(url + "/healthz")[0] == 200, "the gateway starts")
             cluster.run("member", "add", "n2", "--local")
             cluster.run("member", "remove", "n1", "--yes")
-            until(lambda: send(url + "/readyz")[0] == 200, "the gateway is ready")
-            self.assertEqual([item["name"] for item in json.loads(send(url + "/v1/status")[1])["members"]], ["n2"])
+            until(lambda: call(url + "/readyz")[0] == 200, "the gateway is ready")
+            self.assertEqual([item["name"] for item in json.loads(call(url + "/v1/status")[1])["members"]], ["n2"])
             with raftd.Log(url, producer="job", timeout=TIMEOUT / 2) as log:
                 self.assertEqual(log.append("numbered").last_lsn, 1)
 
@@ -228,8 +228,8 @@ class Monitoring(unittest.TestCase):
             waited = cluster.run("wait", "healthy", "--timeout", "200ms", check=False)
             self.assertIn("timed out after", waited.stderr)
             self.assertIn(down, cluster.run("debug", "metrics").stdout)
-            until(lambda: down in send(cluster.url() + "/metrics")[1], "the other gateway reports the failure")
-            self.assertEqual(send(cluster.url() + "/readyz")[0], 200)
+            until(lambda: down in call(cluster.url() + "/metrics")[1], "the other gateway reports the failure")
+            self.assertEqual(call(cluster.url() + "/readyz")[0], 200)
             (cluster.dir / "n2/gateway.toml").write_text("format = 1\n")
             cluster.run("debug", "bundle", "../report.tar")
             with tarfile.open(cluster.work / "report.tar") as report:
@@ -272,15 +272,15 @@ class Security(unittest.TestCase):
             replace_in_file(cluster.dir / "cluster.toml", '"off"', f'"{SPARE_ADDRESS}"')
             cluster.run("member", "apply")
             url, ca = f"https://{SPARE_ADDRESS}", cluster.dir / "tls/clients-ca.pem"
-            self.assertEqual(send(f"http://{SPARE_ADDRESS}/v1/records")[0], 400)
-            self.assertEqual(send(url + "/v1/records", ca=ca)[0], 401)
+            self.assertEqual(call(f"http://{SPARE_ADDRESS}/v1/records")[0], 400)
+            self.assertEqual(call(url + "/v1/records", ca=ca)[0], 401)
             self.assertEqual(states(cluster), {"n1": "up"})
             token = cluster.run("token", "create", "root", "--permissions", "admin").stdout.strip()
             hold = url + "/v1/cursors/audit?lsn=1&hold", "PUT", token, ca
-            status, body = send(*hold)
+            status, body = call(*hold)
             self.assertEqual(status, 403)
             cluster.run(*json.loads(body)["error"]["hint"].split()[1:])
-            until(lambda: send(*hold)[0] == 204, "the gateway and the members use the new certificate")
+            until(lambda: call(*hold)[0] == 204, "the gateway and the members use the new certificate")
             self.assertIn("permissions: admin", cluster.run("tls", "gateway", "n1", "--host", "127.0.0.1").stderr)
 
     def test_gateways_share_a_secret_that_signs_producer_keys(self):
@@ -289,7 +289,7 @@ class Security(unittest.TestCase):
 
             def open_key(name):
                 url = f"https://{addresses(cluster.dir)[name]}/v1/producers?name=job"
-                return json.loads(send(url, "POST", token, cluster.dir / "tls/clients-ca.pem")[1])["key"]
+                return json.loads(call(url, "POST", token, cluster.dir / "tls/clients-ca.pem")[1])["key"]
 
             key, file = open_key("n1"), cluster.dir / "n2/tls/gate.key"
             self.assertEqual(open_key("n2"), key)
@@ -324,7 +324,7 @@ class Security(unittest.TestCase):
             cluster.run("tls", "init")
             cluster.kill("n1")
             cluster.run("start")
-            self.assertEqual(send(cluster.url() + "/healthz")[0], 400)
+            self.assertEqual(call(cluster.url() + "/healthz")[0], 400)
             self.assertEqual(states(cluster), {"n1": "up"})
 
     @long_tier
@@ -340,7 +340,7 @@ class Security(unittest.TestCase):
             raftctl("member", "apply", "--rebase", cwd=other_dir)
             self.assertEqual(addresses(other_dir), addresses(cluster.dir))
             self.assertEqual(states(cluster), {"n1": "up", "n2": "up"})
-            self.assertEqual(send(f"https://{addresses(other_dir)['n2']}/v1/status", token=token,
+            self.assertEqual(call(f"https://{addresses(other_dir)['n2']}/v1/status", token=token,
                                      ca=other_dir / "tls/clients-ca.pem")[0], 200)
             cluster.run("tls", "gateway", "n2", "--host", "log.example.org", "--permissions", "admin",
                         "--into", "../issued")
@@ -382,7 +382,7 @@ class Security(unittest.TestCase):
             cluster.run("wait", "healthy")
             url, ca = cluster.url().replace("http:", "https:"), cluster.dir / "tls/clients-ca.pem"
             token = cluster.run("token", "create", "alice", "--permissions", "read").stdout.strip()
-            self.assertEqual(send(url + "/v1/status", token=token, ca=ca)[0], 200)
+            self.assertEqual(call(url + "/v1/status", token=token, ca=ca)[0], 200)
             cluster.run("tls", "renew")
             self.assertEqual(find("-r"), {"cluster.toml", "n1/raftd.toml", "n1/gateway.toml", "n1",
                                           "n1/tls/gate.pem", "n1/tls/gate.key", "n1/tls/members-ca.pem",

@@ -277,7 +277,8 @@ class Joining(unittest.TestCase):
             cluster.run("member", "add", "n3", "--peer", "127.0.0.1:9", "--prepare-dir", "for-n3")
             ours = cluster.dir / "n1/tls"
             self.assertEqual(connect_with_tls(ours, cluster.dir / "n2/tls", "member", "members-ca.pem")[0], "member/2")
-            self.assertEqual(connect_with_tls(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0], "member/3")
+            self.assertEqual(connect_with_tls(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0],
+                             "member/3")
             self.assertIn('dir = "tls"', (cluster.dir / "for-n3/n3/raftd.toml").read_text())
 
 
