@@ -193,11 +193,6 @@ word_rule("threads", "one loop thread runs all logic; threads and locks live in 
           # lib/base/bytes.cpp keeps per-thread statistics, and client/use_check detects the application's threads.
           outside=["lib/io/asio/*", "tests/*", "lib/base/bytes.cpp", "client/use_check.*"])
 
-word_rule("survey", "only the survey inspects other processes, so that all commands agree on what is running",
-          {"cli/commands/a.cpp": '// A.\nstd::ifstream f("/proc/1/comm");\n'},
-          r'"/proc(?!/self/)|\blist_processes\(', inside=["cli/*"],
-          outside=["cli/local/survey.cpp", "cli/local/processes.*", "cli/local/ports.cpp"])
-
 word_rule("foreign", "raftctl may run as root among another user's symbolic links, so use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
           r"\bofstream\b|(?<!DirectoryBuilder)(?<!\bio)::"
@@ -274,6 +269,17 @@ def sockets(tree):
     for path, text in tree.matching("lib/*.cpp", "daemon/*.cpp", "gateway/*.cpp", "client/*.cpp"):
         for number, line in enumerate([] if path.endswith(allowed) else text.splitlines(), 1):
             if found := re.search(r"(?<![\w>])::(?:recv|send|accept)\w*\(", line):
+                yield path, number, found.group(0)
+
+
+@rule("survey", "only the survey inspects other processes, so that all commands agree on what is running",
+      {"cli/commands/a.cpp": '// A.\nstd::ifstream f("/proc/1/comm");\n'})
+def survey(tree):
+    for path, text in tree.matching("cli/*.cpp", "cli/*.h"):
+        if path.startswith(("cli/local/survey.", "cli/local/processes.", "cli/local/ports.")):
+            continue
+        for number, line in enumerate(text.splitlines(), 1):
+            if found := re.search(r'"/proc(?:"|/[\d{"])|\blist_processes\(', line):
                 yield path, number, found.group(0)
 
 
