@@ -110,8 +110,9 @@ std::string format_with_offset(int64_t clock_ms, int64_t offset_s) {
 
 /// Returns true if `zone` is a POSIX rule such as `JST-9` or `<+09>-9`, which needs no time zone data.
 bool is_zone_rule(std::string_view zone) {
+    constexpr std::string_view kLetters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     const bool is_quoted = zone.starts_with('<');
-    const size_t name_size = is_quoted ? zone.find('>') : zone.find_first_of("+-0123456789/_ ");
+    const size_t name_size = is_quoted ? zone.find('>') : zone.find_first_not_of(kLetters);
     if (name_size == zone.npos || name_size < 3) return false;
 
     std::string_view offset = zone.substr(is_quoted ? name_size + 1 : name_size);

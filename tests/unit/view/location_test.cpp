@@ -79,7 +79,8 @@ TEST_F(LocalTime, RejectsHourSkippedByDaylightSaving) {
 
 // The C library treats an unknown zone as UTC, so a trim would delete hours of records too many.
 TEST_F(LocalTime, RejectsZoneWithoutData) {
-    for (const char* unknown : {"Asia/Nowhere", ":Asia/Nowhere", "Etc/GMT-99", "JST", "/dev/null", "Asia", "+09:00"}) {
+    for (const char* unknown : {"Asia/Nowhere", ":Asia/Nowhere", "Etc/GMT-99", "JST", "/dev/null", "Asia", "+09:00",
+                                "\"JST-9\"", "Tokyo(UTC+9)"}) {
         set_zone(unknown);
         const auto local = parse_time_ms("2026-11-20T10:00");
         EXPECT_TRUE(!local && local.error().code == Errc::bad_input) << unknown;
