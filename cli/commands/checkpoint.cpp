@@ -273,10 +273,10 @@ Result<void> check_download_target(const Context& context, const CheckpointOptio
         return {};
     }
 
-    TRY_VOID(resolve_output_file(options.file));
+    TRY(path, resolve_output_file(options.file));
     if (std::error_code ec; !options.force && std::filesystem::is_regular_file(options.file, ec))
         return error(Errc::conflict, options.file + " already exists", command_line_with_flag(context, "--force"));
-    return {};
+    return check_not_mounted(path, options.file);
 }
 
 /// Returns the error for a log that has no checkpoint and starts at `first_lsn`.

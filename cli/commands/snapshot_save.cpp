@@ -234,10 +234,7 @@ Result<std::string> resolve_backup_file(io::Files& files, const SaveOptions& opt
     if (!std::filesystem::is_empty(*path, ec) && !backup::starts_with_backup_file(files, path->string()))
         return error(Errc::conflict, options.file + " is not a backup, so --force will not replace it",
                      "choose a different file name");
-    // Overwriting the file in place would destroy the old backup before the new one is complete.
-    if (is_mount_point(*path))
-        return error(Errc::conflict, options.file + " is a mount point, which cannot be replaced by a new file",
-                     "mount its directory instead, or choose a different file name");
+    TRY_VOID(check_not_mounted(*path, options.file));
     return path->string();
 }
 

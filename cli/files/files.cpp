@@ -259,6 +259,12 @@ Result<void> AtomicFileWriter::overwrite_mount_point() {
                     fmt::format("remove the cause, and run: cp {} {}", shell_quote(kept), shell_quote(path_.string())));
 }
 
+Result<void> check_not_mounted(const fs::path& path, const std::string& name) {
+    if (!is_mount_point(path)) return {};
+    return error(Errc::conflict, name + " is a mount point, which cannot be replaced by a new file",
+                 "mount its directory instead, or choose a different file name");
+}
+
 Result<void> replace_file(const fs::path& path, std::string_view content) {
     TRY(file, AtomicFileWriter::open(path));
     TRY_VOID(file.append(as_bytes(content)));

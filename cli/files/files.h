@@ -47,6 +47,9 @@ Result<std::filesystem::path> resolve_output_file(const std::filesystem::path& p
 
 /// Returns true if something is mounted at `path`, such as a single file in a container. No rename can replace it.
 bool is_mount_point(const std::filesystem::path& path);
+/// Fails with conflict if `path`, which the user has called `name`, is a mount point. Call this for a large file, which
+/// a write in place would destroy before its replacement is complete.
+Result<void> check_not_mounted(const std::filesystem::path& path, const std::string& name);
 
 /// Replaces a file atomically by writing a temporary file and renaming it, so a crash leaves either the old
 /// or the new content. An existing file keeps its owner, group and mode, except that a .key file never stays

@@ -23,20 +23,22 @@ class OutputFiles(unittest.TestCase):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
             cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
-            file = cluster.work / "mounted"
 
-            def run_mounted(mode, command):
-                script = f"mount -o bind,{mode} {file} {file} && raftctl {command} {file} --force"
+            def run_mounted(file, mode, command):
+                script = f"mount -o bind,{mode} {file} {file} && raftctl {command}"
                 return subprocess.run(["unshare", "-m", "sh", "-c", script], cwd=cluster.dir, env=ENVIRONMENT,
                                       capture_output=True, text=True, check=False).stderr
 
-            file.write_text("an older and longer state")
-            stderr = run_mounted("rw", "checkpoint get")
-            self.assertEqual(file.read_text(), "state", stderr)
-            self.assertEqual(list(cluster.work.glob("mounted?*")), [])
-            self.assertIn("mounted read-only", run_mounted("ro", "checkpoint get"))
+            file = cluster.dir / "cluster.toml"
+            stderr = run_mounted(file, "rw", "member set n1 --priority 7")
+            self.assertIn("priority = 7", file.read_text(), stderr)
+            self.assertEqual(list(cluster.dir.glob("cluster.toml.tmp*")), [])
+            self.assertIn("mounted read-only", run_mounted(file, "ro", "member set n1 --priority 8"))
+
+            file = cluster.work / "mounted"
             file.write_text("")
-            self.assertIn("is a mount point", run_mounted("rw", "snapshot save"))
+            for command in ("checkpoint get", "snapshot save"):
+                self.assertIn("is a mount point", run_mounted(file, "rw", f"{command} {file} --force"))
 
 
 if __name__ == "__main__":
