@@ -442,8 +442,13 @@ private:
 
     /// Fails the command because --resume was given a different input. No record has been appended yet.
     void on_input_mismatch(Error failure) {
-        failure.message += "; omit --resume to append the entire input";
-        failure.hint = command_line_without_flag(context_, "--resume");
+        // Without --resume, the producer would count both inputs, and could never resume either.
+        failure.message += "; a new input, such as a rotated file, needs a new producer";
+        Context renamed = context_;
+        std::vector<std::string>& words = renamed.arguments;
+        for (size_t i = 1; i < words.size(); ++i)
+            if (words[i - 1] == "--producer" || words[i].starts_with("--producer=")) words[i] += "-2";
+        failure.hint = command_line(renamed);
         failure_ = std::move(failure);
     }
 

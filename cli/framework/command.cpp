@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -93,6 +94,13 @@ std::string escape_lines(std::string_view text, std::string_view separator) {
 
 /// Keeps only line breaks that are followed by indentation, so that untrusted text cannot forge a message.
 std::string escape_message(std::string_view text) { return escape_lines(text, "\n    "); }
+
+bool is_stdout_remote() {
+    int domain = AF_UNIX;
+    socklen_t size = sizeof domain;
+    ::getsockopt(STDOUT_FILENO, SOL_SOCKET, SO_DOMAIN, &domain, &size);
+    return domain != AF_UNIX;
+}
 
 bool is_progress_visible = false;  // the next output must first erase the progress line
 
@@ -286,7 +294,8 @@ bool write_stdout(std::string_view bytes) {
     if (stdout_errno != 0) return false;
 
     stdout_errno = write_fully(STDOUT_FILENO, bytes);
-    if (stdout_errno == ECONNRESET) stdout_errno = EPIPE;
+    // A local reader such as `head` stops on purpose, but a receiver on the network has probably failed.
+    if (stdout_errno == ECONNRESET || stdout_errno == EPIPE) stdout_errno = is_stdout_remote() ? ECONNRESET : EPIPE;
     if (stdout_errno == EINTR) write_stderr_line("raftctl: interrupted; the output is incomplete");
     return stdout_errno == 0;
 }
@@ -383,14 +392,6 @@ std::string command_line(const Context& context) {
     std::string line = "raftctl";
     for (const std::string& argument : context.arguments) line += " " + shell_quote(argument);
     return line;
-}
-
-std::string command_line_without_flag(Context context, const std::string& name) {
-    std::vector<std::string>& arguments = context.arguments;
-    const auto is_flag = [&](const std::string& word) { return word == name || word.starts_with(name + "="); };
-    const auto flags_end = std::ranges::find(arguments, "--");
-    arguments.erase(std::remove_if(arguments.begin(), flags_end, is_flag), flags_end);
-    return command_line(context);
 }
 
 std::string command_line_with_flag(const Context& context, const std::string& flag) {

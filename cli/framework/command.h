@@ -168,8 +168,6 @@ std::string wrap_help_text(const std::string& text, size_t column);
 
 /// Returns the original command line, shell-quoted, for use in a hint.
 std::string command_line(const Context& context);
-/// Returns the original command line without the flag `name`, which must take no value, for use in a hint.
-std::string command_line_without_flag(Context context, const std::string& name);
 /// Returns the original command line with `flag` added, for use in a hint.
 std::string command_line_with_flag(const Context& context, const std::string& flag);
 

@@ -34,9 +34,16 @@ public:
     /// each item.
     template <class Items, class ItemToJson>
     static Report list(std::string_view key, const Items& items, ItemToJson item_to_json) {
-        Report report(Json::object().add(key, Json::array_of(items, item_to_json)));
-        report.jsonl_.clear();
-        for (const auto& item : items) report.jsonl_ += item_to_json(item).to_line();
+        Json array = Json::array();
+        std::string lines;
+        for (const auto& item : items) {
+            const Json json = item_to_json(item);
+            array.add(json);
+            lines += json.to_line();
+        }
+
+        Report report(Json::object().add(key, array));
+        report.jsonl_ = std::move(lines);
         return report;
     }
     /// Creates a report that prints `bytes` in every output format, for output that the command has already formatted.

@@ -188,13 +188,26 @@ class Streams(unittest.TestCase):
                 self.cause_output(*(process for _, process, _ in started))
             for stream, process, _ in started:
                 with self.subTest(f"{stream.command} into {connect.__name__}"):
-                    self.check_end_without_reader(stream, process)
+                    if connect is tcp_socket:  # a failed write is an error, unless the command notices the reset first
+                        self.assertIn(process.wait(TIMEOUT), (0, 1))
+                    else:
+                        self.check_end_without_reader(stream, process)
 
         for stream in (*FINITE, Stream("wait lsn 1000000 --timeout 1h", closed_code=1)):
             with self.subTest(stream.command):
                 reader, output = os.pipe()
                 os.close(reader)
                 self.check_end_without_reader(stream, self.start(stream.command, output))
+
+    def test_a_reset_connection_is_an_error(self):
+        for stream in FINITE[:4]:
+            with self.subTest(stream.command):
+                reader, output = tcp_socket()
+                os.write(output, b"unread")  # closing then resets the connection
+                os.close(reader)
+                process = self.start(stream.command, output)
+                self.assertEqual(process.wait(TIMEOUT), 1)
+                self.assertIn(b"Connection reset", process.stderr.read())
 
     def check_end_without_reader(self, stream, process):
         self.assertEqual(process.wait(TIMEOUT), stream.closed_code)
