@@ -65,6 +65,12 @@ size_t edit_distance(std::string_view a, std::string_view b) {
 
 bool is_alphanumeric(char c) { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9'); }
 
+std::string without_digits(std::string_view text) {
+    std::string rest(text);
+    std::erase_if(rest, [](char c) { return c >= '0' && c <= '9'; });
+    return rest;
+}
+
 }  // namespace
 
 std::optional<Duration> parse_duration(std::string_view text) {
@@ -131,6 +137,8 @@ std::optional<std::string_view> closest_match(std::string_view word, std::span<c
     std::optional<std::string_view> best;
     size_t best_distance = word.size() / 3 + 2;  // candidates at this distance or more are unrelated
     for (std::string_view candidate : candidates) {
+        // Another number is another thing: whoever removes n4 does not mean n1.
+        if (candidate != word && without_digits(candidate) == without_digits(word)) continue;
         size_t distance = edit_distance(word, candidate);
         // Prefer a prefix match: "stat" suggests "status", although "start" has a smaller edit distance.
         if (word.size() >= 3 && candidate.starts_with(word)) distance = 0;

@@ -76,13 +76,13 @@ class Metrics(unittest.TestCase):
 
     def test_member_argument_selects_one_member(self):
         _, samples = scrape(self.cluster, "n2")
-        # The survivors must report a member whose machine has failed.
+#The survivors must report a member whose machine has failed.
         self.assertEqual({name for name, member, _ in samples if member != "n2"},
                          {"raftd_up", "raftd_connected", "raftd_gateway_up", "raftd_cluster_info",
                           "raftd_accepts_appends", "raftd_voters", "raftd_failures_tolerated",
                           "raftd_client_written_bytes"})
         self.assertIn(("raftd_term", "n2", None), samples)
-        self.assertIn("did you mean", self.cluster.run("debug", "metrics", "n22", check=6).stderr)
+        self.assertIn("did you mean", self.cluster.run("debug", "metrics", "m2", check=6).stderr)
         self.cluster.run("debug", "metrics", "-o", "json", check=2)
 
 
@@ -109,8 +109,10 @@ class Bundle(unittest.TestCase):
         with tarfile.open(path) as tar:
             files = {item.name: tar.extractfile(item).read() for item in tar.getmembers()}
         self.assertEqual({item["name"]: item["bytes"] for item in output["files"]},
-                         {name: len(data) for name, data in files.items()})
-        return {name.removeprefix(path.stem + "/"): data for name, data in files.items()}
+                         {
+name: len(data) for name, data in files.items()})
+        return {name.removeprefix(path.stem + "/"): data for name, data in files.items()
+}
 
     @fast_tier
     def test_contains_diagnostics_but_no_records_or_keys(self):

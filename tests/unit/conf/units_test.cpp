@@ -59,6 +59,7 @@ TEST(ClosestMatch, MatchesTyposButNotUnrelatedWords) {
     EXPECT_EQ(closest_match("apend", kWords), "append");
     EXPECT_EQ(closest_match("stat", kWords), "status");
     EXPECT_FALSE(closest_match("frobnicate", kWords));
+    EXPECT_FALSE(closest_match("n4", std::array<std::string_view, 1>{"n1"})) << "another member";
 }
 
 TEST(Names, AreSafeInPathsAndFiles) {
