@@ -55,6 +55,9 @@ void apply_response(MembersById& members, const MemberResponse& response) {
         MemberView& member = members[status.node_id()];
         member.id = status.node_id();
         if (member.name.empty()) member.name = status.name();
+
+        // An edit of cluster.toml can start a member at an address that the membership does not have yet.
+        if (!member.client.empty() && !status.client().empty()) member.client = status.client();
         if (member.client.empty()) member.client = response.endpoint;
         member.status = status;
         member.rtt_ms = response.rtt_ms;

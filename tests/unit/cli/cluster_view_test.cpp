@@ -511,6 +511,14 @@ TEST(ClusterView, UsesMembersOfNewestConfiguration) {
         EXPECT_EQ(build_cluster_view(responses, three_member_spec()).members.size(), 2u);
 }
 
+// Otherwise, `status` would call a member up at an address where it does not listen.
+TEST(ClusterView, ShowsTheAddressThatAMemberUses) {
+    MemberResponse moved = status_from(2, "follower", 2);
+    moved.response->mutable_status()->set_client("127.0.0.1:7252");
+    const ClusterView view = build_cluster_view({status_from(1, "leader", 2), moved}, three_member_spec());
+    EXPECT_EQ(view.members[1].client, "127.0.0.1:7252");
+}
+
 TEST(ClusterView, ComputesLagFromLeaderStatus) {
     MemberResponse leader = status_from(1, "leader", 2);
     pb::FollowerStatus& follower = *leader.response->mutable_status()->mutable_followers(1);
