@@ -6,8 +6,13 @@
 
 namespace raftd::conf {
 
-/// The value of ClusterSpec::config_index if the file omits it. Such a file is never older than a configuration.
+/// The value of ClusterSpec::config_index if the file omits it.
 inline constexpr uint64_t kNoConfigIndex = UINT64_MAX;
+
+/// A file without `config_index` cannot move a member. After the operator has confirmed a move, raftctl writes this
+/// file beside the member's raftd.toml, and the daemon reads it instead. It is a cluster.toml with a `config_index`, so
+/// its addresses expire with the next configuration.
+inline constexpr const char* kMoveFile = "move.toml";
 
 inline bool has_config_index(const ClusterSpec& spec) { return spec.config_index != kNoConfigIndex; }
 

@@ -16,6 +16,7 @@
 #include "base/os_error.h"
 #include "base/printable.h"
 #include "conf/argument_parser.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/settings_table.h"
 #include "conf/units.h"
@@ -373,6 +374,11 @@ Result<void> read_cluster_file(const Arguments& arguments, LogSink& log, daemon:
     for (const conf::Problem& warning : warnings)
         LogLine(log, LogLevel::warn, "settings_warning")("message", warning.location + ": " + warning.message);
     options.cluster_spec = std::move(spec);
+
+    const std::filesystem::path move_file = std::filesystem::path(arguments.config).parent_path() / conf::kMoveFile;
+    if (conf::has_config_index(*options.cluster_spec) || !std::filesystem::exists(move_file, ignored)) return {};
+    TRY(moved, conf::load_cluster_spec(move_file.string()));
+    options.cluster_spec = std::move(moved);
     return {};
 }
 

@@ -4,6 +4,7 @@
 
 #include "base/access_list.h"
 #include "base/format.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -73,6 +74,7 @@ Result<void> check_peer_host(const Context& context, const Principal& principal)
 snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec, const ClusterConfig& config) {
     snapshot::AddressHints hints;
     if (!spec || Index{spec->config_index} < config.index) return hints;
+    if (!conf::has_config_index(*spec)) return hints;  // the file may be outdated without anyone knowing
 
     for (const auto& [id, info] : config.infos) {
         const conf::MemberSpec* block = conf::find_member(*spec, info.name);

@@ -11,6 +11,8 @@
 #include "cli/framework/flags.h"
 #include "cli/local/plans.h"
 #include "cli/local/preflight.h"
+#include "cli/membership/cluster_file.h"
+#include "conf/config_index.h"
 #include "conf/listeners.h"
 
 namespace raftd::cli {
@@ -150,8 +152,9 @@ Result<Report> restart_one_by_one(const Context& context, const LocatedCluster& 
         TRY_VOID(wait_until_rejoined(context, cluster, member, had_gateway));
     }
 
-    if (!context.is_json()) return Report();
-    return run_start(context, start_options_for(members));
+    if (context.is_json()) return run_start(context, start_options_for(members));
+    if (conf::has_config_index(*cluster.spec)) return Report();
+    return Report().hint(cluster_file_hint(cluster, observe(cluster, kHealthCheckTimeout)));
 }
 
 Result<Report> run_restart(const Context& context, const RestartOptions& options) {

@@ -14,7 +14,9 @@
 #include "cli/local/launch.h"
 #include "cli/local/plans.h"
 #include "cli/local/preflight.h"
+#include "cli/membership/cluster_file.h"
 #include "cli/tls/tls_files.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "view/diagnosis.h"
@@ -174,8 +176,10 @@ std::optional<Error> find_join_refusal(const PreparedStart& start, const Cluster
         for (const Finding& finding : diagnose(view, {}, 0))
             if (finding.cause == "not_a_member" && finding.member == name && is_awaiting_admission)
                 return error(Errc::conflict, finding.message, finding.hint);
-        return error(Errc::conflict, fmt::format("{} is running, but was removed from {}", name, cluster_name),
-                     "raftctl stop " + name);
+        std::string hint = "raftctl stop " + name;
+        if (!conf::has_config_index(*start.survey.cluster.spec))
+            hint += ", then delete its block from the source of " + start.survey.cluster.file;
+        return error(Errc::conflict, fmt::format("{} is running, but was removed from {}", name, cluster_name), hint);
     }
     const ExitReason refusal = find_peer_refusal(read_log_since_launch(daemon, kRefusalLogLines));
     if (refusal.message.empty()) return std::nullopt;
@@ -330,7 +334,7 @@ void start_gateways_of_survivors(const Context& context, const PreparedStart& st
 }
 
 /// Waits for the launched daemons as long as `wait_mode` asks. Returns the last view of the cluster, if there was one.
-Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, const PreparedStart& start,
+Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, PreparedStart& start,
                                                     std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
     const auto responded = wait_until_responding(context, launched);
     std::ranges::for_each(launched, poll_exit);  // also picks up the PIDs of daemons started by systemd
@@ -338,6 +342,7 @@ Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, cons
     if (!responded) return responded.error();
     if (wait_mode == StartWait::none) return std::optional<ClusterView>();
 
+    add_unlisted_endpoints(context, start.survey.cluster);
     TRY(view, wait_until_started(context, start, launched, wait_mode));
     return std::optional(std::move(view));
 }
@@ -385,7 +390,9 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
     if (!context.is_json()) print_note(context, format_summary(*view));
     print_gateway_addresses(context, cluster, gateways);
     print_kafka_warnings(context, *view);
-    return Report(started_to_json(start, launched, &*view, gateways));
+    Report report(started_to_json(start, launched, &*view, gateways));
+    if (!conf::has_config_index(*cluster.spec)) report.hint(cluster_file_hint(cluster, *view));
+    return report;
 }
 
 void add_start(Command& raftctl) {

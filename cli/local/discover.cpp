@@ -8,10 +8,12 @@
 
 #include "base/format.h"
 #include "cli/files/files.h"
+#include "cli/files/owner.h"
 #include "cli/local/credentials.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "cli/local/survey.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -163,25 +165,9 @@ bool has_changed_since(const std::string& file, const std::string& other) {
     return std::pair(a.st_ctim.tv_sec, a.st_ctim.tv_nsec) >= std::pair(b.st_mtim.tv_sec, b.st_mtim.tv_nsec);
 }
 
-/// Adds the admin sockets of running local members that do not listen at the address in cluster.toml. An
-/// unapplied edit may have moved or replaced every member, which would leave no reachable endpoint.
-void add_unlisted_endpoints(LocatedCluster& cluster) {
-    if (!cluster.spec) return;
-    for (const LocalMember& member : scan_member_dirs(cluster)) {
-        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.spec.name);
-        const bool is_listed = listed != nullptr && listed->data == member.spec.data;
-        if (is_listed && !has_changed_since(cluster.file, daemon_of(member).pid_file()))
-            continue;  // the member read its addresses from the current file
-        const std::optional<pid_t> pid = visible_pid(find_process(daemon_of(member)));
-        if (!pid) continue;
-        if (!is_listed || !listens_at(*pid, listed->client)) cluster.endpoints.push_back(member.admin_endpoint());
-    }
-}
-
 Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, SpecLoader load) {
     TRY(cluster, search_cluster(context, local_only, load));
-    // An admin socket permits everything, so it would ignore the certificate that the user has chosen.
-    if (!has_explicit_credentials(context)) add_unlisted_endpoints(cluster);
+    add_unlisted_endpoints(context, cluster);
     print_verbose(context, "cluster found via " + cluster.origin);
     std::string credentials_parent = cluster.dir;
     if (!cluster.spec && !context.cluster.empty()) {
@@ -197,17 +183,21 @@ Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, S
     return cluster;
 }
 
-/// Returns the directory of the member that `block` describes, or nullptr if `on_disk` does not have it.
-const MemberOnDisk* find_on_disk(const conf::MemberSpec& block, const std::vector<MemberOnDisk>& on_disk) {
-    const auto named = std::ranges::find(on_disk, block.data, [](const MemberOnDisk& dir) { return dir.spec.data; });
-    if (named == on_disk.end() || named->spec.name != block.name) return nullptr;
-    if (!named->is_superseded) return &*named;
+/// Returns the end of the chain of kSupersededFile that begins in the directory `data`. If the chain has a cycle or
+/// leads to another user's directory, the result is a directory that is still marked.
+std::string follow_successors(const LocatedCluster& cluster, std::string data) {
+    std::set<std::string> visited;
+    while (visited.insert(data).second) {
+        const std::string dir = conf::resolve_relative_to_file(cluster.file, data);
+        const std::vector<std::string> lines = read_last_lines(dir + "/" + kSupersededFile, 1);
+        if (lines.empty() || lines.front().empty()) break;
 
-    // A higher ID alone would prove nothing, because a replacement can be unfinished or canceled.
-    const MemberOnDisk* newest = &*named;
-    for (const MemberOnDisk& dir : on_disk)
-        if (dir.spec.name == block.name && !dir.is_superseded && dir.spec.id > newest->spec.id) newest = &dir;
-    return newest;
+        const std::string& successor = lines.front();
+        const std::string successor_dir = conf::resolve_relative_to_file(cluster.file, successor);
+        if (!can_redirect_to(cluster.dir, dir) || !can_redirect_to(dir, successor_dir)) break;
+        data = successor;
+    }
+    return data;
 }
 
 }  // namespace
@@ -248,6 +238,22 @@ std::vector<std::string> read_new_endpoints(const LocatedCluster& cluster) {
         if (std::ranges::count(cluster.spec->members, member.client, &conf::MemberSpec::client) == 0)
             endpoints.push_back(member.client);
     return endpoints;
+}
+
+void add_unlisted_endpoints(const Context& context, LocatedCluster& cluster) {
+    // An admin socket permits everything, so it would ignore the certificate that the user has chosen.
+    if (!cluster.spec || has_explicit_credentials(context)) return;
+
+    for (const LocalMember& member : scan_member_dirs(cluster)) {
+        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.spec.name);
+        const bool is_listed = listed != nullptr && listed->data == member.spec.data;
+        const bool may_follow_file = is_listed && conf::has_config_index(*cluster.spec);
+        if (may_follow_file && !has_changed_since(cluster.file, daemon_of(member).pid_file()))
+            continue;  // the member read its addresses from the current file
+        const std::optional<pid_t> pid = visible_pid(find_process(daemon_of(member)));
+        if (!pid || std::ranges::count(cluster.endpoints, member.admin_endpoint()) != 0) continue;
+        if (!is_listed || !listens_at(*pid, listed->client)) cluster.endpoints.push_back(member.admin_endpoint());
+    }
 }
 
 Result<LocatedCluster> find_local_cluster(const Context& context, SpecLoader load) {
@@ -296,28 +302,28 @@ Result<std::string> find_run_cluster_file(const Context& context) {
     return (is_file ? path : path / kClusterFileName).string();
 }
 
-void identify_members(conf::ClusterSpec& spec, const std::vector<MemberOnDisk>& on_disk) {
+void identify_members(conf::ClusterSpec& spec, const std::vector<conf::MemberSpec>& on_disk) {
     for (conf::MemberSpec& member : spec.members) {
-        const MemberOnDisk* found = member.id == NodeId{} ? find_on_disk(member, on_disk) : nullptr;
-        if (found == nullptr) continue;
+        const auto found = std::ranges::find(on_disk, member.data, &conf::MemberSpec::data);
+        if (member.id != NodeId{} || found == on_disk.end() || found->name != member.name) continue;
 
         // The owner of one directory must not obtain another member's ID, for example in a certificate.
         const auto is_rival = [&](const conf::MemberSpec& other) {
-            return other.id == found->spec.id && other.name != member.name;
+            return other.id == found->id && other.name != member.name;
         };
-        if (std::ranges::any_of(spec.members, is_rival) || std::ranges::any_of(on_disk, is_rival, &MemberOnDisk::spec))
-            continue;
-        member.id = found->spec.id;
-        member.data = found->spec.data;
+        if (std::ranges::any_of(spec.members, is_rival) || std::ranges::any_of(on_disk, is_rival)) continue;
+        member.id = found->id;
     }
 }
 
 void identify_members(LocatedCluster& cluster) {
     if (std::ranges::count(cluster.spec->members, NodeId{}, &conf::MemberSpec::id) == 0) return;
-    std::vector<MemberOnDisk> on_disk;
-    std::error_code ec;
+    for (conf::MemberSpec& member : cluster.spec->members)
+        if (member.id == NodeId{} && !member.data.empty()) member.data = follow_successors(cluster, member.data);
+
+    std::vector<conf::MemberSpec> on_disk;
     for (const LocalMember& member : scan_member_dirs(cluster))
-        on_disk.push_back({member.spec, fs::exists(fs::path(member.dir) / kSupersededFile, ec)});
+        if (!member.is_superseded) on_disk.push_back(member.spec);
     identify_members(*cluster.spec, on_disk);
 }
 

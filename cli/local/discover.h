@@ -49,6 +49,10 @@ Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load = lo
 /// Returns the client addresses that were added to cluster.toml after `cluster` was located. The result is empty if the
 /// file is unreadable or now describes another cluster.
 std::vector<std::string> read_new_endpoints(const LocatedCluster& cluster);
+/// Adds the admin sockets of running local members that do not listen at the address in cluster.toml. An unapplied
+/// edit may have moved or replaced every member, which would leave no reachable endpoint. find_cluster() and
+/// find_local_cluster() already do this.
+void add_unlisted_endpoints(const Context& context, LocatedCluster& cluster);
 /// Locates and loads cluster.toml for a command that manages local members. Ignores --endpoint and
 /// $RAFTCTL_ENDPOINTS, and only warns if the client certificate cannot be loaded.
 Result<LocatedCluster> find_local_cluster(const Context& context, SpecLoader load = load_with_warnings);
@@ -68,18 +72,15 @@ Result<std::string> find_cluster_file(const Context& context);
 /// defaults to ./cluster.
 Result<std::string> find_run_cluster_file(const Context& context);
 
-/// A member's directory on this machine.
-struct MemberOnDisk {
-    conf::MemberSpec spec;       // `id` and `name` from identity.toml, and `data`
-    bool is_superseded = false;  // the directory has kSupersededFile
-};
-/// Marks the directory of a former member whose name has passed to a member in another local directory.
+/// Marks the directory of a former member whose name has passed to a member in another local directory. Contains one
+/// line with the successor's `data`.
 inline constexpr const char* kSupersededFile = "superseded";
 
-/// Gives each member of `spec` that has no ID the ID in its data directory. If that directory is superseded, the member
-/// gets the directory and the ID of the successor. Performs no I/O.
-void identify_members(conf::ClusterSpec& spec, const std::vector<MemberOnDisk>& on_disk);
-/// Calls the function above with the directories of `cluster`. The functions that locate a cluster already do this.
+/// Gives each member of `spec` that has no ID the ID in its data directory. `on_disk` has the `id`, `name` and `data`
+/// of each local directory. Performs no I/O.
+void identify_members(conf::ClusterSpec& spec, const std::vector<conf::MemberSpec>& on_disk);
+/// Follows kSupersededFile for each member without an ID, and then calls the function above with the directories of
+/// `cluster`. The functions that locate a cluster already do this.
 void identify_members(LocatedCluster& cluster);
 /// Reads the cluster.toml of `cluster` again, and identifies its members. Returns the errors of
 /// conf::load_cluster_spec().

@@ -138,7 +138,7 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
     };
     const fs::path path = argument;
     const bool has_data = exists(path / "identity.toml") || exists(member_data_dir(path));
-    const bool is_found_here = has_data && context.cluster.empty();
+    const bool is_found_here = has_data && context.cluster.empty() && !exists(path / kSupersededFile);
     if (argument.empty() || path.is_absolute() || is_found_here) return argument;
     const auto cluster = load_cluster_file(context);
     if (!cluster && !context.cluster.empty() && !exists(path)) return cluster.error();
@@ -177,6 +177,8 @@ std::vector<LocalMember> read_member_dirs(const LocatedCluster& cluster, const s
         member.spec.id = identity->id;
         member.spec.name = identity->name;
         member.spec.data = dir;
+        std::error_code ec;
+        member.is_superseded = fs::exists(fs::path(member.dir) / kSupersededFile, ec);
         members.push_back(std::move(member));
     }
     return members;
@@ -202,17 +204,26 @@ Result<void> match_member_dirs(const LocatedCluster& cluster, const std::vector<
         // IDs only increase. A higher ID on disk comes from an interrupted replacement, which repeating the
         // command completes.
         const auto is_same_member = [&](const LocalMember& local) {
-            return local.spec.name == member.name && (member.id == NodeId{} || local.spec.id >= member.id);
+            if (local.spec.name != member.name) return false;
+            return member.id == NodeId{} ? !local.is_superseded : local.spec.id >= member.id;
         };
         const auto in_dir =
             std::ranges::find(on_disk, member.data, [](const LocalMember& local) { return local.spec.data; });
         if (in_dir == on_disk.end()) {
-            if (const auto other = std::ranges::find_if(on_disk, is_same_member); other != on_disk.end())
-                return make_error(
-                    fmt::format("{} is wrong: the data directory for {} is {}", data, member.name, other->spec.data));
+            const auto other = std::ranges::find_if(on_disk, is_same_member);
+            if (other == on_disk.end()) continue;
+            Error wrong = make_error(
+                fmt::format("{} is wrong: the data directory for {} is {}", data, member.name, other->spec.data));
+            wrong.hint += ": data = " + conf::toml_quote(other->spec.data);
+            return wrong;
         } else if (in_dir->spec.name != member.name) {
             return make_error(
                 fmt::format("{} is the data directory for {}, and members cannot be renamed", data, in_dir->spec.name));
+        } else if (member.id == NodeId{} && in_dir->is_superseded) {
+            return make_error(
+                fmt::format("{} is the directory of a former member, and its file `{}` names no usable "
+                            "successor",
+                            data, kSupersededFile));
         } else if (!is_same_member(*in_dir)) {
             Error mismatch = make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
             mismatch.hint = fmt::format(

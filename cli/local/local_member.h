@@ -16,8 +16,9 @@ namespace raftd::cli {
 /// A member whose directory is on this machine.
 struct LocalMember {
     conf::MemberSpec spec;
-    std::string dir;       // absolute path of the member's directory
-    std::string data_dir;  // from raftd.toml, or data/ if that file is unreadable
+    std::string dir;             // absolute path of the member's directory
+    std::string data_dir;        // from raftd.toml, or data/ if that file is unreadable
+    bool is_superseded = false;  // the directory has kSupersededFile; set only by read_member_dirs()
 
     std::string config_file() const { return dir + "/raftd.toml"; }
     std::string admin_endpoint() const { return "unix:" + data_dir + "/admin.sock"; }

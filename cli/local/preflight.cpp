@@ -8,6 +8,7 @@
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "cli/local/survey.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "daemon/bootstrap/member_keys.h"
@@ -89,12 +90,16 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
         fmt::format("{} cannot start: {}", member.spec.name, describe_listen_error(listener.address, err, running));
     if (const pid_t pid = find_conflicting_listener(listener.address, running); has_lost_directory(pid))
         return error(Errc::conflict, message, fmt::format("kill -9 {}", pid));  // suspended, or stuck on its disk
-    return error(
-        Errc::conflict, message,
-        listener.is_overridden
-            ? fmt::format("set a different {} address under [listen] in {}", listener.key, member.config_file())
-            : fmt::format("set a different {} address for {} in {}, then: raftctl start && raftctl member apply",
-                          listener.key, member.spec.name, cluster_file));
+    if (listener.is_overridden)
+        return error(
+            Errc::conflict, message,
+            fmt::format("set a different {} address under [listen] in {}", listener.key, member.config_file()));
+
+    const auto spec = conf::load_cluster_spec(cluster_file);
+    const char* base = spec && !conf::has_config_index(*spec) ? ", add config_index = 999999999999 for now" : "";
+    return error(Errc::conflict, message,
+                 fmt::format("set a different {} address for {} in {}{}, then: raftctl start && raftctl member apply",
+                             listener.key, member.spec.name, cluster_file, base));
 }
 
 /// Fails if two of `listeners` need the same port, which probing one at a time does not reveal.

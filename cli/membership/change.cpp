@@ -15,7 +15,9 @@
 #include "cli/membership/member_plan.h"
 #include "cli/membership/new_member.h"
 #include "cli/membership/readdress.h"
+#include "conf/config_index.h"
 #include "conf/listeners.h"
+#include "conf/load.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -59,7 +61,11 @@ public:
         if (auto end = confirm(context_, cluster_, options_.confirm, describe_loss())) return *end;
 
         if (!options_.other_file.empty()) adopt_other_file();
+        const std::string text_before = read_generated_file();
         const Result<bool> is_changed = execute();
+        const std::string file_edit = describe_file_edit(cluster_.file, text_before, read_generated_file());
+        if (!file_edit.empty()) print_note(context_, file_edit);
+
         if (!is_changed) return abandon(is_changed.error());
         if (!*is_changed) return Report();
         return finish();
@@ -331,6 +337,7 @@ private:
             pb::MemberList accepted_list = list_;
             *accepted_list.mutable_members() = request.change_members().target();
             (void)update_files(accepted_list);
+            mark_replaced_dirs();
             stage_ = Stage::accepted;
             return response;
         };
@@ -341,10 +348,22 @@ private:
         TRY(settled, change_members(context_, access, final_step));
         stage_ = Stage::settled;
         record_members(settled);
+        mark_replaced_dirs();  // an earlier run may have been interrupted
 
         TRY_VOID(readdress_members(true));
         TRY_VOID(check_listeners_stored());
         return true;
+    }
+
+    void mark_replaced_dirs() const {
+        for (const conf::MemberSpec& member : edit_.upserts) mark_former_dirs(cluster_, member);
+    }
+
+    /// Returns the text of cluster.toml if that file has its source elsewhere, and otherwise an empty string.
+    std::string read_generated_file() const {
+        if (!cluster_.spec || conf::has_config_index(*cluster_.spec)) return {};
+        const auto text = conf::read_text_file(cluster_.file);
+        return text ? *text : std::string();
     }
 
     /// Fails if a change of a gateway's addresses was lost, because those are stored only in cluster.toml.
@@ -448,14 +467,15 @@ private:
     }
 
     Error not_readdressed_error(const conf::MemberSpec& member) const {
-        const char* edit_file = edit_.has_base
-                                    ? "raftctl member apply --rebase cluster.toml; set its address in that file"
-                                    : "write the same cluster.toml";
+        const bool has_base = edit_.has_base && (!cluster_.spec || conf::has_config_index(*cluster_.spec));
+        const std::string remote_steps =
+            has_base ? "raftctl member apply --rebase cluster.toml; set its address in that file; raftctl restart " +
+                           member.name
+                     : "write a cluster.toml with that address; raftctl member apply";
         return error(Errc::unavailable,
                      fmt::format("{} is not listening at {} and {} yet, so it keeps its old address", member.name,
                                  member.peer, member.client),
-                     fmt::format("on its machine: {}; raftctl restart {}; then rerun the same command on this machine",
-                                 edit_file, member.name));
+                     fmt::format("on its machine: {}; then rerun the same command on this machine", remote_steps));
     }
 
     /// Says what remains of a change that has ended with `failure`, and returns `failure`. Stops the daemon of an

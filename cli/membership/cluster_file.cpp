@@ -3,7 +3,9 @@
 #include <algorithm>
 #include <cerrno>
 #include <filesystem>
+#include <sstream>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/files/directories.h"
 #include "cli/files/files.h"
@@ -185,6 +187,24 @@ Result<std::string> render_rebased(const LocatedCluster& cluster, ClusterFile fi
                        merge_change(cluster, file, newest, list, discover_gateways(cluster, to_member_specs(list))));
 }
 
+/// Returns the settings in the cluster.toml `text`, each preceded by the name of its member.
+std::vector<std::string> list_member_lines(const std::string& text) {
+    std::vector<conf::Problem> ignored;
+    const std::vector<conf::MemberSpec> members = conf::parse_cluster_spec(text, "cluster.toml", ignored).members;
+
+    std::vector<std::string> lines;
+    size_t blocks = 0;
+    std::istringstream input(text);
+    for (std::string line; std::getline(input, line);) {
+        line.erase(0, line.find_first_not_of(" \t"));
+        if (line.starts_with("[["))
+            ++blocks;
+        else if (blocks != 0 && blocks <= members.size() && !line.empty())
+            lines.push_back(members[blocks - 1].name + ": " + line);
+    }
+    return lines;
+}
+
 }  // namespace
 
 void clear_remote_dirs(conf::ClusterSpec& spec, const std::string& file) {
@@ -258,9 +278,23 @@ std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& 
     *current.mutable_members() = view.leader->status->members();
     const auto edit = diff_members(current, *cluster.spec);
     if (edit && edit->empty()) return {};
+    if (!conf::has_config_index(*cluster.spec))
+        return cluster.file + " differs from the membership; to see how, run raftctl member diff";
     const bool is_stale = cluster.spec->config_index < view.leader->status->config_index();
     return is_stale ? cluster.file + " is out of date; to update it, run raftctl member apply --rebase"
                     : cluster.file + " has unapplied changes; to see them, run raftctl member apply --dry-run";
+}
+
+std::string describe_file_edit(const std::string& file, const std::string& before, const std::string& after) {
+    if (before == after) return {};
+    const std::vector<std::string> old_lines = list_member_lines(before), new_lines = list_member_lines(after);
+
+    std::string note = fmt::format("{} was edited; copy these changes to its source:", file);
+    for (const std::string& line : old_lines)
+        if (std::ranges::count(new_lines, line) == 0) note += "\n    - " + line;
+    for (const std::string& line : new_lines)
+        if (std::ranges::count(old_lines, line) == 0) note += "\n    + " + line;
+    return note;
 }
 
 Result<std::string> render_cluster_file(const Context& context, const LocatedCluster& cluster,

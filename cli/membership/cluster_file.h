@@ -42,6 +42,9 @@ Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb:
 /// Returns a hint for `status` if the local cluster.toml is out of date or has unapplied edits. Returns an
 /// empty string otherwise, and also while there is no leader or the configuration is joint.
 std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view);
+/// Returns a note with the lines in which the texts `before` and `after` of the cluster.toml `file` differ, or an empty
+/// string if they are equal.
+std::string describe_file_edit(const std::string& file, const std::string& before, const std::string& after);
 /// Returns the text of a new cluster.toml for the membership `list`. If there is no local file, queries the
 /// members for the cluster's name and ID, and returns an `unavailable` error if none responds.
 Result<std::string> render_cluster_file(const Context& context, const LocatedCluster& cluster,

@@ -6,7 +6,6 @@
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
-#include "cli/files/directory_builder.h"
 #include "cli/files/owner.h"
 #include "cli/local/stop_members.h"
 #include "cli/local/supervision.h"
@@ -96,28 +95,12 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
     return {};
 }
 
-/// Marks the directory of `former` if a current member has its name. A generated cluster.toml may keep naming that
-/// directory. Ignores errors, because the disk may be the reason for the replacement.
-void mark_if_superseded(const LocalMember& former, const std::vector<LocalMember>& on_disk,
-                        const pb::MemberList& list) {
-    const auto is_successor = [&](const LocalMember& other) {
-        return other.spec.name == former.spec.name && find_by_id(list, other.spec.id) != nullptr;
-    };
-    if (std::ranges::none_of(on_disk, is_successor)) return;
-
-    DirectoryBuilder builder;
-    (void)builder.write_file(former.dir, kSupersededFile, "A newer member has the name of this member.\n");
-    builder.commit();
-}
-
 }  // namespace
 
 Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
     if (!cluster.spec || is_generated(cluster.file)) return {};  // `raftctl run` stops its own member
-    const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
-    for (const LocalMember& member : on_disk) {
+    for (const LocalMember& member : scan_member_dirs(cluster)) {
         if (raw(member.spec.id) >= list.next_id() || find_by_id(list, member.spec.id) != nullptr) continue;
-        mark_if_superseded(member, on_disk, list);
         TRY(stopped, stop_members(context, {member}));
         TRY_VOID(stop_gateways(context, {member}));
         if (!stopped.empty())

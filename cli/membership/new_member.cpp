@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "cli/cluster/query.h"
 #include "cli/files/directory_builder.h"
+#include "cli/files/files.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/initial_members.h"
 #include "cli/local/launch.h"
@@ -12,6 +13,7 @@
 #include "cli/local/stop_members.h"
 #include "cli/membership/placement.h"
 #include "cli/tls/tls_files.h"
+#include "conf/config_index.h"
 #include "conf/listeners.h"
 #include "conf/units.h"
 #include "snapshot/datadir/identity.h"
@@ -92,6 +94,14 @@ Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& membe
 /// Returns true if `member` has the peer address of `old`, or if both are on this machine.
 bool is_same_location(const conf::MemberSpec& old, const conf::MemberSpec& member) {
     return old.peer == member.peer || (!old.data.empty() && !member.data.empty());
+}
+
+/// Gives a replacement in the same place the listeners of its predecessor, except for those that it specifies itself.
+void inherit_listeners(const LocatedCluster& cluster, conf::MemberSpec& member) {
+    const conf::MemberSpec* old = find_listed_member(cluster, member.name);
+    if (old == nullptr || !is_same_location(*old, member)) return;
+    if (member.http.empty()) member.http = old->http;
+    if (member.kafka.empty() && conf::has_gateway(member)) member.kafka = old->kafka;
 }
 
 /// Returns `http` for a new member that specifies none. A replacement in the same place keeps the address of
@@ -246,6 +256,10 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
 
         // A generated file would not keep a default address, so its members get only the listeners that it names.
         if (!edit.has_base) continue;
+        if (cluster.spec && !conf::has_config_index(*cluster.spec)) {
+            inherit_listeners(cluster, member);
+            continue;
+        }
         if (member.http.empty()) {
             TRY(http, choose_http(cluster, member, edit));
             member.http = std::move(http);
@@ -379,6 +393,27 @@ void stop_unlisted_daemons(const Context& context, const LocatedCluster& cluster
     for (const LocalMember& local : scan_member_dirs(cluster))
         if (local.spec.name == name && listed != nullptr && local.spec.data != listed->data)
             (void)stop_members(context, {local});
+}
+
+void mark_former_dirs(const LocatedCluster& cluster, const conf::MemberSpec& member) {
+    if (!cluster.spec || member.data.empty()) return;
+    const std::vector<LocalMember> own = read_member_dirs(cluster, {member.data});
+    if (own.empty() || own.front().spec.id != member.id) return;
+    (void)remove_file(fs::path(own.front().dir) / kSupersededFile);  // a vacated directory can be used again
+
+    std::set<std::string> former_dirs;
+    for (const LocalMember& local : scan_member_dirs(cluster))
+        if (local.spec.name == member.name && local.spec.id < member.id) former_dirs.insert(local.dir);
+
+    // If the predecessor's identity is damaged, only cluster.toml says which directory it had.
+    const std::optional<LocalMember> listed = find_local_member(cluster, member.name);
+    if (listed && !read_identity(listed->data_dir)) former_dirs.insert(listed->dir);
+
+    for (const std::string& dir : former_dirs) {
+        DirectoryBuilder builder;
+        (void)builder.write_file(dir, kSupersededFile, member.data + "\n");
+        builder.commit();
+    }
 }
 
 }  // namespace raftd::cli

@@ -44,4 +44,9 @@ Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedClust
 /// cluster.toml does not list `name`, and ignores errors.
 void stop_unlisted_daemons(const Context& context, const LocatedCluster& cluster, const std::string& name);
 
+/// Marks the former directories of the name of `member` with kSupersededFile, because a generated cluster.toml may keep
+/// naming one of them. Does nothing unless `member.data` is the member's directory. Ignores errors, because the disk
+/// may be the reason for the replacement.
+void mark_former_dirs(const LocatedCluster& cluster, const conf::MemberSpec& member);
+
 }  // namespace raftd::cli

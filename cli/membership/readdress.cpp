@@ -5,6 +5,8 @@
 
 #include "base/format.h"
 #include "cli/cluster/gateways.h"
+#include "cli/files/directory_builder.h"
+#include "cli/files/files.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/ports.h"
@@ -12,6 +14,8 @@
 #include "cli/local/stop_members.h"
 #include "cli/membership/cluster_file.h"
 #include "cli/membership/placement.h"
+#include "conf/config_index.h"
+#include "conf/load.h"
 #include "conf/member_address.h"
 #include "conf/units.h"
 #include "io/asio/resolver.h"
@@ -35,6 +39,14 @@ struct PlannedMember {
     conf::NodeSettings settings;
     pid_t pid = 0;  // of its current daemon; 0 for a new member
 };
+
+/// Returns true if `pid` is the daemon of an earlier member that had the name of `member`.
+bool is_former_daemon(const LocatedCluster& cluster, const conf::MemberSpec& member, pid_t pid) {
+    return std::ranges::any_of(scan_member_dirs(cluster), [&](const LocalMember& local) {
+        if (local.spec.name != member.name || local.spec.id == member.id) return false;
+        return visible_pid(find_process(daemon_of(local))) == pid;
+    });
+}
 
 /// Checks that `planned` could be reached at `advertised`. `listen` is the matching setting under [listen].
 Result<void> check_new_address(const LocatedCluster& cluster, const PlannedMember& planned,
@@ -67,8 +79,24 @@ Result<void> check_new_address(const LocatedCluster& cluster, const PlannedMembe
             fmt::format("to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
                         member.name));
     if (err == 0 || is_at_new_address(cluster, member)) return {};
+    const bool is_former = is_former_daemon(cluster, member, find_conflicting_listener(address, std::array{own_pid}));
     return error(Errc::conflict, describe_listen_error(address, err, std::array{own_pid}) + "; nothing was changed",
-                 "choose another address for " + member.name);
+                 is_former ? fmt::format("raftctl stop {0}, or choose another address for {0}", member.name)
+                           : "choose another address for " + member.name);
+}
+
+/// Lets the next start of `local` use its addresses in `moved`, if cluster.toml cannot do that.
+Result<void> write_move_file(const LocatedCluster& cluster, const LocalMember& local, const pb::MemberList& moved) {
+    if (conf::has_config_index(*cluster.spec)) return {};
+    conf::ClusterSpec spec{cluster.spec->name, cluster.spec->id, moved.config_index(), {}};
+    for (const pb::MemberInfo& info : moved.members())
+        if (find_by_name(moved, info.name()) == &info)  // a name occurs twice during a replacement
+            spec.members.push_back(to_member_spec(info));
+
+    DirectoryBuilder builder;
+    TRY_VOID(builder.write_file(local.dir, conf::kMoveFile, conf::render_cluster_toml(spec)));
+    builder.commit();
+    return {};
 }
 
 /// Runs `raftctl start` for the member `name`, which prints only its errors. Returns true if that succeeds.
@@ -154,7 +182,9 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     if (is_running) TRY_VOID(stop_members(context, {*local}));
     TRY_VOID(stop_gateways(context, {*local}));  // the old address may be the only one that the gateway knows
 
+    TRY_VOID(write_move_file(cluster, *local, moved));
     const bool is_started = start_quietly(context, cluster, member.name);
+    (void)remove_file(std::filesystem::path(local->dir) / conf::kMoveFile);
     if (is_interrupted()) return error(Errc::failed, "interrupted");
     if (!is_started)
         return error(Errc::failed, fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),

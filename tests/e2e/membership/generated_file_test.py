@@ -26,7 +26,8 @@ class Template:
     def text(self, home):
         text = self.head
         for name, keys in self.blocks.items():
-            data = {"data": name} if self.homes.get(name, self.cluster.dir) == home else {}
+            data = {"data": name} if self.homes.get(name, self.cluster.dir) == home else {
+}
             text += "\n[[member]]\n" + "".join(f'{k} = "{v}"\n' for k, v in {"name": name, **keys, **data}.items())
         return text
 
@@ -64,7 +65,7 @@ class GeneratedFile(unittest.TestCase):
             removed = template.blocks.pop("n4")
             self.apply_confirmed(template, "remove n4")
 
-            # The former n4 still occupies the directory that the file names.
+#The former n4 still occupies the directory that the file names.
             template.blocks["n4"] = removed
             template.run("member", "apply")
             template.run("stop", "n3", "--kill")
@@ -73,6 +74,77 @@ class GeneratedFile(unittest.TestCase):
             template.run("restart")
             template.run("wait", "healthy")
             template.run("member", "diff")
+
+    def test_a_restart_does_not_move_a_member(self):
+        with Cluster(1, gateways=0) as cluster:
+            template = Template(cluster)
+            peer, client = f"127.0.0.1:{BASE_PORT + 30}", f"127.0.0.1:{BASE_PORT + 130}"
+            moved = template.run("member", "set", "n1", "--peer", peer, "--client", client)
+
+#The file is outdated, which looks the same as an edit that nobody has confirmed.
+            for command in (["restart"], ["restart", "--rolling"]):
+                restarted = template.run(*command)
+                raftctl("--endpoint", client, "append", "one")
+                self.assertIn("raftctl member diff", restarted.stderr)
+            self.assertIn(f'+ n1: peer = "{peer}"', moved.stderr)
+
+#This is the way for members whose addresses no longer exist.
+            template.head += "config_index = 999999999999\n"
+            template.run("restart")
+            raftctl("--endpoint", template.blocks["n1"]["client"], "append", "two")
+            template.run("member", "apply")
+
+    def replace_n3(self, cluster, identity=None):
+        """Replaces n3, whose data stays, and returns a template that still names the former directory."""
+        template = Template(cluster)
+        template.run("stop", "n3")
+        if identity:
+            (cluster.dir / "n3/data/identity.toml").write_text(identity)
+        template.run("member", "replace", "n3", "--yes")
+        return template
+
+    def test_only_the_successor_starts(self):
+        with Cluster(3, gateways=0) as cluster:
+            template = self.replace_n3(cluster)
+            template.run("stop", "n3")
+            shutil.copytree(cluster.dir / "n3-2", cluster.dir / "backup-n3", ignore=shutil.ignore_patterns("*.sock"))
+            template.run("start")
+            raftctl("--endpoint", f"unix:{cluster.dir}/n3-2/data/admin.sock", "append", "one")
+            template.run("stop", "n3")
+            self.assertIn("n3-2", template.run("fsck", "n3").stdout)
+
+    def test_a_successor_can_lose_its_data(self):
+        with Cluster(3, gateways=0) as cluster:
+            template = self.replace_n3(cluster)
+            template.run("stop", "n3")
+            shutil.rmtree(cluster.dir / "n3-2/data")
+            self.assertIn("member replace n3", template.run("start", check=False).stderr)
+            self.assertIn("member replace n3", template.run("why", check=False).stderr)
+            template.run("member", "replace", "n3")
+            template.run("restart", "n3")
+
+            template.run("stop", "n3")
+            (cluster.dir / "n3-2/superseded").write_text("n3\n")
+            self.assertIn("no usable successor", template.run("start", check=2).stderr)
+
+    @long_tier
+    def test_a_predecessor_can_be_damaged(self):
+        with Cluster(3, gateways=0) as cluster:
+            template = self.replace_n3(cluster, identity="junk")
+            template.run("start")
+            shutil.rmtree(cluster.dir / "n3")
+            self.assertIn('data = "n3-2"', template.run("start", check=2).stderr)
+
+    @long_tier
+    def test_a_removed_member_is_still_listed(self):
+        with Cluster(3, gateways=0) as cluster:
+            Template(cluster).run("member", "add", "n4", "--local")
+            self.assertNotIn("http", (cluster.dir / "cluster.toml").read_text())
+            template = Template(cluster)
+            template.run("member", "remove", "n4", "--yes")
+            self.assertNotIn("did you mean", template.run("member", "remove", "n4", check=6).stderr)
+            self.assertIn("delete its block", template.run("start", check=7).stderr)
+            self.assertIn("raftctl stop n4", template.run("member", "apply", check=7).stderr)
 
     @long_tier
     def test_every_change_on_three_machines(self):
@@ -88,15 +160,16 @@ class GeneratedFile(unittest.TestCase):
             template.run("stop", on="n2")
             template.run("start", on="n2")
 
-            # The certificate needs an ID that this machine's file and directories lack.
+#The certificate needs an ID that this machine's file and directories lack.
             template.run("tls", "renew", "n3", "--into", "renewed")
             shutil.copytree(cluster.dir / "renewed", template.homes["n3"] / "n3/tls", dirs_exist_ok=True)
             template.run("wait", "healthy")
             template.run("restart", "--rolling", on="n3")
 
             template.place("n2", 30)
-            template.run("restart", on="n2")
-            self.apply_confirmed(template, "change the peer address of n2")
+            self.assertIn("raftctl member apply; then rerun", template.run("member", "apply", "--yes", check=4).stderr)
+            template.run("member", "apply", "--yes", on="n2")
+            template.run("member", "diff")
             del template.blocks["n3"]
             self.apply_confirmed(template, "remove n3")
             template.run("append", "one", on="n2")

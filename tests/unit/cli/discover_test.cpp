@@ -108,22 +108,20 @@ TEST(IdentifyMembers, TheDataDirectorySaysWhoAMemberIs) {
         return conf::MemberSpec{NodeId{id}, name, "", "", false, 0, data};
     };
     const conf::MemberSpec block = member(0, "n3", "n3"), old = member(3, "n3", "n3");
-    const conf::MemberSpec second = member(4, "n3", "n3-2"), third = member(5, "n3", "n3-3");
+    const conf::MemberSpec second = member(4, "n3", "n3-2");
     const struct {
         const char* what;
         conf::MemberSpec block;
-        std::vector<MemberOnDisk> on_disk;
+        std::vector<conf::MemberSpec> on_disk;
         conf::MemberSpec expected;
     } cases[] = {
-        {"a member", block, {{old}}, old},
+        {"a member", block, {old}, old},
         {"a draft", block, {}, block},
-        {"a remote member", member(0, "n3", ""), {{old}}, member(0, "n3", "")},
-        {"an explicit ID", member(9, "n3", "n3"), {{old}}, member(9, "n3", "n3")},
-        {"another member's directory", block, {{member(2, "n2", "n3")}}, block},
-        {"another member's ID", block, {{old}, {member(3, "n2", "n2")}}, block},
-        {"an unfinished replacement", block, {{old}, {second}}, old},
-        {"a replacement", block, {{old, true}, {second}}, second},
-        {"two replacements", block, {{old, true}, {second, true}, {third}}, third},
+        {"a remote member", member(0, "n3", ""), {old}, member(0, "n3", "")},
+        {"an explicit ID", member(9, "n3", "n3"), {old}, member(9, "n3", "n3")},
+        {"another member's directory", block, {member(2, "n2", "n3")}, block},
+        {"another member's ID", block, {old, member(3, "n2", "n2")}, block},
+        {"an unfinished replacement", block, {old, second}, old},
     };
     for (const auto& test : cases) {
         conf::ClusterSpec spec;
