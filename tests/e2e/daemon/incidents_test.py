@@ -150,7 +150,7 @@ class Disks(unittest.TestCase):
 class Volumes(run_test.RunTest):
     def test_blank_volumes_page_as_a_lost_quorum_and_then_as_a_new_cluster(self):
         members = self.three()
-        targets = [run_test.address(member.name, 200) for member in members]
+        targets = [run_test.member_address(member.name, 200) for member in members]
         prometheus = self.enterContext(Prometheus(self.work, {"raftd": [{"targets": targets}]}))
         wait_until_monitored(prometheus)
         pages = f'severity="critical",alertname!~"{NOISE}"'

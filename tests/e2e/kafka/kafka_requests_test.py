@@ -7,7 +7,7 @@ import re
 import struct
 import unittest
 
-from tests.e2e.kafka.kafka_limits_test import FETCH, PRODUCE, GatewayCase, request, with_length
+from tests.e2e.kafka.kafka_limits_test import FETCH, PRODUCE, GatewayCase, kafka_request, with_length
 from tests.harness import wire
 from tests.harness.cluster import ROOT, main, until
 from tests.harness.kafka import KafkaCluster
@@ -29,7 +29,7 @@ def produce(topic, value, producer=-1, sequence=-1, times=(0,)):
         record = bytes([0, 2 * time, 2 * index, 1, 2 * len(value)]) + value.encode() + b"\0"
         covered += bytes([2 * len(record)]) + record
     batch = bytes(8) + with_length(">i", struct.pack(">ibI", -1, 2, crc32c(covered)) + covered)
-    return request(PRODUCE, 7, struct.pack(">hhii", -1, -1, 30000, 1) + string(topic.encode())
+    return kafka_request(PRODUCE, 7, struct.pack(">hhii", -1, -1, 30000, 1) + string(topic.encode())
                    + struct.pack(">ii", 1, 0) + with_length(">i", batch))
 
 
@@ -104,14 +104,14 @@ class Requests(GatewayCase):
         def fetch(offset, bytes_max):
             """Returns the error code and the next offset."""
             body = struct.pack(">iiiibih1siiqi", -1, 0, 1, bytes_max, 0, 1, 1, b"f", 1, 0, offset, bytes_max)
-            response = self.call(connection, request(FETCH, 4, body))
+            response = self.call(connection, kafka_request(FETCH, 4, body))
             error, size = struct.unpack_from(">h20xi", response, 19)
             return error, offset + (struct.unpack_from(">i", response, 45 + 57)[0] if size > 0 else 0)
 
         self.cluster.run("append", "-q", "--topic", "f", stdin=("x" * 100 + "\n") * 40_000)
         connection = self.connect()
         error, offset = fetch(0, 1000)
-        self.call(connection, request(DELETE_TOPICS, 1, struct.pack(">ih1si", 1, 1, b"f", 30000)))
+        self.call(connection, kafka_request(DELETE_TOPICS, 1, struct.pack(">ih1si", 1, 1, b"f", 30000)))
         while error == 0:
             error, offset = fetch(offset, 1 << 20)
         self.cluster.run("append", "-q", "--topic", "f", stdin="new\n" * 40_000)
@@ -141,7 +141,8 @@ class Requests(GatewayCase):
         self.cluster.run("restart")  # discards the rows in memory, which have no times
         self.assertEqual(search_natively(40), 0)
         self.cluster.run("trim", "--topic", "timed", "--before", 2, "--yes")
-        search = request(LIST_OFFSETS, 1, struct.pack(">ii", -1, 1) + string(b"timed") + struct.pack(">iiq", 1, 0, 40))
+        search = kafka_request(LIST_OFFSETS, 1,
+                               struct.pack(">ii", -1, 1) + string(b"timed") + struct.pack(">iiq", 1, 0, 40))
         self.assertEqual(struct.unpack(">hqq", self.call(self.connect(), search)[-18:]), (0, 60, 3))
         self.assertNotIn("topic_index_wrong", (self.cluster.dir / "n1" / "raftd.log").read_text())
 
@@ -153,12 +154,12 @@ class Requests(GatewayCase):
         response = self.call_coordinator(connection, join, 4)
         leader = response[10 + len(string(b"range")):]
         member_id = leader[2:2 + int.from_bytes(leader[:2], "big")].decode()
-        heartbeat = request(HEARTBEAT, 1, string(b"g") + response[6:10] + string(member_id.encode()))
+        heartbeat = kafka_request(HEARTBEAT, 1, string(b"g") + response[6:10] + string(member_id.encode()))
         self.assertEqual(self.call(connection, heartbeat)[4:], bytes(2))
 
     def test_an_id_with_the_same_hash_does_not_rename_a_member(self):
         def join(member_id, subscription):
-            return request(JOIN_GROUP, 0, string(b"twins") + struct.pack(">i", 60_000) + string(member_id)
+            return kafka_request(JOIN_GROUP, 0, string(b"twins") + struct.pack(">i", 60_000) + string(member_id)
                            + string(b"consumer") + struct.pack(">i", 1) + string(b"p")
                            + with_length(">i", subscription))
 
@@ -192,13 +193,13 @@ class Requests(GatewayCase):
 
     def test_listed_groups_are_utf8(self):
         self.cluster.run("cursor", "set", os.fsdecode(b"kafka/caf\xe9"), 1)
-        self.assertIn(string(b"caf?"), self.call_coordinator(self.connect(), request(LIST_GROUPS, 0), 0))
+        self.assertIn(string(b"caf?"), self.call_coordinator(self.connect(), kafka_request(LIST_GROUPS, 0), 0))
 
     def test_a_group_cannot_create_a_cursor_with_a_dot_segment(self):
         self.cluster.run("topic", "create", "c")
         body = (string(b"../billing") + struct.pack(">i", -1) + string(b"") + struct.pack(">qi", -1, 1) + string(b"c")
                 + struct.pack(">iiq", 1, 0, 0) + string(b""))
-        response = self.call_coordinator(self.connect(), request(OFFSET_COMMIT, 2, body), -2)
+        response = self.call_coordinator(self.connect(), kafka_request(OFFSET_COMMIT, 2, body), -2)
         self.assertEqual(int.from_bytes(response[-2:], "big"), INVALID_GROUP_ID)
 
 

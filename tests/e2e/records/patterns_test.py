@@ -3,7 +3,7 @@
 import json
 import unittest
 
-from tests.e2e.records.topics_test import append, background, objects, run_hint, tail
+from tests.e2e.records.topics_test import append, background, objects, output_of_hint, tail
 from tests.harness.cluster import TIMEOUT, Cluster, main, until
 
 ORDERS = ("--topic", "order/*")
@@ -37,16 +37,17 @@ class Patterns(unittest.TestCase):
             self.assertEqual(cluster.run("get", *ORDERS, 4).stdout, "4")
             self.fails(cluster, 6, "get", *ORDERS, 5)
             self.assertIn("no topic matches", cluster.run("tail", "--topic", "odrer/*").stderr)
-            self.assertEqual(run_hint(cluster, self.fails(cluster, 2, "tail", *ORDERS, "-n", 2)).split(), list("1246"))
+            self.assertEqual(output_of_hint(cluster, self.fails(cluster, 2, "tail", *ORDERS, "-n", 2)).split(),
+                             list("1246"))
             for line in ("append x", "get end", "cursor set c 1 --hold", "cursor set c 1 --expect-position 1",
                          "cursor set c 1 --topic-id 1"):
                 self.fails(cluster, 2, *line.split(), *ORDERS)
             self.fails(cluster, 2, "tail", "--topic", "a*b")
 
             cluster.run("trim", "--before", 2, "--yes")
-            self.assertEqual(run_hint(cluster, self.fails(cluster, 6, "tail", *ORDERS)).split(), list("246"))
+            self.assertEqual(output_of_hint(cluster, self.fails(cluster, 6, "tail", *ORDERS)).split(), list("246"))
             strict = self.fails(cluster, 6, "tail", *ORDERS, "--from", "-1h", "--strict")
-            self.assertEqual(run_hint(cluster, strict).split(), list("246"))
+            self.assertEqual(output_of_hint(cluster, strict).split(), list("246"))
             cluster.run("topic", "delete", "order/1", "--yes")
             self.assertEqual(tail(cluster, "order/*"), ["4"])
 
@@ -57,7 +58,7 @@ class Patterns(unittest.TestCase):
             append(cluster, "order/1", 3, 4)
             cluster.run("trim", "--before", 4, "--yes")
             strict = self.fails(cluster, 6, "tail", *ORDERS, "--from", "-1h", "--strict")
-            self.assertEqual(run_hint(cluster, strict).split(), list("124"))
+            self.assertEqual(output_of_hint(cluster, strict).split(), list("124"))
             consume = ("tail", *ORDERS, "--cursor", "c")
             self.assertIn("--skip-trimmed", self.fails(cluster, 6, *consume, *ECHO).stderr)
             self.assertTrue(cursor(cluster, "c")["trimmed"])
@@ -67,10 +68,10 @@ class Patterns(unittest.TestCase):
             self.assertFalse(cursor(cluster, "c")["trimmed"], "the cursor precedes the log, but has accepted the loss")
             self.assertEqual(cluster.run(*consume, *ECHO).stdout.split(), list("24"))
 
-            run_hint(cluster, self.fails(cluster, 6, "tail", *ORDERS, "--cursor", "d"))
+            output_of_hint(cluster, self.fails(cluster, 6, "tail", *ORDERS, "--cursor", "d"))
             failed = self.fails(cluster, 1, "tail", *ORDERS, "--cursor", "d", "--exec", "false")
             failed.stderr = "hint: " + failed.stderr.split("to skip it, run ")[1]
-            run_hint(cluster, failed)
+            output_of_hint(cluster, failed)
             self.assertEqual(tail(cluster, "order/*", "--cursor", "d"), list("24"))
 
             for other in ((), ("--topic", "order*")):

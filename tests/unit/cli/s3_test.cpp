@@ -18,9 +18,9 @@
 #include "base/format.h"
 #include "cli/backup/open_bucket.h"
 #include "cli/files/shell.h"
-#include "cli/local/processes.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
+#include "cli/local/processes.h"
 
 namespace raftd::cli {
 namespace {

@@ -264,7 +264,7 @@ TEST_F(Tls, CostlyHellosWaitForTheOthersEvenAtTheSameAddress) {
 
     ASSERT_TRUE(run_until({&server}, [&] { return has_response(ordinary); }));
     EXPECT_LT(std::ranges::count_if(strangers, has_response), 50);
-    EXPECT_TRUE(run_until({&server}, [&] { return has_response(strangers.back()); }));
+    EXPECT_TRUE(run_until({&server}, [&] { return has_response(strangers.front()); }));
 }
 
 TEST_F(Tls, AFloodOfHandshakesDelaysOnlyItsOwnAddress) {
