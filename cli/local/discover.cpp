@@ -189,7 +189,11 @@ std::string follow_successors(const LocatedCluster& cluster, std::string data) {
     std::set<std::string> visited;
     while (visited.insert(data).second) {
         const std::string dir = conf::resolve_relative_to_file(cluster.file, data);
-        const std::vector<std::string> lines = read_last_lines(dir + "/" + kSupersededFile, 1);
+        const std::vector<std::string> lines = [&] {
+            // The marker could be a link to a file that only root may read, and its text appears in messages.
+            const ScopedImpersonation as_owner(dir);
+            return read_last_lines(dir + "/" + kSupersededFile, 1);
+        }();
         if (lines.empty() || lines.front().empty()) break;
 
         const std::string& successor = lines.front();

@@ -88,6 +88,14 @@ class OtherUsersDirectory(unittest.TestCase):
         path.symlink_to(self.victim)
         return contents_of(self.victim)
 
+    def test_a_marker_does_not_reveal_a_file_of_root(self):
+        self.init()
+        self.plant_symlink("link", "secret")
+        (self.own / "superseded").symlink_to("link/secret")
+        file = self.dir / "cluster.toml"
+        file.write_text(file.read_text().replace("id = 1\n", ""))
+        self.assertNotIn("root's", self.run_("logs", "n1", check=False).stderr)
+
     def test_renew_does_not_follow_symlink(self):
         self.init("--tls")
         before = self.plant_symlink("tls", "member.pem", "member.key")
