@@ -76,7 +76,7 @@ class Metrics(unittest.TestCase):
 
     def test_member_argument_selects_one_member(self):
         _, samples = scrape(self.cluster, "n2")
-#The survivors must report a member whose machine has failed.
+        # The survivors must report a member whose machine has failed.
         self.assertEqual({name for name, member, _ in samples if member != "n2"},
                          {"raftd_up", "raftd_connected", "raftd_gateway_up", "raftd_cluster_info",
                           "raftd_accepts_appends", "raftd_voters", "raftd_failures_tolerated",
@@ -109,10 +109,8 @@ class Bundle(unittest.TestCase):
         with tarfile.open(path) as tar:
             files = {item.name: tar.extractfile(item).read() for item in tar.getmembers()}
         self.assertEqual({item["name"]: item["bytes"] for item in output["files"]},
-                         {
-name: len(data) for name, data in files.items()})
-        return {name.removeprefix(path.stem + "/"): data for name, data in files.items()
-}
+                         {name: len(data) for name, data in files.items()})
+        return {name.removeprefix(path.stem + "/"): data for name, data in files.items()}
 
     @fast_tier
     def test_contains_diagnostics_but_no_records_or_keys(self):

@@ -26,8 +26,7 @@ class Template:
     def text(self, home):
         text = self.head
         for name, keys in self.blocks.items():
-            data = {"data": name} if self.homes.get(name, self.cluster.dir) == home else {
-}
+            data = {"data": name} if self.homes.get(name, self.cluster.dir) == home else {}
             text += "\n[[member]]\n" + "".join(f'{k} = "{v}"\n' for k, v in {"name": name, **keys, **data}.items())
         return text
 
@@ -65,7 +64,7 @@ class GeneratedFile(unittest.TestCase):
             removed = template.blocks.pop("n4")
             self.apply_confirmed(template, "remove n4")
 
-#The former n4 still occupies the directory that the file names.
+            # The former n4 still occupies the directory that the file names.
             template.blocks["n4"] = removed
             template.run("member", "apply")
             template.run("stop", "n3", "--kill")
@@ -81,14 +80,14 @@ class GeneratedFile(unittest.TestCase):
             peer, client = f"127.0.0.1:{BASE_PORT + 30}", f"127.0.0.1:{BASE_PORT + 130}"
             moved = template.run("member", "set", "n1", "--peer", peer, "--client", client)
 
-#The file is outdated, which looks the same as an edit that nobody has confirmed.
+            # The file is outdated, which looks the same as an edit that nobody has confirmed.
             for command in (["restart"], ["restart", "--rolling"]):
                 restarted = template.run(*command)
                 raftctl("--endpoint", client, "append", "one")
                 self.assertIn("raftctl member diff", restarted.stderr)
             self.assertIn(f'+ n1: peer = "{peer}"', moved.stderr)
 
-#This is the way for members whose addresses no longer exist.
+            # This is the way for members whose addresses no longer exist.
             template.head += "config_index = 999999999999\n"
             template.run("restart")
             raftctl("--endpoint", template.blocks["n1"]["client"], "append", "two")
@@ -160,7 +159,7 @@ class GeneratedFile(unittest.TestCase):
             template.run("stop", on="n2")
             template.run("start", on="n2")
 
-#The certificate needs an ID that this machine's file and directories lack.
+            # The certificate needs an ID that this machine's file and directories lack.
             template.run("tls", "renew", "n3", "--into", "renewed")
             shutil.copytree(cluster.dir / "renewed", template.homes["n3"] / "n3/tls", dirs_exist_ok=True)
             template.run("wait", "healthy")
