@@ -232,9 +232,9 @@ class Hints(unittest.TestCase):
     def test_hints_leave_arguments_alone_that_contain_flags(self):
         with Cluster(1, gateways=0) as cluster:
             cluster.run("append", "--producer", "job", "one", "two")
-            (cluster.dir / "a --resume").write_text("other\n")
-            done = cluster.run("append", "--file", "a --resume", "--producer", "job", "--resume", check=2)
-            self.assertIn("hint: raftctl append --file 'a --resume' --producer job\n", done.stderr)
+            (cluster.dir / "a --producer job").write_text("other\n")
+            done = cluster.run("append", "--file", "a --producer job", "--producer", "job", "--resume", check=2)
+            self.assertIn("hint: raftctl append --file 'a --producer job' --producer job-2 --resume\n", done.stderr)
             cluster.run("cursor", "set", "a -- b", 1, "--hold")
             cluster.run("retention", "set", "--records", 1, "--yes")
             self.assertIn("cursor delete 'a -- b' --yes", cluster.run("cursor", "delete", "a -- b", check=2).stderr)
