@@ -24,6 +24,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         node_impl.cpp
         peers/fault_injector.cpp
         peers/handshake.cpp
+        peers/old_members.cpp
         peers/peer_codec.cpp
         peers/peers.cpp
         pump.cpp

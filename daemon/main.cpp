@@ -225,6 +225,24 @@ Result<Credentials> load_credentials(const conf::NodeSettings& settings) {
     return Credentials{std::move(keys), std::move(files)};
 }
 
+/// Loads the keys with which this member stops the members of the clusters that a recovery has replaced. Unusable files
+/// cause only a warning, because they must not keep the new cluster from starting.
+io::asio::ReplacedKeys load_replaced_keys(const std::string& tls_dir, ClusterId own_cluster, LogSink& log) {
+    io::asio::ReplacedKeys replaced;
+    std::error_code ec;
+    for (const auto& entry : std::filesystem::directory_iterator(tls_dir + "/" + io::asio::kReplacedTlsDir, ec)) {
+        const std::optional<ClusterId> cluster = parse_uuid(entry.path().filename().string());
+        if (!cluster || *cluster == own_cluster) continue;
+
+        if (auto keys = io::asio::TlsKeys::load_replaced(entry.path(), *cluster))
+            replaced.push_back(std::move(*keys));
+        else
+            LogLine(log, LogLevel::warn, "settings_warning")(
+                "message", "cannot stop the members of a replaced cluster: " + keys.error().message);
+    }
+    return replaced;
+}
+
 /// Forwards events to the node, and handles reloads and service manager notifications.
 class Process final : public io::Handler {
 public:
@@ -425,6 +443,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     auto credentials = load_credentials(settings);
     if (!credentials) return report_failure(log, "start_failed", credentials.error());
     options.tls = credentials->keys;
+    if (options.tls) options.replaced_tls = load_replaced_keys(settings.tls.dir, options.tls->principal().cluster, log);
     options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
     snapshot::LevelDbFactory store = make_store_factory(**data_dir);  // must outlive the loop's workers
     io::asio::Loop loop(options, log);

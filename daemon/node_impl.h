@@ -146,6 +146,7 @@ struct Node::Impl {
     void on(io::Closed& closed);
     void on(io::Writable& ready) { file_server.on_writable(ready.conn); }  // tails resume in serve()
     void on(io::Receiving& receiving);
+    void on(io::Distrusted& caller) { peers.on_distrusted(caller); }
     void on(io::Wakeup&) {}
     void on(io::Stop&);
     void on(io::Reload&) {}  // daemon/main.cpp reads the file and calls reload()

@@ -30,8 +30,8 @@ Result<void> share_files(const std::string& config) {
     const fs::path cluster = cluster_file.parent_path();
     const fs::path tls = settings.tls.dir.empty() ? member / "tls" : fs::path(settings.tls.dir);
     // Protect the secrets first, because until now a parent directory may have been their only protection.
-    for (const fs::path& secret :
-         {fs::path(settings.data_dir), tls / "member.key", cluster / "tls/client.key", cluster / "tls/authority"})
+    for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key", tls / "replaced",
+                                   cluster / "tls/client.key", cluster / "tls/authority"})
         if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
             return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()), errno,
                             "chmod go= " + secret.string());

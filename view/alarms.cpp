@@ -78,7 +78,8 @@ constexpr AlarmInfo kAlarms[] = {
      "has found a member of the cluster that this one replaced in a recovery; that member may have acknowledged "
      "records that this cluster lacks",
      "make sure that all old members are stopped, and keep a copy of their data; then let them join with blank volumes "
-     "or raftctl member add. The alarm ends when a new member has that address, an hour after the last contact, or at "
+     "or raftctl member add. With verified=false, the caller keeps refusing this cluster's certificate, and does not "
+     "stop by itself. The alarm ends when a new member has that address, an hour after the last contact, or at "
      "a restart. To keep the old cluster instead, follow \"Undo a recovery\" in recovery.md",
      nullptr, true},
     {AlarmKind::retention_held, "is keeping deleted records on disk because a checkpoint or an upload needs them",

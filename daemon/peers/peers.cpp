@@ -27,9 +27,7 @@ Peers::Failure failure_of(const io::Closed& closed) {
 constexpr Duration kDialGracePeriod = milliseconds(500);  // then an incoming connection takes priority
 constexpr size_t kUnknownPeersMax = 16;
 constexpr size_t kBulkAcceptedMax = 16;
-// An old member usually stops after one contact, so the alarm must last until an operator has seen it.
-constexpr Duration kOldMemberAlarmTime = seconds(3600);
-constexpr size_t kOldMembersMax = 16, kAddressBytesMax = 300;
+constexpr size_t kAddressBytesMax = 300;
 
 struct BootsJob {
     std::string path;
@@ -41,7 +39,10 @@ struct BootsJob {
 }  // namespace
 
 Peers::Peers(Context& context)
-    : Component(context), random_(context.world.seed ^ 0x7065657273), faults_(context.world.seed ^ 0x6661756c7473) {
+    : Component(context),
+      random_(context.world.seed ^ 0x7065657273),
+      faults_(context.world.seed ^ 0x6661756c7473),
+      old_members_(context) {
     for (const auto& [id, member] : context.members)
         if (id != context.dir.identity.id) peers_.push_back({.id = id, .name = member.name, .address = member.peer});
 }
@@ -104,8 +105,13 @@ void Peers::redial_later(Peer& peer) {
 void Peers::on_opened(const io::Opened& opened) {
     if (opened.accepted) {
         if (context_.stopping) return context_.world.network.close(opened.conn);
+        const bool has_own_ca = opened.principal && opened.principal->hosts.empty();
+        if (has_own_ca && opened.principal->cluster != context_.dir.identity.cluster_id)
+            return refuse_foreign_key(opened);
+
         Conn conn{opened.conn, NodeId{}, true, false, context_.now + kHandshakeTimeout};
         conn.principal = opened.principal;
+        conn.source = opened.peer;
         conns_.emplace(opened.conn, conn);
         return;
     }
@@ -263,8 +269,7 @@ std::vector<std::string> Peers::fault_lines() const {
 
 void Peers::add_alarms(std::vector<std::string>& alarms) const {
     for (std::string& line : fault_lines()) alarms.push_back(std::move(line));
-    for (const auto& [address, ends_at] : old_members_)
-        if (context_.now < ends_at) alarms.push_back(format_alarm(AlarmKind::old_member, "peer=" + address));
+    old_members_.add_alarms(alarms);
 }
 
 Peers::Failure Peers::link_failure(NodeId id) const {
@@ -486,6 +491,8 @@ std::optional<NodeId> Peers::sender_of(io::ConnId id) const {
 
 void Peers::on_validated(Conn& conn, const HelloInfo& remote) {
     Peer& peer = *find(remote.id);
+    // Several members can share a host, so only one that is new shows that an old member has made way.
+    if (peer.incarnation != remote.incarnation) old_members_.forget_host(conn.source);
     peer.feature_level = remote.feature_level;
     peer.incarnation = remote.incarnation;
     if (!peer.is_member) return finish_handshake(conn);  // boots are recorded only for members
@@ -552,7 +559,7 @@ void Peers::finish_handshake(Conn& conn) {
     peer.connected = true;
     peer.backoff.reset();
     peer.last_failure = {};
-    old_members_.erase(peer.address);  // a member of this cluster has taken the old member's place
+    old_members_.forget_address(peer.address);
     link_changes_.push_back({peer.id, true});
     context_.log(LogLevel::info, "peer_connected")("peer", peer.name)("id", raw(peer.id));
 }
@@ -598,7 +605,7 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
     if (!refusal) return drop(conn.id);
     if (proves_replacement(conn, *refusal)) stop_as_replaced(refusal->cluster_id);
     if (Peer* peer = find(conn.peer)) {
-        if (context_.dir.genesis.replaces(refusal->cluster_id)) record_old_member(peer->address);
+        if (context_.dir.genesis.replaces(refusal->cluster_id)) old_members_.on_seen_at(peer->address);
         peer->rejects_us = refusal->rejects_directory();
         if (peer->rejects_us && must_exit(*peer, *refusal))
             fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
@@ -618,18 +625,32 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
 
 // Clusters that a recovery has replaced. With TLS, both sides have accepted each other's certificate by now.
 
-void Peers::refuse_old_member(Conn& conn, const HelloInfo& remote) {
-    const bool has_address = remote.address.size() <= kAddressBytesMax && conf::parse_host_port(remote.address);
-    record_old_member(has_address ? remote.address : "unknown");
-    const std::string message = fmt::format("a recovery has replaced cluster {} with cluster {}",
-                                            to_hex(*remote.cluster_id), to_hex(context_.dir.identity.cluster_id));
-    refuse(conn, {HandshakeError::Code::cluster_replaced, message, "stop all members of the old cluster"}, remote.id);
+HandshakeError Peers::describe_replaced(ClusterId cluster) const {
+    return {HandshakeError::Code::cluster_replaced,
+            fmt::format("a recovery has replaced cluster {} with cluster {}", to_hex(cluster),
+                        to_hex(context_.dir.identity.cluster_id)),
+            "stop all members of the old cluster"};
 }
 
-void Peers::record_old_member(const std::string& address) {
-    std::erase_if(old_members_, [this](const auto& entry) { return entry.second <= context_.now; });
-    if (old_members_.size() < kOldMembersMax || old_members_.contains(address))
-        old_members_[address] = context_.now + kOldMemberAlarmTime;
+void Peers::refuse_old_member(Conn& conn, const HelloInfo& remote) {
+    const bool has_address = remote.address.size() <= kAddressBytesMax && conf::parse_host_port(remote.address);
+    old_members_.on_seen_at(has_address ? remote.address : "unknown");
+    refuse(conn, describe_replaced(*remote.cluster_id), remote.id);
+}
+
+/// Answers a caller with a certificate of another cluster. Its key may have been stolen with a lost machine, so the
+/// connection never enters `conns_`, and no frame from it is handled.
+void Peers::refuse_foreign_key(const io::Opened& opened) {
+    const Principal& caller = *opened.principal;
+    const bool is_old_member = context_.dir.genesis.replaces(caller.cluster);
+    const HandshakeError refusal =
+        is_old_member ? describe_replaced(caller.cluster) : *authenticate(context_, caller.member, caller);
+    if (is_old_member && old_members_.on_call_from(opened.peer))
+        context_.log(LogLevel::warn, "peer_refused")("peer", raw(caller.member))("message", refusal.message)(
+            "hint", refusal.hint);
+
+    send_frame(opened.conn, encode_hello_reject(context_, refusal));
+    context_.world.network.close(opened.conn);
 }
 
 /// Returns true if `refusal` shows that the replacement of this member's cluster runs in the place of one of its peers.
@@ -640,8 +661,12 @@ bool Peers::proves_replacement(const Conn& conn, const HandshakeError& refusal) 
     if (!is_response_to_dial || dialed == context_.members.end()) return false;
     // An outdated DNS record or a forwarded port can lead to a recovered copy that has other addresses.
     if (refusal.address != dialed->second.peer) return false;
-    // A certificate from raftctl names this cluster, so its holder cannot speak for another.
-    return !conn.principal || is_issued_for_member(*conn.principal, dialed->second);
+    if (!conn.principal) return true;
+
+    // With certificates from raftctl, the replacement presents the one that the dialed member had in this cluster.
+    const bool has_old_key =
+        conn.principal->cluster == context_.dir.identity.cluster_id && conn.principal->member == conn.peer;
+    return has_old_key || is_issued_for_member(*conn.principal, dialed->second);
 }
 
 /// Blocks the loop and exits at once, because a graceful shutdown would still commit and acknowledge entries.

@@ -14,6 +14,7 @@
 #include "base/random.h"
 #include "daemon/peers/fault_injector.h"
 #include "daemon/peers/handshake.h"
+#include "daemon/peers/old_members.h"
 #include "daemon/peers/peer_codec.h"
 
 namespace raftd::daemon {
@@ -43,6 +44,8 @@ public:
     void on_opened(const io::Opened& opened);
     /// Removes a closed connection, and schedules a reconnect if it was the link to a member.
     void on_closed(const io::Closed& closed);
+    /// Raises an alarm if the callers that refuse this member's certificate may be members of a replaced cluster.
+    void on_distrusted(const io::Distrusted& caller) { old_members_.on_distrusted(caller); }
     /// A Raft message and the peer that sent it.
     struct Incoming {
         NodeId from;
@@ -162,6 +165,7 @@ private:
         bool bulk = false;
         bool used_advertised = false;          // dialed at the peer's advertised address
         std::optional<Principal> principal{};  // the identity in the remote certificate
+        std::string source{};                  // the address from which an accepted connection came
     };
     struct Peer {
         NodeId id;
@@ -194,7 +198,8 @@ private:
     bool is_dial_promising(io::ConnId dialed) const;
     bool must_exit(const Peer& peer, const HandshakeError& refusal) const;
     void refuse_old_member(Conn& conn, const HelloInfo& remote);
-    void record_old_member(const std::string& address);
+    void refuse_foreign_key(const io::Opened& opened);
+    HandshakeError describe_replaced(ClusterId cluster) const;
     bool proves_replacement(const Conn& conn, const HandshakeError& refusal) const;
     [[noreturn]] void stop_as_replaced(ClusterId successor);
     void on_hello(Conn& conn, const io::Frame& frame);
@@ -219,8 +224,7 @@ private:
     FaultInjector faults_;
     std::vector<io::Frame> delayed_;
     std::set<NodeId> committed_members_;
-    /// The peer addresses at which members of a replaced cluster have run, and when the alarm about each one ends.
-    std::map<std::string, Instant> old_members_;
+    OldMembers old_members_;
     uint64_t boots_version_ = 0, boots_on_disk_ = 0;
     bool boots_in_flight_ = false;
 };

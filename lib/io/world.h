@@ -61,6 +61,14 @@ struct Writable {
 struct Receiving {
     ConnId conn;
 };
+/// Reports that a caller on the peer listener has refused this member's certificate. The connection was never opened,
+/// and nothing about the caller is verified.
+struct Distrusted {
+    ConnId conn;
+    std::string peer;
+    /// The cluster that the caller asked for. Empty if it named none, like a member of version 0.4.0.
+    std::optional<ClusterId> cluster{};
+};
 /// Reports that the time requested with Clock::wake_at() has been reached.
 struct Wakeup {};
 /// Requests a shutdown. The first Stop asks for a graceful shutdown, and the second for an immediate one.
@@ -71,7 +79,7 @@ struct Reload {};
 /// One input to a Handler, with the time of its delivery.
 struct Event {
     Instant now;
-    std::variant<Frame, Completed, Opened, Closed, Writable, Receiving, Wakeup, Stop, Reload> payload;
+    std::variant<Frame, Completed, Opened, Closed, Writable, Receiving, Distrusted, Wakeup, Stop, Reload> payload;
 };
 
 /// Receives a node's events. In each turn, the loop calls handle() for the ready events (disk completions

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "io/asio/tls.h"
 #include "io/world.h"
 
 namespace boost::asio {
@@ -16,7 +17,6 @@ class io_context;
 namespace raftd::io::asio {
 
 class Directory;
-class TlsKeys;
 
 /// The default limit on what the kernel holds for all clients of one server to read. It fills 1 GB/s at a round trip
 /// of 50 ms.
@@ -46,6 +46,7 @@ struct LoopOptions {
     Duration peer_user_timeout = seconds(5);  // detects half-open peer links (TCP_USER_TIMEOUT)
     uint64_t queued_bytes_max = 256u << 20;   // a connection that queues more is dropped
     std::shared_ptr<const TlsKeys> tls = {};  // null disables TLS; Unix sockets never use it
+    ReplacedKeys replaced_tls = {};           // for callers on the peer listener that ask for a replaced cluster
     Slice tls_mismatch_frame = {};            // sent unencrypted before closing if only one peer uses TLS
     bool trims_heap = false;                  // return memory to the system after a peak
     bool signals = false;                     // SIGTERM, SIGINT and SIGHUP become events

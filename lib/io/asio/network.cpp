@@ -162,9 +162,9 @@ void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
         ConnId id = std::visit([](const auto& event_data) { return event_data.conn; }, notice);
         Connection* conn = find(id);
         bool closing = std::holds_alternative<Closed>(notice);
-        if (conn == nullptr || conn->state == Connection::State::draining ||
-            conn->state == Connection::State::half_closed)
-            continue;  // the node has closed the connection
+        const bool has_ended = conn == nullptr || conn->state == Connection::State::draining ||
+                               conn->state == Connection::State::half_closed;
+        if (has_ended && !std::holds_alternative<Distrusted>(notice)) continue;  // the node has closed the connection
         const bool needs_open = std::holds_alternative<Writable>(notice) || std::holds_alternative<Receiving>(notice);
         if (needs_open && conn->state != Connection::State::open) continue;
         if (closing) destroy(*conn);

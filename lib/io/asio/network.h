@@ -83,7 +83,7 @@ private:
         Instant next_line_at = kDistantPast;
         uint64_t suppressed = 0;  // since the last line
     };
-    using Notice = std::variant<Opened, Closed, Writable, Receiving>;
+    using Notice = std::variant<Opened, Closed, Writable, Receiving, Distrusted>;
 
     static Instant now();
     Connection* find(ConnId conn);

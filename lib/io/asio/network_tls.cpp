@@ -32,9 +32,10 @@ CloseReason reason_of(TlsSession::Failure failure) {
 void RealNetwork::start_handshake(Connection& conn) {
     using Role = TlsSession::Role;
     const bool client = conn.kind == ConnClass::client || conn.kind == ConnClass::admin;
-    Role role = Role::connects;
+    Role role = client ? Role::connects : Role::connects_as_member;
     if (conn.accepted) role = client ? Role::accepts_clients : Role::accepts_members;
     conn.tls = std::make_unique<TlsSession>(tls_, role, conn.host);
+    if (role == Role::accepts_members) conn.tls->offer_replaced_keys(options_.replaced_tls);
     conn.state = Connection::State::handshaking;
     if (conn.accepted) conn.tls->pause_at_costly_hello();
     if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // outgoing ones use the connect timeout
@@ -116,6 +117,11 @@ void RealNetwork::fail_handshake(Connection& conn) {
         flush_connection(conn);
         return disconnect(conn, reason_of(conn.tls->failure()));
     }
+
+    const bool is_peer = conn.kind == ConnClass::peer_control || conn.kind == ConnClass::peer_bulk;
+    if (is_peer && conn.tls->failure() == TlsSession::Failure::certificate_rejected)
+        notices_.push_back(Distrusted{conn.id, conn.address, conn.tls->requested_cluster()});
+
     if (conn.tls->failure() == TlsSession::Failure::no_tls && !options_.tls_mismatch_frame.empty()) {
         conn.tls.reset();
         conn.queue.push(options_.tls_mismatch_frame);

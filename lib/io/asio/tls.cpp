@@ -199,10 +199,11 @@ TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::stri
     impl_ = std::make_unique<Impl>();
     Impl& impl = *impl_;
     impl.keys = std::move(keys);
-    const auto& key_data = *impl.keys->impl_;
+    const auto& key_data = impl.keys->impl();
     impl.peer.cluster = key_data.principal.cluster;
     impl.peer.access = key_data.access ? &*key_data.access : nullptr;
-    if (role == Role::connects) impl.peer.host = std::move(host);
+    const bool connects = role == Role::connects || role == Role::connects_as_member;
+    if (connects) impl.peer.host = std::move(host);
     const bool is_client_port = role == Role::accepts_clients || role == Role::accepts_http_clients;
     impl.peer.is_member = !is_client_port;
     SSL_CTX* context = is_client_port ? key_data.clients.get() : key_data.members.get();
@@ -212,7 +213,9 @@ TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::stri
     if (role == Role::accepts_http_clients)  // a certificate is optional, but must be valid
         SSL_set_verify(impl.ssl.get(), SSL_VERIFY_PEER, SSL_get_verify_callback(impl.ssl.get()));
     SSL_set_bio(impl.ssl.get(), make_bio(impl.in), make_bio(impl.out));
-    if (role == Role::connects) {
+
+    if (role == Role::connects_as_member && !key_data.access) name_cluster(impl.ssl.get(), key_data.principal.cluster);
+    if (connects) {
         SSL_set_connect_state(impl.ssl.get());
         impl.continue_handshake();
     } else {
@@ -232,6 +235,8 @@ void TlsSession::set_certificate(const ServerCertificate& certificate) {
 }
 
 void TlsSession::set_revocation_check(RevocationCheck is_revoked) { impl_->peer.is_revoked = std::move(is_revoked); }
+
+void TlsSession::offer_replaced_keys(const ReplacedKeys& keys) { impl_->peer.replaced_keys = &keys; }
 
 void TlsSession::feed(ByteView ciphertext) {
     if (ciphertext.empty()) return;
@@ -323,10 +328,11 @@ void TlsSession::release_empty_buffers() {
 }
 bool TlsSession::is_established() const { return impl_->is_established; }
 bool TlsSession::is_trusted_by(const TlsKeys& keys) const {
-    if (keys.has_same_trust(*impl_->keys)) return !is_peer_expired();  // the handshake has checked the rest
+    // The handshake has checked the rest. The keys of a replaced cluster never change.
+    if (impl_->peer.uses_replaced_keys || keys.has_same_trust(*impl_->keys)) return !is_peer_expired();
     X509* certificate = impl_->is_established ? SSL_get0_peer_certificate(impl_->ssl.get()) : nullptr;
     if (certificate == nullptr) return true;
-    const auto& key_data = *keys.impl_;
+    const auto& key_data = keys.impl();
     SSL_CTX* context = impl_->peer.is_member ? key_data.members.get() : key_data.clients.get();
     const ChainCheck chain = make_chain_check(context, certificate, SSL_get_peer_cert_chain(impl_->ssl.get()));
     if (X509_verify_cert(chain.get()) != 1) return false;
@@ -337,6 +343,7 @@ bool TlsSession::is_trusted_by(const TlsKeys& keys) const {
 bool TlsSession::is_peer_expired() const { return ::time(nullptr) >= impl_->peer.validity.expiry_s; }
 const Validity& TlsSession::peer_validity() const { return impl_->peer.validity; }
 const Principal& TlsSession::peer() const { return impl_->peer.principal; }
+std::optional<ClusterId> TlsSession::requested_cluster() const { return impl_->peer.requested_cluster; }
 TlsSession::Failure TlsSession::failure() const { return impl_->failure; }
 const std::string& TlsSession::failure_message() const { return impl_->failure_message; }
 Reason TlsSession::expiry_reason() const { return impl_->expiry; }

@@ -6,6 +6,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "base/access_list.h"
@@ -37,6 +38,9 @@ struct TlsFiles {
 bool has_external_certificate(const std::string& dir);
 /// Returns the paths of a member's files in `dir`: member.pem, member.key, members-ca.pem and clients-ca.pem.
 TlsFiles member_tls_files(const std::string& dir);
+/// The subdirectory of a member's files in which a recovery stores its former member.pem, member.key and
+/// members-ca.pem. They are in one directory for each replaced cluster, which is named after the cluster's ID.
+inline constexpr const char* kReplacedTlsDir = "replaced";
 /// Returns the paths of a client's files in `dir`: client.pem, client.key and members-ca.pem.
 TlsFiles client_tls_files(const std::string& dir);
 /// Returns the paths of a gateway's files in `dir`: gate.pem, gate.key, members-ca.pem and clients-ca.pem.
@@ -67,6 +71,9 @@ public:
     /// another CA, and must otherwise be empty.
     static Result<std::shared_ptr<const TlsKeys>> load_member(const std::string& dir, const AccessList& access,
                                                               bool checks_expiry);
+    /// Loads a member's files from `dir`, without the clients' CA, and whether or not they have expired. Also fails
+    /// with bad_input if they are not those of a member of `cluster`.
+    static Result<std::shared_ptr<const TlsKeys>> load_replaced(const std::string& dir, ClusterId cluster);
     ~TlsKeys();
     /// Returns the identity in the certificate. With another CA, only the members know its permissions, so the result
     /// has all of them.
@@ -82,12 +89,17 @@ public:
     /// Returns true if `other` accepts the same peers with the same permissions.
     bool has_same_trust(const TlsKeys& other) const;
 
-private:
-    friend class TlsSession;
     struct Impl;
+    /// Returns OpenSSL's objects, which only the files that include tls_keys.h can use.
+    const Impl& impl() const { return *impl_; }
+
+private:
     explicit TlsKeys(std::unique_ptr<Impl> impl);
     std::unique_ptr<Impl> impl_;
 };
+
+/// The keys that a member had in the clusters that its own cluster has replaced.
+using ReplacedKeys = std::vector<std::shared_ptr<const TlsKeys>>;
 
 /// A certificate chain from any certificate authority, with its private key, that a server presents to
 /// clients.
@@ -118,12 +130,13 @@ Result<void> measure_tls_memory();
 class TlsSession {
 public:
     enum class Role : uint8_t {
-        connects,  // connects to a member
+        connects,            // connects to a member
+        connects_as_member,  // also names its cluster in the hello, if its certificate has one
         accepts_members,
         accepts_clients,
         accepts_http_clients,  // a certificate is optional; without one, peer() has no name
     };
-    /// With Role::connects, a certificate from another CA must be valid for `host`.
+    /// If the session connects, a certificate from another CA must be valid for `host`.
     TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::string host = {});
     ~TlsSession();
     TlsSession(const TlsSession&) = delete;
@@ -133,6 +146,9 @@ public:
     void set_certificate(const ServerCertificate& certificate);
     /// Fails the handshake with the alert certificate_revoked if `is_revoked` returns true. Call this before feed().
     void set_revocation_check(RevocationCheck is_revoked);
+    /// Uses one of `keys` instead of the session's own if the caller asks for its cluster. The caller must then be a
+    /// member of that cluster, and peer() says so. `keys` must outlive the handshake. Call this before feed().
+    void offer_replaced_keys(const ReplacedKeys& keys);
     /// Adds bytes that were received from the network.
     void feed(ByteView ciphertext);
     /// Makes feed() stop before a key exchange that takes ten times as long as the usual ones. Call this before feed().
@@ -168,6 +184,8 @@ public:
     /// Returns the validity of the peer's certificate chain. Requires is_established().
     const Validity& peer_validity() const;
     const Principal& peer() const;
+    /// Returns the cluster that the caller named in its hello, if any. Anybody can name any cluster.
+    std::optional<ClusterId> requested_cluster() const;
 
     enum class Failure : uint8_t {
         none,

@@ -12,6 +12,7 @@
 #include <cstdio>
 #include <cstring>
 #include <span>
+#include <utility>
 
 #include "base/check.h"
 #include "base/uuid.h"
@@ -206,9 +207,39 @@ bool has_only_fast_shares(std::span<const unsigned char> shares) {
     return has_fast_share;
 }
 
-/// Implements TlsSession::pause_at_costly_hello().
+/// Returns the cluster that name_cluster() has put into the ClientHello that `ssl` is processing.
+std::optional<ClusterId> read_cluster_name(SSL* ssl) {
+    constexpr size_t kHeaderBytes = 5;  // the length of the list, and the type and the length of its only name
+    const unsigned char* extension = nullptr;
+    size_t bytes = 0;
+    SSL_client_hello_get0_ext(ssl, TLSEXT_TYPE_server_name, &extension, &bytes);
+    if (bytes < kHeaderBytes) return std::nullopt;
+    return parse_uuid({reinterpret_cast<const char*>(extension) + kHeaderBytes, bytes - kHeaderBytes});
+}
+
+/// Implements TlsSession::offer_replaced_keys().
+void choose_keys(SSL* ssl, TlsPeer& peer) {
+    // A caller that is asked for a second hello could name another cluster in it.
+    const ReplacedKeys* offered = std::exchange(peer.replaced_keys, nullptr);
+    if (offered == nullptr) return;
+
+    peer.requested_cluster = read_cluster_name(ssl);
+    for (const auto& keys : *offered) {
+        if (keys->principal().cluster != peer.requested_cluster) continue;
+
+        // The key of the old CA may be on a stolen machine, and can sign for any cluster. The CA and the expected
+        // cluster must therefore change together.
+        CHECK(SSL_set_SSL_CTX(ssl, keys->impl().members.get()) != nullptr);
+        peer.cluster = keys->principal().cluster;
+        peer.access = nullptr;
+        peer.uses_replaced_keys = true;
+    }
+}
+
+/// Chooses the keys, and implements TlsSession::pause_at_costly_hello().
 int client_hello_callback(SSL* ssl, int* /*alert*/, void* /*argument*/) {
     auto& peer = *static_cast<TlsPeer*>(SSL_get_app_data(ssl));
+    choose_keys(ssl, peer);
     if (!peer.pauses_at_costly_hello) return SSL_CLIENT_HELLO_SUCCESS;
     peer.pauses_at_costly_hello = false;
 
@@ -353,6 +384,11 @@ uint64_t key_id_of(const X509* certificate) {
     uint64_t id = 0;
     for (size_t i = 0; i < sizeof id; ++i) id = id << 8 | digest[i];
     return id | kKeyIdFlag;
+}
+
+void name_cluster(SSL* ssl, ClusterId cluster) {
+    std::string name = to_hex(cluster);
+    CHECK_EQ(SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()), 1);
 }
 
 std::string identify_peer(X509* certificate, TlsPeer& peer) {
@@ -504,6 +540,14 @@ Result<std::shared_ptr<const TlsKeys>> TlsKeys::load_member(const std::string& d
     TRY(keys, load(files));
     TRY_VOID(keys->check_trusted(checks_expiry));
     return keys;
+}
+
+Result<std::shared_ptr<const TlsKeys>> TlsKeys::load_replaced(const std::string& dir, ClusterId cluster) {
+    TlsFiles files = member_tls_files(dir);
+    files.clients_ca.clear();
+    TRY(keys, load(files));
+    if (keys->principal().cluster == cluster && keys->principal().member != NodeId{}) return keys;
+    return error(Errc::bad_input, files.certificate + " is not the certificate of a member of " + to_hex(cluster));
 }
 
 }  // namespace raftd::io::asio

@@ -31,6 +31,10 @@ struct TlsPeer {
     std::string rejection;                // why verification failed
     bool is_expired = false;              // verification failed because a certificate has expired
     bool pauses_at_costly_hello = false;  // see TlsSession::is_paused()
+
+    const ReplacedKeys* replaced_keys = nullptr;  // offered to the caller's first hello
+    std::optional<ClusterId> requested_cluster;   // named in that hello
+    bool uses_replaced_keys = false;              // `cluster` and the trusted CA are those of a replaced cluster
 };
 
 struct ServerCertificate::Impl {
@@ -45,6 +49,9 @@ struct TlsKeys::Impl {
     std::optional<AccessList> access;
     std::string ca_digests;  // identifies the trusted CAs
 };
+
+/// Makes the hello of `ssl` ask for `cluster`, in the extension for a server name (RFC 6066, section 3).
+void name_cluster(SSL* ssl, ClusterId cluster);
 
 /// Sets `peer.principal` to the identity in `certificate`, whose chain is already verified. Returns an empty string if
 /// the identity is as expected, and otherwise the reason for rejecting it.

@@ -6,6 +6,7 @@
 
 #include <fstream>
 
+#include "io/asio/tls_keys.h"
 #include "tests/unit/io/certificates.h"
 #include "tests/unit/io/test_world.h"
 
@@ -39,16 +40,19 @@ struct Tls : ::testing::Test {
     }
 };
 
-LoopOptions options_with_tls(std::shared_ptr<const TlsKeys> keys) {
+LoopOptions options_with_tls(std::shared_ptr<const TlsKeys> keys, ReplacedKeys replaced = {}) {
     LoopOptions options = patient_options();
+    options.replaced_tls = std::move(replaced);
     options.tls = std::move(keys);
     options.tls_mismatch_frame = Slice::copy_of(as_bytes(std::string_view("not TLS")));
     return options;
 }
 
 struct TlsPair {
-    TlsPair(std::shared_ptr<const TlsKeys> server_keys, std::shared_ptr<const TlsKeys> dialer_keys, ConnClass kind)
-        : server(options_with_tls(std::move(server_keys))), client(options_with_tls(std::move(dialer_keys))) {
+    TlsPair(std::shared_ptr<const TlsKeys> server_keys, std::shared_ptr<const TlsKeys> dialer_keys, ConnClass kind,
+            ReplacedKeys replaced = {})
+        : server(options_with_tls(std::move(server_keys), std::move(replaced))),
+          client(options_with_tls(std::move(dialer_keys))) {
         EXPECT_EQ(server.world.network.listen(kind, "127.0.0.1:0"), 0);
         to_server = client.world.network.connect(kind, server.loop.listen_addresses().at(0));
         send_frame(client, to_server, 1, "hello");  // sending before the connection is open is allowed
@@ -66,6 +70,68 @@ TEST_F(Tls, BothEndsReportPeerPrincipal) {
     TlsPair reader(member_keys(kMember1Uri), client_keys(), ConnClass::client);
     ASSERT_TRUE(reader.run([&] { return !reader.server.frames.empty(); }));
     EXPECT_EQ(reader.server.opened.at(0).principal, parse_principal(kClientUri));
+}
+
+/// Member 1 of kCluster has replaced member 1 of kOtherCluster, whose CA may have been stolen.
+struct ReplacedTls : Tls {
+    TestCertificate old_ca{{.uri = {}, .is_ca = true}};
+    std::shared_ptr<const TlsKeys> current = member_keys(kMember1Uri);
+    ReplacedKeys replaced{old_keys({kOtherCluster, NodeId{1}})};
+
+    std::shared_ptr<const TlsKeys> old_keys(const Principal& principal) {
+        TestCertificate({.uri = uri_of(principal)}, &old_ca).write(dir / "old.pem", dir / "old.key");
+        old_ca.write(dir / "old-ca.pem");
+        return *TlsKeys::load({dir / "old.pem", dir / "old.key", dir / "old-ca.pem", {}});
+    }
+
+    /// Dials member 1 with the certificate of `principal` from `issuer`, asks for `cluster`, and verifies nothing.
+    /// Returns the identity that member 1 accepts.
+    std::optional<Principal> dial(const Principal& principal, const TestCertificate& issuer,
+                                  std::optional<ClusterId> cluster) {
+        TestCertificate({.uri = uri_of(principal)}, &issuer).write(dir / "caller.pem", dir / "caller.key");
+        const SslContext context(SSL_CTX_new(TLS_client_method()));
+        SSL_CTX_use_certificate_chain_file(context.get(), (dir / "caller.pem").c_str());
+        SSL_CTX_use_PrivateKey_file(context.get(), (dir / "caller.key").c_str(), SSL_FILETYPE_PEM);
+        const SslPointer caller(SSL_new(context.get()));
+        SSL_set_bio(caller.get(), BIO_new(BIO_s_mem()), BIO_new(BIO_s_mem()));
+        if (cluster) name_cluster(caller.get(), *cluster);
+
+        TlsSession member(current, TlsSession::Role::accepts_members);
+        member.offer_replaced_keys(replaced);
+        for (int flight = 0; flight < 2; ++flight) {
+            SSL_connect(caller.get());
+            std::array<std::byte, 8192> sent;
+            const int bytes = BIO_read(SSL_get_wbio(caller.get()), sent.data(), sent.size());
+            member.feed(ByteView(sent).first(static_cast<size_t>(std::max(bytes, 0))));
+            const ByteView response = member.pending_output();
+            BIO_write(SSL_get_rbio(caller.get()), response.data(), static_cast<int>(response.size()));
+            member.consume_output(response.size());
+        }
+        return member.is_established() ? std::optional(member.peer()) : std::nullopt;
+    }
+};
+
+TEST_F(ReplacedTls, AnOldMemberReachesTheOldKeyOnlyOnThePeerPort) {
+    const Principal old_member{kOtherCluster, NodeId{2}};
+    TlsPair peers(current, old_keys(old_member), ConnClass::peer_control, replaced);
+    ASSERT_TRUE(peers.run([&] { return !peers.server.opened.empty(); }));
+    EXPECT_EQ(peers.server.opened.at(0).principal, old_member);
+    EXPECT_EQ(peers.client.opened.at(0).principal, (Principal{kOtherCluster, NodeId{1}}));
+
+    TlsPair client(current, old_keys(old_member), ConnClass::client, replaced);
+    ASSERT_TRUE(client.run([&] { return !client.client.closed.empty(); }));
+    EXPECT_TRUE(client.server.opened.empty());
+}
+
+TEST_F(ReplacedTls, EachCaVouchesOnlyForItsOwnCluster) {
+    const Principal new_member{kCluster, NodeId{2}}, old_member{kOtherCluster, NodeId{2}};
+    for (const std::optional<ClusterId> cluster : {std::optional(kCluster), std::optional(kOtherCluster), {}}) {
+        const bool asks_for_old = cluster == kOtherCluster;
+        EXPECT_EQ(dial(new_member, members_ca, cluster).has_value(), !asks_for_old);
+        EXPECT_EQ(dial(old_member, old_ca, cluster).has_value(), asks_for_old);
+        EXPECT_FALSE(dial(new_member, old_ca, cluster));
+        EXPECT_FALSE(dial(old_member, members_ca, cluster));
+    }
 }
 
 TEST_F(Tls, CarriesFramesBothWaysInOrder) {

@@ -158,12 +158,67 @@ TEST_F(ReplacedCluster, StopsOnlyForTheDialedAddressAndHost) {
     const pb::HelloReject reject = replacement_at("n2:7001");
     answer_dial(replacement_at("copy:7001"));
     answer_dial(reject, Principal{.cluster = {}, .hosts = {"copy"}});
-    answer_dial(reject, Principal{.cluster = harness.genesis.cluster_id, .member = NodeId{2}});
+    answer_dial(reject, Principal{.cluster = harness.genesis.cluster_id, .member = NodeId{3}});
+    answer_dial(reject, Principal{.cluster = {0, 7}, .member = NodeId{2}});
     ASSERT_FALSE(harness.exit_status());
     answer_dial(reject, Principal{.cluster = {}, .hosts = {"n2"}});
     ASSERT_TRUE(harness.exit_status());
     EXPECT_EQ(harness.exit_status()->code, ExitCode::directory_in_use);
     EXPECT_FALSE(harness.storage.durable_bytes("/data/replaced").empty());
+}
+
+TEST_F(ReplacedCluster, StopsForTheOldKeyOfTheDialedMember) {
+    answer_dial(replacement_at("n2:7001"), Principal{.cluster = harness.genesis.cluster_id, .member = NodeId{2}});
+    ASSERT_TRUE(harness.exit_status());
+    EXPECT_EQ(harness.exit_status()->code, ExitCode::directory_in_use);
+}
+
+/// n1 leads a cluster that has replaced kOldCluster.
+struct RecoveredCluster : PlainPeers {
+    static constexpr ClusterId kOldCluster{0, 7};
+
+    RecoveredCluster() { harness.genesis.replaced_clusters = {kOldCluster}; }
+
+    std::string alarms() {
+        pb::Request request;
+        request.mutable_status();
+        return fmt::format("{}", fmt::join(harness.rpc(request).status().alarms(), "; "));
+    }
+    void distrust(int times, std::optional<ClusterId> cluster) {
+        for (int i = 0; i < times; ++i) harness.inject_event(io::Distrusted{{}, "10.0.0.2:40000", cluster});
+    }
+};
+
+// The key may have been stolen with a lost machine, and the Hello can claim anything.
+TEST_F(RecoveredCluster, AnOldKeyGetsOnlyTheNewsOfTheReplacement) {
+    NodeHarness::FakePeer old = make_peer2();
+    old.principal = Principal{.cluster = kOldCluster, .member = NodeId{2}};
+    harness.connect(old);
+    harness.deliver(old.conn, message_frame(proto::FrameType::join_request, 0, pb::JoinRequest()), true);
+    harness.run_for(milliseconds(5));
+
+    ASSERT_EQ(harness.unhandled.size(), 1u);
+    const pb::HelloReject reject = parse_reject(harness.unhandled.front().payload().view());
+    EXPECT_EQ(reject.code(), pb::HelloReject::CLUSTER_REPLACED);
+    EXPECT_EQ(reject.peer(), "n1:7001");
+    EXPECT_EQ(alarms(), "old_member peer=played");
+    expect_cluster_unaffected();
+
+    // Another member on the same host that merely reconnects has not taken the old member's place.
+    harness.disconnect(harness.peer(3));
+    harness.connect(harness.peer(3));
+    EXPECT_EQ(alarms(), "old_member peer=played");
+}
+
+TEST_F(RecoveredCluster, OnlyRepeatedDistrustByAPossibleOldMemberRaisesTheAlarm) {
+    distrust(10, harness.genesis.cluster_id);
+    distrust(4, std::nullopt);
+    harness.run_for(seconds(21));
+    distrust(4, kOldCluster);
+    EXPECT_EQ(alarms(), "");
+
+    distrust(1, std::nullopt);
+    EXPECT_EQ(alarms(), "old_member peer=10.0.0.2 verified=false");
 }
 
 // Otherwise two old members could elect a leader before either has dialed a survivor with a higher ID.
