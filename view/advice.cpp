@@ -7,6 +7,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
+#include "view/backup.h"
 
 namespace raftd::view {
 namespace {
@@ -57,16 +58,38 @@ std::string describe_newer_logs(const ClusterView& view, const MemberView& survi
 }
 
 constexpr const char* kNoSurvivorHint =
-    "no responding member has a complete log, so compare the others with raftctl recover --force-new-cluster DATA_DIR "
-    "--dry-run, or restore a backup";
+    "no responding member has a complete log, so compare the others and your backup with raftctl recover "
+    "--force-new-cluster SOURCE --dry-run";
+
+// Members know only of a continuous backup, and only if its saver has reached them since they started.
+constexpr const char* kCompareBackupText =
+    "If you have a backup, compare the output of raftctl recover --force-new-cluster BACKUP --dry-run with term {} and "
+    "last entry {}, and use the backup if it is more recent. ";
+
+/// Returns a sentence that compares `survivor` with the backup. `newer` is the result of find_newer_backup().
+std::string compare_with_backup(const MemberView& survivor, const pb::BackupPoint* newer) {
+    const auto [term, index] = log_position(survivor);
+    if (newer == nullptr) return fmt::format(kCompareBackupText, term, index);
+    return fmt::format(
+        "The continuous backup reaches entry {} (LSN {}), and has acknowledged entries that {} lacks (term {}, last "
+        "entry {}). ",
+        newer->index(), newer->lsn(), survivor.name, term, index);
+}
 
 /// Continues a hint with the setting that recovers a cluster of containers.
 std::string recommend_container_recovery(const ClusterView& view, const std::string& hint) {
     const MemberView* survivor = choose_survivor(view);
     if (survivor == nullptr) return fmt::format("{}; {}", hint, kNoSurvivorHint);
+
+    const pb::BackupPoint* newer = find_newer_backup(view, log_position(*survivor));
+    const std::string comparison =
+        describe_newer_logs(view, *survivor, find_blank_members(view)) + compare_with_backup(*survivor, newer);
+    if (newer != nullptr)
+        return fmt::format("{}. {}To recover, pin a new cluster ID and restore the backup, as containers.md describes",
+                           hint, comparison);
     return fmt::format(
         "{}. {}To recover, pin a new cluster ID as containers.md describes, and restart with RAFTD_RECOVER={}:{}", hint,
-        describe_newer_logs(view, *survivor, find_blank_members(view)), survivor->name, to_hex(*view.id));
+        comparison, survivor->name, to_hex(*view.id));
 }
 
 }  // namespace
@@ -105,11 +128,17 @@ std::string recovery_hint(const ClusterView& view, const std::map<std::string, L
                                        remote_names);
     const MemberView* survivor = choose_survivor(view);
     if (survivor == nullptr) return fmt::format("{}; {}", hint, kNoSurvivorHint);
+
     const auto process = processes.find(survivor->name);
     const bool is_local = process != processes.end();
-    return fmt::format("{}. {}To recover from {}, run{}: raftctl stop && raftctl recover --force-new-cluster {}", hint,
-                       describe_newer_logs(view, *survivor, lost), survivor->name, is_local ? "" : " on its machine",
-                       is_local ? process->second.data_dir : survivor->name);
+    const pb::BackupPoint* newer = find_newer_backup(view, log_position(*survivor));
+    std::string source = is_local ? process->second.data_dir : survivor->name;
+    if (newer != nullptr) source = "s3://BUCKET/PREFIX";
+
+    return fmt::format("{}. {}{}To recover from {}, run{}: raftctl stop && raftctl recover --force-new-cluster {}",
+                       hint, describe_newer_logs(view, *survivor, lost), compare_with_backup(*survivor, newer),
+                       newer != nullptr ? "the backup" : survivor->name,
+                       is_local ? "" : " on the machine of " + survivor->name, source);
 }
 
 Finding with_restart_hint(Finding finding, std::vector<std::string> members) {

@@ -56,6 +56,20 @@ std::optional<BackupProgress> find_backup_progress(const ClusterView& view) {
     return best;
 }
 
+const pb::BackupPoint* find_newer_backup(const ClusterView& view, std::pair<uint64_t, uint64_t> log_end) {
+    const pb::BackupPoint* furthest = nullptr;
+    for (const MemberView& member : view.members) {
+        if (!member.status || !member.status->backup().has_end()) continue;
+        const pb::BackupPoint& point = member.status->backup().end();
+        if (furthest == nullptr || point.index() > furthest->index()) furthest = &point;
+    }
+    if (furthest == nullptr) return nullptr;
+
+    // A backup has only committed entries, so a higher index suffices if a saver of version 0.4.0 has omitted the term.
+    const auto [term, index] = log_end;
+    return furthest->term() > term || furthest->index() > index ? furthest : nullptr;
+}
+
 std::string format_backup_progress(const BackupProgress& progress) {
     if (!progress.lsn) return "FAILING, with no confirmed point to restore: " + progress.problem;
     const std::string point =

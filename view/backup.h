@@ -25,6 +25,9 @@ struct BackupProgress {
 
 /// Returns the progress of the backup, or std::nullopt if no responding member has received a report.
 std::optional<BackupProgress> find_backup_progress(const ClusterView& view);
+/// Returns the furthest point of a backup that any member has heard of, if a log that ends with the term and index in
+/// `log_end` lacks that point. Otherwise returns null.
+const pb::BackupPoint* find_newer_backup(const ClusterView& view, std::pair<uint64_t, uint64_t> log_end);
 /// Returns a description such as "restorable up to LSN 120, lag 3 s, checked 20 s ago".
 std::string format_backup_progress(const BackupProgress& progress);
 

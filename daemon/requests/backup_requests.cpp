@@ -102,14 +102,15 @@ void BackupRequests::on_report(const pb::EndBackup& report) {
     if (savers_.size() == kSaversMax) savers_.pop_front();
     savers_.push_back({report.saver(), context_.now, sanitize_problem(report.problem()),
                        sanitize_problem(report.hint()), report.hold()});
+    if (report.followed().index() > furthest_point_.index()) furthest_point_ = report.followed();
     if (!report.has_followed() || report.evidence_age_ms() >= count_millis(kReportLifetime)) return;
     const pb::BackupPoint& point = report.followed();
     // A saver that reads from a follower does not know whether it has all entries, but the leader does.
     const bool is_caught_up = has_current_commit() && point.index() >= raw(context_.committed.index);
     const uint64_t complete_until_ms = is_caught_up ? now_ms : std::min(point.time_ms(), now_ms);
-    // The limits keep a wrong report from hiding the lag.
-    savers_.back().followed = {std::min(point.index(), raw(replica_.core().last())), complete_until_ms,
-                               std::min(point.lsn(), raw(replica_.buffer().end().lsn_next) - 1),
+    // The limit on the index keeps a wrong report from hiding the lag. The LSN has none, because the backup can be
+    // ahead of this member.
+    savers_.back().followed = {std::min(point.index(), raw(replica_.core().last())), complete_until_ms, point.lsn(),
                                context_.now - milliseconds(static_cast<int64_t>(report.evidence_age_ms()))};
 }
 
@@ -134,6 +135,8 @@ void BackupRequests::fill_status(pb::Status& status) const {
     if (savers_.empty()) return;
     pb::Status::ContinuousBackup& backup = *status.mutable_backup();
     backup.set_is_silent(!is_recent(savers_.back().reported_at));
+    if (furthest_point_.index() != 0) *backup.mutable_end() = furthest_point_;
+
     const Saver* best = nullptr;
     for (const Saver& saver : savers_) {
         if (!saver.problem.empty() && is_recent(saver.reported_at)) {

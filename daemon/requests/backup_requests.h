@@ -148,7 +148,8 @@ private:
     std::map<uint64_t, Backup> backups_;
     std::map<uint64_t, EntryRead> entry_reads_;
     uint64_t last_id_ = 0;
-    std::deque<Saver> savers_;  // ordered by Saver::reported_at
+    std::deque<Saver> savers_;        // ordered by Saver::reported_at
+    pb::BackupPoint furthest_point_;  // outlasts its saver, which may be lost together with the majority
     Instant gap_alarm_until_{};
     uint64_t last_stored_ms_ = 0;
 };

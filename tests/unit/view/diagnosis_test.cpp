@@ -450,6 +450,30 @@ MemberResponse survivor_status(uint64_t id, EntryId last, const std::vector<std:
     return response;
 }
 
+TEST(Diagnosis, RecommendsTheBackupIfItIsMoreRecentThanTheSurvivor) {
+    const struct {
+        uint64_t term, index;  // the end of the backup; the survivor ends with term 3 and index 9
+        const char* source;
+    } cases[] = {
+        {3, 10, "s3://BUCKET/PREFIX"},
+        {4, 8, "s3://BUCKET/PREFIX"},
+        {0, 10, "s3://BUCKET/PREFIX"},
+        {3, 9, "n2"},
+        {2, 7, "n2"},
+        {0, 0, "n2"},
+    };
+    for (const auto& [term, index, source] : cases) {
+        MemberResponse lagging = survivor_status(1, {Term{2}, Index{5}});
+        pb::BackupPoint& end = *lagging.response->mutable_status()->mutable_backup()->mutable_end();
+        end.set_term(term);
+        end.set_index(index);
+
+        const std::string hint = diagnose_responses({lagging, survivor_status(2, {Term{3}, Index{9}})}).front().hint;
+        EXPECT_TRUE(hint.ends_with(std::string("--force-new-cluster ") + source)) << hint;
+        EXPECT_NE(hint.find("backup"), std::string::npos) << hint;
+    }
+}
+
 // A recovery from any other member would lose acknowledged records, or fail.
 TEST(Diagnosis, RecommendsTheUsableSurvivorWithTheMostRecentLog) {
     const auto hint_for = [](const std::vector<std::string>& alarms, const LogTails& processes = {}) {
@@ -459,7 +483,7 @@ TEST(Diagnosis, RecommendsTheUsableSurvivorWithTheMostRecentLog) {
             .front()
             .hint;
     };
-    EXPECT_TRUE(hint_for({}).ends_with("on its machine: raftctl stop && raftctl recover --force-new-cluster n3"));
+    EXPECT_TRUE(hint_for({}).ends_with("on the machine of n3: raftctl stop && raftctl recover --force-new-cluster n3"));
     EXPECT_NE(hint_for({}).find("The logs of n4, n5, n6, n7 are unknown"), std::string::npos);
     EXPECT_TRUE(hint_for({"corrupt wal/1"}).ends_with("--force-new-cluster n2"));
     EXPECT_NE(hint_for({"corrupt wal/1"}).find("n3 has a more recent log"), std::string::npos);

@@ -157,6 +157,17 @@ TEST_F(BackupRequestsTest, IdleTimeBeforeAnAppendIsNoLag) {
     EXPECT_GT(status().backup().lag_ms(), 60'000u);
 }
 
+// After the loss of the other members, this member's report decides whether an operator recovers from the backup.
+TEST_F(BackupRequestsTest, RemembersABackupThatIsAheadOfItsLog) {
+    rpc("end_backup { saver: 1 followed { term: 9 index: 5000 lsn: 4942 } }");
+    EXPECT_EQ(status().backup().lsn(), 4942u);
+
+    rpc("end_backup { saver: 1 problem: 'no member responds' }");
+    harness.run_for(daemon::BackupRequests::kReportLifetime + seconds(1));
+    run_turn();
+    EXPECT_EQ(status().backup().end().ShortDebugString(), "index: 5000 lsn: 4942 term: 9");
+}
+
 TEST_F(BackupRequestsTest, ForgetsASilentSaverOnlyWhenItsOwnHoldIsDeleted) {
     const auto change_cursor = [&](const std::string& fields) {
         ASSERT_FALSE(rpc("change_cursor { " + fields + " }").has_error());
