@@ -54,7 +54,7 @@ RestoreSource describe_backup(const BackupReader& backup) {
     RestoreSource source;
     source.dir.genesis = backup.genesis();
     source.dir.base = source.last = backup.snapshot().at;
-    source.config.membership = backup.snapshot().configs.back().membership;
+    source.config = snapshot::to_cluster_config(backup.snapshot().configs.back());
     return source;
 }
 
@@ -69,6 +69,7 @@ Result<void> check_still_member(const RestoreSource& member) {
 Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
     RestoreSource member;
     member.dir = std::move(dir);
+    member.member_name = member.dir.identity.name;
     member.has_log = true;
     member.warnings = member.dir.warnings;
     member.first_lsn = member.dir.base.lsn_next;

@@ -19,7 +19,9 @@ namespace raftd::backup {
 /// The data from which a new cluster is restored: a snapshot, a member's log, or both.
 struct RestoreSource {
     snapshot::DataDir dir;  // This is the stopped member's directory. For a backup, only `genesis` and `base` are set.
-    std::string member_dir, cluster_dir;  // These have the stopped member's raftd.toml and cluster.toml, if any.
+    /// The member whose settings a new cluster inherits, and the directories with its raftd.toml and cluster.toml. For
+    /// a backup, these are empty unless a recovery has found such a member on this machine.
+    std::string member_name, member_dir, cluster_dir;
     /// The archives and the state at their end. Unset if the source has only a log.
     std::optional<BackupReader> backup;
     std::optional<bool> backup_has_tls;      // This is unset unless the backup records the use of TLS.
@@ -37,8 +39,8 @@ struct RestoreSource {
     std::shared_ptr<const pb::TokenTable> newest_tokens;
     /// Returns true if the source has log entries after its archives.
     bool has_log_entries() const { return has_log && last.index != dir.base.index; }
-    /// Returns the stopped member's own entry in `config`. Must not be called for a backup.
-    const snapshot::MemberInfo& self() const { return config.infos.at(dir.identity.id); }
+    /// Returns true if the source is a stopped member, and false if it is a backup.
+    bool is_member() const { return !dir.path.empty(); }
 };
 
 /// Opens the backup file or backup directory at `path` as a restore source. Returns any error of

@@ -149,6 +149,17 @@ std::string render_member_settings(const conf::MemberSpec& member, conf::NodeSet
     return conf::render_node_toml(settings);
 }
 
+/// Writes `text` to `path`, which is below one of `dirs`. Creates the directories in between, and adds them to `dirs`.
+Result<void> write_member_file(io::Files& files, const std::string& path, const std::string& text,
+                               std::vector<std::string>& dirs) {
+    std::vector<std::string> missing;
+    for (std::string dir = io::parent_dir(path); std::ranges::count(dirs, dir) == 0; dir = io::parent_dir(dir))
+        missing.insert(missing.begin(), dir);
+    for (const std::string& dir : missing) TRY_VOID(io::create_dir(files, dirs.emplace_back(dir)));
+
+    return io::write_text_file(files, io::parent_dir(path), path.substr(path.rfind('/') + 1).c_str(), text);
+}
+
 }  // namespace
 
 bool renumber_members(conf::ClusterSpec& spec, NodeId next_id) {
@@ -156,19 +167,6 @@ bool renumber_members(conf::ClusterSpec& spec, NodeId next_id) {
     if (std::ranges::none_of(spec.members, is_used)) return false;
     for (conf::MemberSpec& member : spec.members) member.id = member.id + (raw(next_id) - 1);
     return true;
-}
-
-void add_old_member_warning(const RestoredCluster& cluster, RestoreSource& source) {
-    if (source.config.infos.size() < 2) return;
-    const auto is_taken_over = [&](const auto& entry) {
-        return std::ranges::count(cluster.spec.members, entry.second.peer, &conf::MemberSpec::peer) != 0;
-    };
-    const bool gets_new_ca = !cluster.settings.tls.dir.empty() && cluster.settings.tls.members.empty();
-    if (!gets_new_ca && std::ranges::any_of(source.config.infos, is_taken_over)) return;
-    source.warnings.push_back(
-        fmt::format("the new cluster cannot stop the old members, because it has {}. Unless this is a rehearsal, keep "
-                    "them off, or two clusters will accept appends",
-                    gets_new_ca ? "a new CA" : "none of their peer addresses"));
 }
 
 Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const RestoreSource& source,
@@ -194,6 +192,9 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         plan.sibling_dir = data;
         spec.config_index = raw(config_index);
     }
+    for (const auto& [path, text] : cluster.member_files)
+        TRY_VOID(write_member_file(files, staging + "/" + path, text, dirs));
+
     // Record the new config_index, because `member apply` rejects a file that names an older configuration.
     std::string text = conf::render_cluster_toml(spec);
     if (!cluster.cluster_toml.empty()) {

@@ -2,6 +2,8 @@
 // blocking and goes through io::Files, so tests can simulate a power loss at any call.
 #pragma once
 
+#include <map>
+
 #include "backup/restore_source.h"
 #include "conf/settings.h"
 
@@ -17,6 +19,8 @@ struct RestoredCluster {
     uint64_t salt_seed = 0;       // This seeds the salts of the new write-ahead logs.
     /// The clusters whose members must stop when they reach the new one. Only a recovery has any.
     std::vector<ClusterId> replaced_clusters{};
+    /// The contents of further files in the members' directories, by their paths relative to `dir`.
+    std::map<std::string, std::string> member_files{};
     std::function<bool()> should_continue = [] { return true; };
     /// Called once this call has created the staging directory. After that, the caller may delete the staging
     /// directory if the restore fails.
@@ -25,8 +29,6 @@ struct RestoredCluster {
 /// If any member ID in `spec` is below `next_id`, adds `next_id` - 1 to every ID, so that no ID of the old
 /// cluster is reused. Returns true if the IDs were changed.
 bool renumber_members(conf::ClusterSpec& spec, NodeId next_id);
-/// Adds a warning to `source` if its cluster's other members will not stop when they return after the recovery.
-void add_old_member_warning(const RestoredCluster& cluster, RestoreSource& source);
 /// Creates the directory `cluster.dir` from `source`, which must have passed verify_source(). Each local
 /// member gets a new genesis at the end of the archives, the state at that point, and an unchanged copy of
 /// the remaining log followed by the new membership. The new cluster has no retention policy, and its rules are

@@ -1,6 +1,6 @@
 // `raftctl snapshot restore`: creates a new cluster, on one or more machines, from a backup or from the data
-// directory of a stopped member. `raftctl recover --force-new-cluster` runs the same code under the name that
-// operators look for after a permanent loss of quorum, and also helps to compare the surviving members.
+// directory of a stopped member. `raftctl recover --force-new-cluster` runs the same code after a permanent loss of
+// quorum. Its result takes the original's place, and stops the original's members.
 #include <poll.h>
 #include <unistd.h>
 
@@ -50,7 +50,7 @@ struct RestoreOptions {
     bool dry_run = false;
     // Set by `recover`, which creates a single-member cluster unless `nodes` or `config` is given.
     bool recover = false, force_new_cluster = false;
-    bool is_from_stdin() const { return !recover && from == "-"; }
+    bool is_from_stdin() const { return from == "-"; }
     bool is_single_member() const { return recover && nodes == 0 && config.empty(); }
 };
 
@@ -65,19 +65,12 @@ Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
     return conf::load_node_settings(source.member_dir + "/raftd.toml");
 }
 
-/// Returns the path of the stopped member's cluster.toml.
-std::string original_cluster_file(const RestoreSource& source) {
-    const auto settings = load_member_settings(source);
-    return conf::resolve_relative_to_file(source.member_dir + "/raftd.toml",
-                                          settings ? settings->cluster : "../cluster.toml");
-}
-
-/// Returns the stopped member's block in its cluster.toml, or an empty block for a backup or without that file.
+/// Returns the block of the member in `source` in its cluster.toml, or an empty block without that member or file.
 conf::MemberSpec load_original_member(const RestoreSource& source) {
     if (source.member_dir.empty()) return {};
     const auto spec = conf::load_cluster_spec(original_cluster_file(source));
     if (!spec || spec->id != source.dir.genesis.cluster_id) return {};
-    const conf::MemberSpec* listed = conf::find_member(*spec, source.dir.identity.name);
+    const conf::MemberSpec* listed = conf::find_member(*spec, source.member_name);
     return listed != nullptr ? *listed : conf::MemberSpec();
 }
 
@@ -89,7 +82,14 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     spec.id = {random_number(), random_number()};  // random, so that two recoveries never share an ID
     const std::string former_http = load_original_member(source).http;
     if (options.is_single_member()) {
-        const snapshot::MemberInfo& self = source.self();
+        const auto has_name = [&](const auto& entry) { return entry.second.name == source.member_name; };
+        const auto found = std::ranges::find_if(source.config.infos, has_name);
+        if (found == source.config.infos.end())
+            return error(Errc::bad_input,
+                         "found no member of the backup's cluster whose place the new cluster can take",
+                         "run this command in the old cluster's directory, or pass --nodes N or --config FILE");
+
+        const snapshot::MemberInfo& self = found->second;
         spec.members.push_back(
             {.id = NodeId{1}, .name = self.name, .peer = self.peer, .client = self.client, .data = self.name});
         TRY(http, inherited_http_address(spec.members.back(), former_http));
@@ -119,11 +119,10 @@ Error same_cluster_id_error(const RestoreSource& source, const std::string& conf
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
 std::optional<bool> source_uses_tls(const RestoreSource& source) {
-    if (!source.dir.path.empty()) {  // a member, even if the restore ends before its log
+    if (!source.member_dir.empty())
         if (const auto settings = load_member_settings(source)) return !settings->tls.dir.empty();
-    } else if (source.backup_has_tls) {
-        return source.backup_has_tls;
-    }
+    if (source.backup_has_tls) return source.backup_has_tls;
+
     const auto enclosing = find_enclosing_cluster();
     if (!enclosing || enclosing->spec->id != source.dir.genesis.cluster_id) return std::nullopt;
     return locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none;
@@ -132,7 +131,7 @@ std::optional<bool> source_uses_tls(const RestoreSource& source) {
 /// Returns the settings of the new members. They are based on those of the stopped member, if there is one.
 conf::NodeSettings make_restored_settings(const RestoreSource& source, const RestoreOptions& options) {
     conf::NodeSettings settings;
-    if (source.has_log && source.bucket == nullptr)
+    if (!source.member_dir.empty())
         if (auto old = load_member_settings(source)) settings = std::move(*old);
     if (!options.is_single_member()) {
         settings.listen_peer.clear();
@@ -200,6 +199,10 @@ Result<void> check_restore_target(const RestoreSource& source, const RestoredClu
 }
 
 Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreOptions& options) {
+    if (options.dir.empty() && source.cluster_dir.empty())
+        return error(Errc::bad_input, "the directory of the backup's cluster is unknown",
+                     "run this command in that directory, or pass --into DIR");
+
     RestoredCluster cluster;
     const fs::path dir = options.dir.empty() ? source.cluster_dir + "-recovered" : options.dir;
     cluster.dir = normalize_restore_path(dir);
@@ -318,23 +321,13 @@ private:
 Result<RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy& copy) {
     if (::isatty(STDIN_FILENO) != 0)
         return error(Errc::bad_input, "cannot read a backup from a terminal", "raftctl snapshot restore FILE DIR");
+    if (options.dir.empty())
+        return error(Errc::bad_input, "a backup on standard input needs a directory for its copy", "pass --into DIR");
     const std::string dir = normalize_restore_path(options.dir);
     TRY_VOID(check_restore_target_is_empty(dir));  // fail before the input is consumed
     TRY_VOID(check_writable_dir(parent_dir(dir)));
     TRY_VOID(copy.fill(dir));
     return backup::open_backup_source(copy, StdinCopy::kName);
-}
-
-/// Finds the directories of the member and the cluster, which need not contain the data directory. `argument` is the
-/// absolute path that the user gave.
-void locate_member(const Context& context, const std::string& argument, RestoreSource& source) {
-    std::error_code ec;
-    source.member_dir = fs::path(source.dir.path).parent_path().string();
-    if (const auto cluster = load_cluster_file(context))
-        for (const LocalMember& local : scan_member_dirs(*cluster))
-            if (fs::equivalent(local.data_dir, source.dir.path, ec)) source.member_dir = local.dir;
-    if (fs::exists(argument + "/raftd.toml", ec)) source.member_dir = argument;
-    source.cluster_dir = parent_dir(original_cluster_file(source));
 }
 
 /// Opens a backup or a member's data directory. For a data directory, also acquires `lock`, which prevents
@@ -345,7 +338,7 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
     if (options.from.empty() || (options.dir.empty() && !options.recover))
         return error(Errc::bad_input, "a file or directory name is empty", "raftctl snapshot restore backup.tar fresh");
     std::error_code ec;
-    if (!options.recover && fs::is_fifo(options.from, ec))
+    if (fs::is_fifo(options.from, ec))
         return error(Errc::bad_input, options.from + " is a pipe, which a restore can read only as standard input",
                      "pipe the backup into raftctl snapshot restore - DIR");
     const fs::path path = resolve_data_dir(normalize_restore_path(options.from));
@@ -359,12 +352,13 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
                      fmt::format("{} resolves to {}, which belongs to a different user", options.from, real.string()),
                      fmt::format("if you intended to use that path, run {}{}{}", command, shell_quote(real.string()),
                                  dir_argument));
-    if (!options.recover && backup::is_backup_dir(files, real.string())) {
+    if (backup::is_backup_dir(files, real.string())) {
         TRY(acquired, BackupDirLock::acquire(real.string(), BackupDirLock::Mode::read));
         backup_lock.emplace(std::move(acquired));
     }
-    if (!options.recover && (backup_lock || !fs::is_directory(path, ec)))
-        return backup::open_backup_source(files, real.empty() ? options.from : real.string());
+    // For a missing path, `recover` explains what a data directory is.
+    const bool is_file = !fs::is_directory(path, ec) && (!options.recover || !real.empty());
+    if (backup_lock || is_file) return backup::open_backup_source(files, real.empty() ? options.from : real.string());
     TRY_VOID(backup::check_not_unpacked(files, path.string()));
     TRY(acquired,
         lock_data_dir(path.string(),
@@ -431,26 +425,29 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     return suspended;
 }
 
-/// Prints the extent of the member's log and asks for confirmation, because the member may lack committed
+/// Prints the extent of the source's log and asks for confirmation, because the source may lack committed
 /// records. Returns the same as confirm().
-std::optional<Result<Report>> confirm_recovery(const Context& context, const RestoreSource& member,
+std::optional<Result<Report>> confirm_recovery(const Context& context, const RestoreSource& source,
                                                const RestoreOptions& options, const std::string& dir,
                                                const SuspendedRetention& retention) {
+    const std::string comparison = fmt::format(
+        "compare this with {} by running raftctl recover --force-new-cluster {} --dry-run, and choose the highest "
+        "term; if the terms are equal, choose the highest last entry",
+        source.is_member() ? "your backup and the other survivors" : "each survivor",
+        source.is_member() ? "BACKUP_OR_DATA_DIR" : "DATA_DIR");
     if (options.dry_run)
-        return Report(add_retention_json(survivor_to_json(member).add_null("dir"), retention))
-            .text(format_survivor(member));
+        return Report(add_retention_json(survivor_to_json(source).add_null("dir"), retention))
+            .text(format_survivor(source))
+            .hint(comparison);
 
     // Without --yes, the user decides based on this text, so -q must not hide it.
     Context prompting = context;
     prompting.quiet = context.quiet && options.yes;
-    print_step(prompting, format_survivor(member));
-    print_hint(context,
-               "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
-               "and choose the member with the highest term; if the terms are equal, choose the highest last entry");
+    print_step(prompting, format_survivor(source));
+    print_hint(prompting, comparison);
     return confirm(context, LocatedCluster{}, {options.yes},
-                   fmt::format("create a new cluster in {} from this member, losing any records that exist "
-                               "only on other members",
-                               dir));
+                   fmt::format("create a new cluster in {} from this {}, losing any records that exist only elsewhere",
+                               dir, source.is_member() ? "member" : "backup"));
 }
 
 Json restore_result_to_json(const RestoreSource& source, const RestoredCluster& cluster, bool is_recovery) {
@@ -533,6 +530,11 @@ Report report_restore(const RestoreSource& source, const RestoredCluster& cluste
                             to_hex(cluster.spec.id), format_names_with_ids(cluster.spec), range,
                             source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
 
+    if (options.config.empty() && fs::path(cluster.dir).filename() != cluster.spec.name)
+        report.note(
+            fmt::format("the new cluster keeps the name {}, which labels its metrics; --config can choose another",
+                        cluster.spec.name));
+
     // The operator must act on these, so they also accompany the JSON document.
     if (retention.had_tokens)
         report.note("the new cluster has no tokens; create them again with raftctl token create", Formats::all);
@@ -578,6 +580,18 @@ Result<snapshot::Genesis> write_restored_cluster(io::Files& files, const Restore
     return genesis;
 }
 
+/// Fails if the cluster of `source` still works, or if it has been recovered before.
+Result<void> examine_lost_cluster(const Context& context, const RestoreOptions& options, io::Files& files,
+                                  RestoreSource& source) {
+    if (!source.is_member()) locate_survivor(context, source);
+
+    // A second recovery would not replace the first one, so both could accept appends.
+    if (options.recover && !options.dry_run && !source.member_dir.empty())
+        TRY_VOID(snapshot::check_not_replaced(
+            files, source.is_member() ? source.dir.path : member_data_dir(source.member_dir)));
+    return check_cluster_is_lost(context, files, source);
+}
+
 /// Restores from `bucket` if that is set, and otherwise from `options.from`.
 Result<Report> execute_restore(const Context& context, const RestoreOptions& options, backup::BucketReader* bucket) {
     TRY(upto, parse_restore_limit(options));
@@ -593,17 +607,18 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
     };
     TRY(source, open_source());
 
-    // A second recovery would not replace the first one, so both could accept appends.
-    if (options.recover && !options.dry_run) TRY_VOID(snapshot::check_not_replaced(files, source.dir.path));
-    if (lock) TRY_VOID(check_cluster_is_lost(context, files, source));
-    if (backup_lock && normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
+    // A recovery, and a restore from a member, continue a cluster that must not be running anymore.
+    const bool continues_lost_cluster = options.recover || source.is_member();
+    if (continues_lost_cluster) TRY_VOID(examine_lost_cluster(context, options, files, source));
+    if (backup_lock && !options.dir.empty() &&
+        normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
         return error(Errc::bad_input, fmt::format("cannot restore to {}: it is inside the backup", options.dir),
                      "choose a directory outside " + options.from);
     RestoredCluster cluster;
     if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
-        if (options.recover) backup::add_old_member_warning(cluster, source);
+        if (options.recover) prepare_for_old_members(source, cluster);
         add_settings_warnings(cluster, source);
     }
 
@@ -616,7 +631,9 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
 
     if (options.dry_run)
         for (const std::string& warning : describe_suspended_retention(retention)) print_warning(context, warning);
-    if (lock)
+    if (!options.dry_run && bucket != nullptr && source.truncation)
+        print_warning(context, "this point is inside a snapshot, so the new cluster has no producers or cursors");
+    if (continues_lost_cluster)
         if (auto end = confirm_recovery(context, source, options, cluster.dir, retention)) return *end;
     if (options.dry_run) {
         std::string loss = upto ? "omit " + format_count(source_end - source.last.lsn_next, "record") : "";
@@ -624,9 +641,7 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
         const Json json = add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention);
         return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y", json);
     }
-    if (bucket != nullptr && source.truncation)
-        print_warning(context, "this point is inside a snapshot, so the new cluster has no producers or cursors");
-    if (!lock && !retention.topic_losses.empty())
+    if (!continues_lost_cluster && !retention.topic_losses.empty())
         if (auto end = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above")) return *end;
 
     TRY(genesis, write_restored_cluster(files, source, cluster));
@@ -636,7 +651,7 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
 /// Starts over after an object has turned out to be missing or corrupt. The next attempt then either uses other objects
 /// or names the newest restorable point.
 Result<Report> restore_from_bucket(const Context& context, const RestoreOptions& options) {
-    if (options.dir.empty()) return error(Errc::bad_input, "the directory name is empty");
+    if (options.dir.empty() && !options.recover) return error(Errc::bad_input, "the directory name is empty");
     TRY(bucket, open_bucket(options.from));
     TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
@@ -657,7 +672,7 @@ Result<Report> snapshot_restore(const Context& context, const RestoreOptions& gi
         return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
                      "raftctl snapshot restore s3://BUCKET/PREFIX DIR");
     RestoreOptions options = given;
-    const bool is_bucket = !given.recover && backup::is_bucket_location(given.from);
+    const bool is_bucket = backup::is_bucket_location(given.from);
     if (!given.is_from_stdin() && !is_bucket) {
         TRY(from, resolve_data_path(context, given.from));
         options.from = from;
@@ -712,23 +727,28 @@ void add_snapshot_restore(Command& snapshot) {
 void add_recover(Command& raftctl) {
     Command& recover =
         raftctl.add_subcommand({.name = "recover",
-                                .arguments = "DATA_DIR",
+                                .arguments = "SOURCE",
                                 .group = "running",
-                                .summary = "create a new cluster from one member after permanent quorum loss",
+                                .summary = "replace a cluster that has permanently lost its quorum",
                                 .examples = "raftctl recover --force-new-cluster n1/data --dry-run\n"
-                                            "raftctl recover --force-new-cluster n1/data --nodes 3 --yes",
+                                            "raftctl recover --force-new-cluster s3://backups/demo --yes",
                                 .is_local = true});
     RestoreOptions& options = recover.set_handler(snapshot_restore, {.recover = true});
-    recover.add_string("DATA_DIR", options.from, "data directory of a stopped member, such as n1/data").required();
+    recover
+        .add_string(
+            "SOURCE", options.from,
+            "data directory of a stopped member, such as n1/data, or a backup file, directory or s3:// location")
+        .required();
     recover
         .add_flag("--force-new-cluster", options.force_new_cluster,
-                  "acknowledge that records may be lost and that clients must reconnect")
+                  "acknowledge that records may be lost, and that the result stops the original's members for good; "
+                  "to rehearse, use snapshot restore")
         .required();
     recover.add_string("--into DIR", options.dir,
                        "directory for the new cluster; default: the old directory name with -recovered appended");
     recover.add_flag("--dry-run", options.dry_run,
-                     "only show the term, last entry and commit index, to compare survivors");
-    add_restore_flags(recover, options, "only this member, at its old addresses");
+                     "only show the term, last entry and commit index, to compare survivors and backups");
+    add_restore_flags(recover, options, "only the surviving member, at its old addresses");
 }
 
 }  // namespace raftd::cli

@@ -373,6 +373,21 @@ Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const Cluster
     return ensure_certificate(builder, cas, gateway, issue_options, written);
 }
 
+/// Fails if `cas` belonged to a cluster that a recovery has replaced, because a lost machine may have their keys.
+static Result<void> check_ca_not_replaced(const ClusterCas& cas, const fs::path& member_dir) {
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator(member_dir / kTlsDir / io::asio::kReplacedTlsDir, ec)) {
+        const std::string old_ca = read_text_or_empty(io::asio::member_tls_files(entry.path()).members_ca);
+        if (old_ca.find(cas.members.certificate) == std::string::npos) continue;
+
+        const std::string dir = shell_quote((cas.cluster_dir / kTlsDir / kCaDir).string());
+        return error(Errc::conflict,
+                     dir + " is the CA of the cluster that this one has replaced, and a lost machine may have its keys",
+                     "rm -r " + dir + " && raftctl tls init");
+    }
+    return {};
+}
+
 Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& cluster_dir,
                                     const conf::ClusterSpec& spec, const IssueOptions& issue_options) {
     TlsSetup setup;
@@ -388,6 +403,8 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
     for (const auto& [name, role] : {std::pair{kMembersCaStem, "members"}, std::pair{kClientsCaStem, "clients"}})
         TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir), setup.written));
     TRY(cas, load_cas(cluster_dir, spec.name));
+    for (const auto& [member, member_dir] : members) TRY_VOID(check_ca_not_replaced(cas, member_dir));
+
     // If members already use TLS, the steps below irreversibly overwrite their copies of the old CA. A new CA
     // must therefore survive a later failure.
     if (setup.settings.size() < members.size()) builder.commit();
@@ -566,8 +583,8 @@ Result<void> remove_certificates(const fs::path& dir) {
         for (const char* suffix : {".pem", ".key"})
             TRY_VOID(remove_file(pinned->path() / (std::string(name) + suffix)));
     TRY_VOID(remove_file(pinned->path() / kIssuedKeysFile));
-    if (std::error_code ec; fs::exists(pinned->path() / kGatewayCopiesDir, ec))
-        TRY_VOID(remove_tree(dir / kGatewayCopiesDir));
+    for (const char* name : {kGatewayCopiesDir, io::asio::kReplacedTlsDir})
+        if (std::error_code ec; fs::exists(pinned->path() / name, ec)) TRY_VOID(remove_tree(dir / name));
     return remove_file(dir);
 }
 

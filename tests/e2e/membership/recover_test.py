@@ -11,7 +11,7 @@ import urllib.request
 
 from tests.harness.cluster import (BASE_PORT, BUILD, IMPATIENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl,
                                    until, verify)
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 
 class Recover(unittest.TestCase):
@@ -241,13 +241,26 @@ class Recover(unittest.TestCase):
 
 class OldMembers(unittest.TestCase):
     def test_lost_members_return_after_two_recoveries(self):
-        with Cluster(3, gateways=3) as cluster:
+        self.check_return_after_two_recoveries()
+
+    def test_lost_members_with_the_clusters_own_ca_return_after_two_recoveries(self):
+        self.check_return_after_two_recoveries("--tls")
+
+    def check_return_after_two_recoveries(self, *flags):
+        with Cluster(3, gateways=3, flags=flags) as cluster:
             cluster.run("append", "one")
             cluster.run("snapshot", "take")
             cluster.run("stop")
             second, third = cluster.work / "second", cluster.work / "third"
             cluster.run("recover", "--force-new-cluster", "n3", "--into", second, "--yes")
+            if flags:
+                raftctl("tls", "init", cwd=second)
             raftctl("recover", "--force-new-cluster", "n3", "--into", third, "--yes", cwd=second)
+            if flags:
+                shutil.copytree(cluster.dir / "tls/authority", third / "tls/authority")
+                self.assertIn("a lost machine may have its keys", raftctl("tls", "init", cwd=third, check=7).stderr)
+                shutil.rmtree(third / "tls/authority")
+                raftctl("tls", "init", cwd=third)
             raftctl("start", cwd=third)
             self.assertIn("a recovery has replaced", cluster.run("start", check=7).stderr)  # n3's address is taken.
             cluster.run("start", "n1", "n2", check=False)
@@ -255,7 +268,8 @@ class OldMembers(unittest.TestCase):
                               for name in ("n1", "n2")), "the old members stop")
             self.assertIn("old_member: n3 has found a member", raftctl("why", cwd=third, check=10).stdout)
             for command in ("start", "status", "why", "recover --force-new-cluster n1 --yes"):
-                done = cluster.run(*command.split(), check=7)
+                is_denied = flags and command in ("status", "why")  # The new n3 has another CA.
+                done = cluster.run(*command.split(), check=9 if is_denied else 7)
                 self.assertRegex(done.stdout + done.stderr, "(?s)a recovery has replaced.*Undo a recovery")
             daemon = subprocess.run([BUILD / "raftd", "--config", cluster.dir / "n1" / "raftd.toml"],
                                     capture_output=True, timeout=TIMEOUT, check=False)
@@ -267,6 +281,8 @@ class OldMembers(unittest.TestCase):
                 (cluster.dir / name / "data" / "replaced").unlink()
             cluster.run("start")
             self.assertEqual(cluster.run("append", "two").stdout, "2\n")
+            raftctl("destroy", "--yes", cwd=third)
+            self.assertFalse(third.exists())  # An old key is valid again, and must not stay behind.
 
     def test_the_gateway_of_an_old_member_stops_serving(self):
         with Cluster(3, election_timeout=IMPATIENT) as cluster:
@@ -314,18 +330,43 @@ class OldMembers(unittest.TestCase):
                 cluster.dir = original
                 cluster.run("append", name)
 
-    def test_recover_warns_if_it_cannot_stop_the_old_members(self):
+    def test_recover_says_whether_it_stops_the_old_members(self):
         with Cluster(3, gateways=0) as cluster:
             def recover(name, *words):
-                return cluster.run("recover", "--force-new-cluster", "n1", "--yes", "--into", cluster.work / name,
+                return cluster.run("recover", "--force-new-cluster", "n1", "--yes", "-q", "--into", cluster.work / name,
                                    *words).stderr
 
+            stops = "permanently stops the original's members.*For a rehearsal, use raftctl snapshot restore"
             cluster.run("stop")
-            self.assertNotIn("cannot stop", recover("same"))
+            self.assertRegex(recover("same"), stops)
+            self.assertRegex(recover("rehearsal", "--nodes", 1, "--base-port", BASE_PORT), stops)
             self.assertRegex(recover("moved", "--nodes", 1, "--base-port", BASE_PORT + 20),
                              "cannot stop the old members.*none of their peer addresses")
             cluster.run("tls", "init")
-            self.assertRegex(recover("encrypted"), "cannot stop the old members.*a new CA")
+            self.assertRegex(recover("encrypted"), stops)
+            (cluster.dir / "n1/tls/member.key").unlink()
+            self.assertRegex(recover("keyless"), "cannot stop the old members.*a new CA")
+
+            restored = cluster.run("snapshot", "restore", "n2", "../restored", "--yes")
+            self.assertIn("the new cluster keeps the name demo", restored.stderr)
+            self.assertEqual(list((cluster.work / "restored").glob("*/tls")), [])
+
+    @long_tier
+    def test_members_that_cannot_be_stopped_raise_the_alarm(self):
+        with Cluster(3, gateways=0, flags=["--tls"]) as cluster:
+            cluster.run("stop")
+            recovered = cluster.work / "demo-recovered"
+            cluster.run("recover", "--force-new-cluster", "n1", "--yes")
+            (key,) = recovered.glob("n1/tls/replaced/*/member.key")
+            key.write_text("corrupt")
+            raftctl("tls", "init", cwd=recovered)
+            raftctl("start", cwd=recovered)
+            try:
+                cluster.run("start", "n2", "n3")
+                until(lambda: "old_member peer=127.0.0.1 verified=false" in raftctl("status", cwd=recovered).stdout,
+                      "the new cluster raises the alarm")
+            finally:
+                raftctl("stop", cwd=recovered)
 
     def test_a_copy_with_the_same_port_on_another_host_replaces_nothing(self):
         with Cluster(1, gateways=0) as cluster:
@@ -362,6 +403,40 @@ class Survivor(unittest.TestCase):
             cluster.dir = cluster.work / "demo-recovered"
             cluster.run("start")
             self.assertEqual(cluster.records("n2"), [(1, "a"), (2, "b"), (3, "c")])
+
+    def test_a_more_recent_backup_is_the_source(self):
+        with Cluster(3, gateways=0, flags=["--tls"]) as cluster:
+            cluster.run("append", "a")
+            cluster.run("snapshot", "save", "../older.tar")
+            cluster.run("append", "b")
+            cluster.run("wait", "caught-up", "n2")
+            cluster.run("stop", "n2")
+            cluster.run("append", "only in the backup")
+            cluster.run("snapshot", "save", "../newer.tar")
+            recover = ("recover", "--force-new-cluster")
+            self.assertIn("is still available", cluster.run(*recover, "../newer.tar", "--yes", check=7).stderr)
+            cluster.kill("n1", "n3")
+            for name in ("n1", "n3"):
+                (cluster.dir / name).rename(cluster.work / name)
+
+            self.assertIn("recover --force-new-cluster BACKUP", cluster.run(*recover, "n2", "--dry-run").stderr)
+            self.assertIn("n2 has a more recent log", cluster.run(*recover, "../older.tar", "--dry-run").stderr)
+            done = cluster.run(*recover, "../newer.tar", check=2)
+            self.assertRegex(done.stdout, "the backup of demo: term .*LSN 1 to 3")
+            self.assertNotIn("more recent log", done.stderr)
+            for flags, remedy in (((), "--into DIR"), (("--into", "new"), "--nodes N")):
+                done = raftctl(*recover, "newer.tar", "--yes", *flags, cwd=cluster.work, check=2)
+                self.assertIn(remedy, done.stderr)
+
+            cluster.run(*recover, "../newer.tar", "--yes")
+            old, cluster.dir = cluster.dir, cluster.work / "demo-recovered"
+            cluster.run("tls", "init")
+            cluster.run("start")
+            self.assertEqual(cluster.records("n2"), [(1, "a"), (2, "b"), (3, "only in the backup")])
+            for name in ("n1", "n3"):
+                (cluster.work / name).rename(old / name)
+            raftctl("start", "n1", "n3", cwd=old, check=False)
+            until(lambda: all((old / name / "data/replaced").exists() for name in ("n1", "n3")), "the old members stop")
 
 
 class Settings(unittest.TestCase):
