@@ -186,8 +186,8 @@ class SeaweedFs(S3Server):
 
     programs = ("weed",)
 
-    def __init__(self, port=BASE_PORT + 280):
-        super().__init__(port)
+    def __init__(self, port=BASE_PORT + 280, host="127.0.0.1"):
+        super().__init__(port, host)
 
     def kill(self):
         super().kill()
@@ -204,8 +204,8 @@ class SeaweedFs(S3Server):
 
     def _launch(self):
         names = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
-        self._spawn("weed", "-logtostderr", "server", f"-dir={self.dir}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3",
-                    *(f"-{name}={self.port + i}" for i, name in enumerate(names)), "-s3.port.iceberg=0",
+        self._spawn("weed", "-logtostderr", "server", f"-dir={self.dir}", f"-ip={self.host}", f"-ip.bind={self.host}",
+                    "-s3", *(f"-{name}={self.port + i}" for i, name in enumerate(names)), "-s3.port.iceberg=0",
                     "-s3.config=s3.json", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock",
                     "-master.telemetry=false", "-master.volumeSizeLimitMB=1024", "-volume.max=100",
                     "-volume.minFreeSpace=0", "-master.peers=none")

@@ -18,6 +18,7 @@ import sys
 import tempfile
 
 from tests.harness import namespaces
+from tests.harness.s3_server import SeaweedFs, find_program
 from tests.install.own_system import OwnSystem, Unavailable, until
 from tests.install.package_test import package, step
 
@@ -58,6 +59,7 @@ class Machines:
         self.hosts, self.packages = hosts, packages
         self.all = {}
         self.followed = set()  # headings
+        self.variables = []  # NAME=VALUE, for the operator's shell
 
     def __enter__(self):
         return self
@@ -87,7 +89,7 @@ class Machines:
             host, commands = (known.sub(lambda found: put[found.group()], text) for text in (host, commands))
             for name in each if host == "each" else [host]:
                 step(f"{heading}: {name}")
-                self.all[name].run("bash", "-euxc", f"cd\n{commands}")
+                self.all[name].run("env", *self.variables, "bash", "-euxc", f"cd\n{commands}")
 
     def raftctl(self, name, *words, **options):
         return self.all[name].run("raftctl", "--cluster", HOME, *words, **options).stdout
@@ -235,6 +237,70 @@ def check_restore(machines):
     assert machines.raftctl("n3", "tail", "-n", "all") == records
 
 
+def lose_majority(machines, hosts):
+    """Lets the backup get a record that n1 lacks, and then cuts the power of the other machines."""
+    step("n1 lags behind the backup, and n2 and n3 are lost")
+    saver = machines.all["n2"]
+    settings = "\n".join(["LOCATION=s3://backups/demo", *machines.variables])
+    saver.run("sh", "-c", 'mkdir -p /etc/raftd && echo "$0" >/etc/raftd/saver-demo.env', settings)
+    saver.run("systemctl", "enable", "--now", "raftd-saver@demo")
+
+    machines.raftctl("n2", "transfer-leader", "n2")
+    for rule in ("dport", "sport"):
+        machines.all["n1"].run("nft", f"insert rule inet filter input tcp {rule} 7101 drop")
+    lsn = machines.raftctl("n2", "append", "only in the backup").strip()
+    until(lambda: f"restorable up to LSN {lsn}," in machines.raftctl("n1", "status", check=False), "the saver's report")
+
+    for name in ("n2", "n3"):
+        hosts.unplug(name)
+        machines.all[name].run("systemctl", "kill", "--signal", "KILL", "raft*", check=False)
+        machines.all[name].run("systemctl", "stop", "raft*")
+    machines.all["n1"].run("nft", "-f", "/etc/nftables.conf")
+
+
+def check_recovery(machines, hosts):
+    """Follows the runbook after the loss of two machines, which then return. Finally undoes the recovery."""
+    lose_majority(machines, hosts)
+    until(lambda: "To recover from the backup" in machines.raftctl("n1", "why", check=False), "why names the backup")
+    machines.follow("Recover on several machines")
+    assert machines.raftctl("n1", "tail", "-n", "1") == "only in the backup\n"
+    machines.raftctl("n1", "append", "only in the new cluster")
+    machines.raftctl("n1", "status", "--check")
+
+    step("the lost machines are powered on")
+    for name in ("n2", "n3"):
+        hosts.plug(name)
+        machines.all[name].run("systemctl", "start", "--no-block", f"raftd@demo-{name}")
+    machines.all["n2"].run("systemctl", "start", "raftd-saver@demo")
+    for name in ("n2", "n3"):
+        status = ("systemctl", "show", "-P", "ExecMainStatus", f"raftd@demo-{name}")
+        until(lambda: machines.all[name].run(*status).stdout == "23\n", f"{name} has stopped")
+        assert "a recovery has replaced" in machines.raftctl(name, "append", "fork", "--timeout", "2s", check=False)
+        assert f"old_member peer={hosts.address[name]}\n" in machines.raftctl("n1", "status") + "\n"
+
+    machines.all["n2"].run("systemctl", "disable", "--now", "raftd-saver@demo")
+    machines.follow("Undo a recovery", blocks=slice(0, 1))
+    for name in ("n1", "n2", "n3"):
+        machines.follow("Undo a recovery", blocks=slice(1, None), n1=name)
+        machines.all[name].run("systemctl", "is-active", f"raftd@demo-{name}")
+    check_cluster(machines)
+    assert machines.raftctl("n1", "tail", "-n", "1") == "only in the backup\n"
+
+
+def check_recovery_with_s3(machines, hosts):
+    """Runs check_recovery() with an S3 server on the host `app`."""
+    if not all(map(find_program, SeaweedFs.programs)):
+        print("NOT TESTED: docs/guides/recovery.md on several machines (needs SeaweedFS)")
+        machines.followed |= {"Recover on several machines", "Undo a recovery"}
+        return
+
+    def run():
+        with SeaweedFs(host=hosts.address["app"]) as server:
+            machines.variables = [f"{name}={value}" for name, value in server.environment.items() if "FILE" not in name]
+            check_recovery(machines, hosts)
+    hosts.on("app", run)
+
+
 def follow_page(machines, hosts):
     machines.add("n1", "n2", "n3")
     machines.follow("Create the cluster")
@@ -251,6 +317,7 @@ def follow_page(machines, hosts):
     check_backup(machines)
     check_runbook(machines)
     check_cluster(machines)
+    check_recovery_with_s3(machines, hosts)
     machines.follow("Replace a compromised key")
     renew_certificates(machines)
     check_cluster(machines)
