@@ -163,6 +163,7 @@ public:
         families_.push_back({std::move(name), std::move(help), false, {}});
         if (value) families_.back().samples.push_back({{{"cluster", view_.name}}, *value});
     }
+    void add_identity();
     void add_service();
     void add_gateways();
     void add_backups();
@@ -187,12 +188,32 @@ private:
     std::vector<MetricFamily> families_;
 };
 
-void MetricsBuilder::add_service() {
+void MetricsBuilder::add_identity() {
     MetricFamily info{
         "raftd_cluster_info", "Always 1. The cluster_id label is from the members that respond.", false, {}};
     if (view_.id && view_.count_up() != 0)
         info.samples.push_back({{{"cluster", view_.name}, {"cluster_id", to_hex(*view_.id)}}, 1});
     families_.push_back(std::move(info));
+
+    std::set<std::string> replaced_ids;  // members of version 0.4.0 report none
+    for (const MemberView* member : members_)
+        if (member->status)
+            for (const pb::Id128& id : member->status->replaced_clusters())
+                replaced_ids.insert(to_hex(ClusterId{id.high(), id.low()}));
+    MetricFamily replaced{
+        "raftd_replaced_cluster_info", "Always 1. A recovery has replaced the cluster with this ID.", false, {}};
+    for (const std::string& id : replaced_ids)
+        replaced.samples.push_back({{{"cluster", view_.name}, {"cluster_id", id}}, 1});
+    families_.push_back(std::move(replaced));
+
+    // With TLS, a recovered cluster has a new CA, so the handshake fails before the IDs are compared.
+    add("raftd_wrong_cluster", "1 if another cluster, or one with an untrusted CA, has taken the member's place.",
+        [](const MemberView& member) -> std::optional<double> {
+            return member.is_wrong_cluster || member.reason == Reason::peer_certificate_untrusted ? 1 : 0;
+        });
+}
+
+void MetricsBuilder::add_service() {
     add_for_cluster("raftd_accepts_appends", "1 if there is evidence that an append would commit now, otherwise 0.",
                     view_.refusal_name.empty() ? 1 : 0);
     add_for_cluster("raftd_voters", "Number of voters.", to_double(view_.count_voters_up().total));
@@ -397,6 +418,7 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
     metrics.add("raftd_connected", "1 if the member is the leader or is in contact with the leader, otherwise 0.",
                 [](const MemberView& m) -> Value { return m.is_connected ? 1 : 0; });
     metrics.add_gateways();
+    metrics.add_identity();
     metrics.add_service();
     metrics.select(member_name);
     metrics.add("raftd_lag_records", "Number of records by which the member trails the leader.",

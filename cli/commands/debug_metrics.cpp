@@ -15,6 +15,15 @@ struct DebugMetricsOptions {
 
 constexpr Duration kMetricsQueryTimeout = seconds(2);
 
+/// Marks the local members that a recovery has replaced, which the view shows only while the new cluster is reachable.
+void mark_replaced_members(ClusterView& view, const LocatedCluster& cluster) {
+    if (!cluster.spec) return;
+    for (MemberView& member : view.members) {
+        const auto local = member.status ? std::nullopt : find_local_member(cluster, member.name);
+        if (local && find_replacement(*local)) member.is_wrong_cluster = true;
+    }
+}
+
 /// A member that is down is reported as `raftd_up` 0 and does not fail the command. Otherwise, a collector
 /// that keeps the last successful output would show the member as up forever.
 Result<Report> debug_metrics(const Context& context, const DebugMetricsOptions& options) {
@@ -23,7 +32,7 @@ Result<Report> debug_metrics(const Context& context, const DebugMetricsOptions& 
                      "raftctl status -o json reports most of the same values");
 
     TRY(cluster, find_cluster(context));
-    const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kMetricsQueryTimeout));
+    ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kMetricsQueryTimeout));
     if (is_interrupted()) return interrupted_error();
     TRY_VOID(check_status_allowed());
 
@@ -32,6 +41,8 @@ Result<Report> debug_metrics(const Context& context, const DebugMetricsOptions& 
                      "raftctl --cluster PATH debug metrics");
     if (!options.node.empty() && std::ranges::count(view.members, options.node, &MemberView::name) == 0)
         return unknown_member_error(view, options.node);
+
+    mark_replaced_members(view, cluster);
     return Report().data(format_prometheus(collect_metrics(view, options.node)));
 }
 

@@ -228,6 +228,8 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
         gateways_.add_gateways(status);
         encode_histogram(appends_.latencies().exported_commits, *status.mutable_append_latency());
         status.set_backup_time_ms(backups_.last_stored_ms());
+        for (const ClusterId& id : context_.dir.genesis.replaced_clusters)
+            proto::set_id(*status.add_replaced_clusters(), id);
         for (const LimitUsage& limit : limits_.limits()) proto::set_limit(*status.add_limits(), limit);
         for (const ClientBytes& writer : clients_.largest_writers()) proto::set_writer(*status.add_writers(), writer);
         // Every client may request the status, but the names of cursors require the read permission.

@@ -11,11 +11,106 @@
 groups:
   - name: raftd
     rules:
+      # A recovered cluster has the name of the cluster that it replaced, whose machines can return at any time. These
+      # rules find the targets that do not describe the current cluster.
+      - record: ignored:raftd_up
+        # The chart omits this rule, which must remain the first.
+        labels: {reason: stale}
+        expr: >-
+          group by (namespace, job, instance) (
+          raftd_up and on (namespace, job, instance) time() - node_textfile_mtime_seconds{file=~".*raftd.prom"} > 300)
+      - record: fresh:raftd_replaced_cluster_info
+        expr: raftd_replaced_cluster_info unless on (namespace, job, instance) ignored:raftd_up{reason="stale"}
+      - record: ignored:raftd_up
+        # This needs a report from the new cluster, so that the old one is monitored as soon as a recovery is undone.
+        labels: {reason: replaced}
+        expr: >-
+          group by (namespace, job, instance) (
+          raftd_cluster_info and on (namespace, job, cluster, cluster_id) fresh:raftd_replaced_cluster_info)
+      - record: ignored:raftd_up
+        # A target reports no ID if it has version 0.4.0, or if no member responds. It then counts only if it reaches
+        # the members that the recovered cluster reaches.
+        labels: {reason: unidentified}
+        expr: >-
+          group by (namespace, job, instance) (
+          raftd_up == 0 and on (namespace, job, cluster, member)
+          (raftd_up == 1 and on (namespace, job, instance) fresh:raftd_replaced_cluster_info)
+          unless on (namespace, job, instance) raftd_cluster_info)
+      - record: ignored:raftd_up
+        # Prometheus may be unable to scrape the new cluster, but an old machine finds it at a member's address. One
+        # wrong address is no reason to ignore members that respond, except that they cannot end RaftdNoMetrics.
+        labels: {reason: displaced}
+        expr: >-
+          group by (namespace, job, instance) (
+          raftd_wrong_cluster == 1
+          unless on (namespace, job, instance) fresh:raftd_replaced_cluster_info
+          unless on (namespace, job, instance)
+          (raftd_up == 1 unless on (namespace, job, cluster) ALERTS{alertname="RaftdNoMetrics", alertstate="firing"}))
+
+      # The alerts read these copies, which omit the ignored targets.
+      - record: current:raftd_accepts_appends
+        expr: raftd_accepts_appends unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_alarm
+        expr: raftd_alarm unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_backup_failing
+        expr: raftd_backup_failing unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_backup_lag_seconds
+        expr: raftd_backup_lag_seconds unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_backup_lsn
+        expr: raftd_backup_lsn unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_cluster_info
+        expr: raftd_cluster_info unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_commit_lsn
+        expr: raftd_commit_lsn unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_connected
+        expr: raftd_connected unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_cursor_lag_records
+        expr: raftd_cursor_lag_records unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_cursor_lag_seconds
+        expr: raftd_cursor_lag_seconds unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_cursor_trimmed
+        expr: raftd_cursor_trimmed unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_disk_available_bytes
+        expr: raftd_disk_available_bytes unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_disk_full_seconds
+        expr: raftd_disk_full_seconds unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_disk_size_bytes
+        expr: raftd_disk_size_bytes unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_failures_tolerated
+        expr: raftd_failures_tolerated unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_gateway_up
+        expr: raftd_gateway_up unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_kafka_coordinator_up
+        expr: raftd_kafka_coordinator_up unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_lag_records
+        expr: raftd_lag_records unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_starts_total
+        expr: raftd_starts_total unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_sync_p99_seconds
+        expr: raftd_sync_p99_seconds unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_up
+        expr: raftd_up unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_voters
+        expr: raftd_voters unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftgate_lease_missing
+        expr: raftgate_lease_missing unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_backup_timestamp_seconds
+        # The copy also has the cluster's ID, if the target reports one.
+        expr: >-
+          (raftd_backup_timestamp_seconds * on (namespace, job, cluster, instance) group_left (cluster_id)
+          raftd_cluster_info or on (namespace, job, cluster, instance) raftd_backup_timestamp_seconds)
+          unless on (namespace, job, instance) ignored:raftd_up
+      - record: recovered:raftd_up
+        # Lists the targets that are known to belong to a recovered cluster.
+        expr: >-
+          group by (namespace, job, instance) (
+          current:raftd_up == 1 and on (namespace, job, cluster) fresh:raftd_replaced_cluster_info)
+
       - alert: RaftdNoMetrics
         # The first part detects the loss of one installation while others are still monitored.
         expr: >-
           (group by (namespace, job, cluster) (last_over_time(raftd_up[1d]))
-          unless on (namespace, job, cluster) raftd_up)
+          unless on (namespace, job, cluster) current:raftd_up)
           or absent_over_time(raftd_up[1d])
         for: 2m
         labels: {severity: critical}
@@ -23,10 +118,10 @@ groups:
           summary: "No raftd metrics are being collected{{ with $labels.cluster }} from {{ . }}{{ end }}"
           description: >-
             The cluster may be down. Read the error of its targets in Prometheus. Status 401 means that the token is no
-            longer valid, as after a restore.
+            longer valid, as after a restore or a recovery. Machines of a replaced cluster do not count.
           runbook_url: runbook.md#metrics-are-missing
       - alert: RaftdNobodyAnswers
-        expr: max by (namespace, job, cluster) (raftd_up) == 0
+        expr: max by (namespace, job, cluster) (current:raftd_up) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -35,8 +130,8 @@ groups:
           runbook_url: runbook.md#there-is-no-leader
       - alert: RaftdQuorumLost
         expr: >-
-          group by (namespace, job, cluster) (raftd_alarm{name="quorum_lost"})
-          unless on (namespace, job, cluster) raftd_accepts_appends == 1
+          group by (namespace, job, cluster) (current:raftd_alarm{name="quorum_lost"})
+          unless on (namespace, job, cluster) current:raftd_accepts_appends == 1
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -45,8 +140,8 @@ groups:
           runbook_url: runbook.md#the-quorum-is-lost
       - alert: RaftdNoLeader
         expr: >-
-          max by (namespace, job, cluster) (raftd_connected) == 0
-          and on (namespace, job, cluster) raftd_up == 1
+          max by (namespace, job, cluster) (current:raftd_connected) == 0
+          and on (namespace, job, cluster) current:raftd_up == 1
           unless on (namespace, job, cluster) ALERTS{alertname="RaftdQuorumLost"}
         for: 15s
         labels: {severity: critical}
@@ -58,7 +153,7 @@ groups:
         # An isolated machine reports 0, so all machines must agree. The rule does not require a leader, so that it
         # also covers a cluster whose leader comes and goes.
         expr: >-
-          max by (namespace, job, cluster) (raftd_accepts_appends) == 0
+          max by (namespace, job, cluster) (current:raftd_accepts_appends) == 0
           unless on (namespace, job, cluster)
           ALERTS{alertname=~"RaftdNobodyAnswers|RaftdQuorumLost|RaftdNoLeader", alertstate="firing"}
         for: 30s
@@ -73,9 +168,9 @@ groups:
         # available either, but it is the failure of one member.
         expr: >-
           group by (namespace, job, cluster) (
-          raftd_disk_full_seconds < 6 * 3600
-          or raftd_disk_available_bytes < clamp_max(0.05 * raftd_disk_size_bytes, 2 ^ 30)
-          unless on (namespace, job, cluster, member) raftd_alarm{name=~"disk_failed|log_removed"})
+          current:raftd_disk_full_seconds < 6 * 3600
+          or current:raftd_disk_available_bytes < clamp_max(0.05 * current:raftd_disk_size_bytes, 2 ^ 30)
+          unless on (namespace, job, cluster, member) current:raftd_alarm{name=~"disk_failed|log_removed"})
           unless on (namespace, job, cluster) ALERTS{alertname="RaftdAppendsRefused", alertstate="firing"}
         for: 2m
         labels: {severity: critical}
@@ -85,7 +180,7 @@ groups:
           runbook_url: runbook.md#a-disk-is-filling-up
       - alert: RaftdDiskFilling
         expr: >-
-          min by (namespace, job, cluster) (raftd_disk_full_seconds) < 7 * 86400
+          min by (namespace, job, cluster) (current:raftd_disk_full_seconds) < 7 * 86400
           unless on (namespace, job, cluster)
           ALERTS{alertname=~"RaftdDiskFullSoon|RaftdAppendsRefused", alertstate="firing"}
         for: 30m
@@ -95,7 +190,7 @@ groups:
           description: "Run `raftctl why`, and set a retention policy or add space."
           runbook_url: runbook.md#a-disk-is-filling-up
       - alert: RaftdDiverged
-        expr: group by (namespace, job, cluster) (raftd_alarm{name=~"chain_mismatch|state_mismatch"})
+        expr: group by (namespace, job, cluster) (current:raftd_alarm{name=~"chain_mismatch|state_mismatch"})
         labels: {severity: critical}
         annotations:
           summary: "The members of {{ $labels.cluster }} have diverged"
@@ -106,7 +201,7 @@ groups:
         # last report of the old ID.
         expr: >-
           count by (namespace, job, cluster) (
-          group by (namespace, job, cluster, cluster_id) (last_over_time(raftd_cluster_info[1d]))) > 1
+          group by (namespace, job, cluster, cluster_id) (last_over_time(current:raftd_cluster_info[1d]))) > 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.cluster }} has had {{ $value }} different cluster IDs within a day"
@@ -115,7 +210,18 @@ groups:
             have the same labels. Run `raftctl status`.
           runbook_url: runbook.md#the-clusters-identity-has-changed
       - alert: RaftdOldMember
-        expr: group by (namespace, job, cluster) (raftd_alarm{name="old_member"})
+        # If the new cluster stops reporting, the old one is no longer ignored and ends the other alerts, so this rule
+        # remembers the recovery for a day. The last part is for version 0.4.0. Its offset lets the other machines
+        # notice the first member that is upgraded.
+        expr: >-
+          group by (namespace, job, cluster) (
+          (current:raftd_alarm{name="old_member"}
+          or raftd_cluster_info
+          and on (namespace, job, cluster, cluster_id) last_over_time(fresh:raftd_replaced_cluster_info[1d])
+          or raftd_up == 1
+          and on (namespace, job, cluster) last_over_time(fresh:raftd_replaced_cluster_info[1d] offset 5m)
+          unless on (namespace, job, instance) (raftd_cluster_info or last_over_time(recovered:raftd_up[25h])))
+          unless on (namespace, job, instance) ignored:raftd_up{reason="stale"})
         labels: {severity: critical}
         annotations:
           summary: "A member of the cluster that {{ $labels.cluster }} replaced in a recovery has returned"
@@ -125,9 +231,9 @@ groups:
         # Members forget the saver when they restart, so the rule searches the earlier samples for one. RaftdNoBackup
         # fires before those samples are too old.
         expr: >-
-          (group by (namespace, job, cluster) (last_over_time(raftd_backup_failing[28h]))
-          unless on (namespace, job, cluster) raftd_backup_lsn)
-          and on (namespace, job, cluster) raftd_connected == 1
+          (group by (namespace, job, cluster) (last_over_time(current:raftd_backup_failing[28h]))
+          unless on (namespace, job, cluster) current:raftd_backup_lsn)
+          and on (namespace, job, cluster) current:raftd_connected == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -136,8 +242,8 @@ groups:
           runbook_url: runbook.md#the-backup-is-not-working
       - alert: RaftdKafkaUnavailable
         expr: >-
-          max by (namespace, job, cluster) (raftd_kafka_coordinator_up) == 0
-          unless on (namespace, job, cluster) max by (namespace, job, cluster) (raftd_accepts_appends) == 0
+          max by (namespace, job, cluster) (current:raftd_kafka_coordinator_up) == 0
+          unless on (namespace, job, cluster) max by (namespace, job, cluster) (current:raftd_accepts_appends) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -147,7 +253,7 @@ groups:
       - alert: RaftdConsumerTrimmed
         # One trim can pass many cursors, so there is one alert for all of them. Only the leader reports cursors, and a
         # new leader has to find some losses again, so the rule also searches the earlier samples.
-        expr: max by (namespace, job, cluster) (max_over_time(raftd_cursor_trimmed[10m])) == 1
+        expr: max by (namespace, job, cluster) (max_over_time(current:raftd_cursor_trimmed[10m])) == 1
         labels: {severity: critical}
         annotations:
           summary: "Records of {{ $labels.cluster }} were trimmed before a consumer processed them"
@@ -158,8 +264,8 @@ groups:
       - alert: RaftdMemberMissing
         # At least half of the machines must agree, so that one isolated machine does not blame the others.
         expr: >-
-          avg by (namespace, job, cluster, member) (raftd_up * raftd_connected) <= 0.5
-          and on (namespace, job, cluster) raftd_connected == 1
+          avg by (namespace, job, cluster, member) (current:raftd_up * current:raftd_connected) <= 0.5
+          and on (namespace, job, cluster) current:raftd_connected == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -168,9 +274,9 @@ groups:
           runbook_url: runbook.md#a-member-is-down
       - alert: RaftdNoFailureTolerated
         expr: >-
-          max by (namespace, job, cluster) (raftd_failures_tolerated) == 0
-          and on (namespace, job, cluster) raftd_voters >= 3
-          and on (namespace, job, cluster) raftd_accepts_appends == 1
+          max by (namespace, job, cluster) (current:raftd_failures_tolerated) == 0
+          and on (namespace, job, cluster) current:raftd_voters >= 3
+          and on (namespace, job, cluster) current:raftd_accepts_appends == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -178,7 +284,7 @@ groups:
           description: "Do not restart or evict a working member. Run `raftctl why` to find the failed voters."
           runbook_url: runbook.md#a-member-is-down
       - alert: RaftdRestarts
-        expr: max by (namespace, job, cluster, member) (increase(raftd_starts_total[1h])) > 3
+        expr: max by (namespace, job, cluster, member) (increase(current:raftd_starts_total[1h])) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} keeps restarting"
@@ -188,10 +294,11 @@ groups:
         # The cluster does not know a gateway that has never registered, so the second part uses the gateway's own
         # report. Neither part applies without a leader.
         expr: >-
-          (avg by (namespace, job, cluster, member) (raftd_gateway_up) <= 0.5
-          and on (namespace, job, cluster) raftd_connected == 1)
-          or (raftgate_lease_missing == 1
-          unless on (namespace, job, instance) (raftd_up unless on (namespace, job, cluster) raftd_connected == 1))
+          (avg by (namespace, job, cluster, member) (current:raftd_gateway_up) <= 0.5
+          and on (namespace, job, cluster) current:raftd_connected == 1)
+          or (current:raftgate_lease_missing == 1
+          unless on (namespace, job, instance)
+          (current:raftd_up unless on (namespace, job, cluster) current:raftd_connected == 1))
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -202,7 +309,7 @@ groups:
         # The alarms that have their own alert are left out.
         expr: >-
           group by (namespace, job, cluster, name, limit, client)
-          (raftd_alarm{name!~"quorum_lost|chain_mismatch|state_mismatch|old_member"})
+          (current:raftd_alarm{name!~"quorum_lost|chain_mismatch|state_mismatch|old_member"})
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -212,10 +319,13 @@ groups:
           description: "Run `raftctl why` for an explanation and a suggested fix."
           runbook_url: runbook.md#a-member-has-an-alarm
       - alert: RaftdNoBackup
-        # A member forgets its last backup when it restarts, so the rule also searches the earlier samples.
+        # A member forgets its last backup when it restarts, so the rule also searches the earlier samples that have the
+        # current cluster ID.
         expr: >-
-          time() - max by (namespace, job, cluster) (max_over_time(raftd_backup_timestamp_seconds[26h])) > 26 * 3600
-          and on (namespace, job, cluster) raftd_commit_lsn > 0
+          time() - max by (namespace, job, cluster) (
+          max_over_time(current:raftd_backup_timestamp_seconds[26h])
+          and on (namespace, job, cluster, cluster_id) current:raftd_backup_timestamp_seconds) > 26 * 3600
+          and on (namespace, job, cluster) current:raftd_commit_lsn > 0
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -225,9 +335,9 @@ groups:
       - alert: RaftdBackupFailing
         # A machine that the saver cannot reach reports a failure and a growing lag, so all machines must agree.
         expr: >-
-          (min by (namespace, job, cluster) (raftd_backup_failing) == 1
-          or min by (namespace, job, cluster) (raftd_backup_lag_seconds) > 60)
-          and on (namespace, job, cluster) raftd_backup_lsn
+          (min by (namespace, job, cluster) (current:raftd_backup_failing) == 1
+          or min by (namespace, job, cluster) (current:raftd_backup_lag_seconds) > 60)
+          and on (namespace, job, cluster) current:raftd_backup_lsn
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -235,7 +345,7 @@ groups:
           description: "An earlier point is still restorable. Run `raftctl why`, and read the saver's log."
           runbook_url: runbook.md#the-backup-is-not-working
       - alert: RaftdMemberBehind
-        expr: max by (namespace, job, cluster, member) (raftd_lag_records) > 100000
+        expr: max by (namespace, job, cluster, member) (current:raftd_lag_records) > 100000
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -244,7 +354,7 @@ groups:
           runbook_url: runbook.md#a-member-is-slow
       - alert: RaftdSlowDisk
         # The limit assumes an election_timeout of 1 s.
-        expr: max by (namespace, job, cluster, member) (raftd_sync_p99_seconds) > 0.1
+        expr: max by (namespace, job, cluster, member) (current:raftd_sync_p99_seconds) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -254,7 +364,7 @@ groups:
       - alert: RaftdConsumerLag
         expr: >-
           group by (namespace, job, cluster, cursor)
-          (raftd_cursor_lag_seconds > 300 or raftd_cursor_lag_records > 1000000)
+          (current:raftd_cursor_lag_seconds > 300 or current:raftd_cursor_lag_records > 1000000)
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -26,6 +26,8 @@ def read_alerts():
 
 
 ALERTS = read_alerts()
+# The expressions of the recording rules, which precede the alerts.
+RECORDS = re.findall(r"expr: (.*?)\n(?= +(?:- |#)|\s*\Z|\n)", RULES_FILE.read_text().split("- alert: ")[0], re.S)
 
 
 def dashboard_expressions():

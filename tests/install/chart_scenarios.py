@@ -180,7 +180,8 @@ class Chart(Scenarios):
 
         output = self.render(f"{PLAIN},{MONITORED},prometheusRule.runbookBaseUrl=https://a.test/ --namespace shop "
                              "--show-only templates/monitoring.yaml")
-        selectors = re.findall(r'\braft(?:d|gate)_\w+(\{namespace="shop",job="raftd"[,}])?', output)
+        without_names = re.sub(r"record: \S+", "", output)
+        selectors = re.findall(r'\braft(?:d|gate)_\w+(\{namespace="shop",job="raftd"[,}])?', without_names)
         assert selectors and all(selectors) and "node_" not in output, output
         assert output.count("alert: ") == output.count("runbook_url: https://a.test/runbook.md#"), output
 

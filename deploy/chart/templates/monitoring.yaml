@@ -26,6 +26,7 @@ spec:
 {{- if (.Values.prometheusRule).enabled }}
 {{- $scope := printf "namespace=%q,job=%q" .Release.Namespace $name }}
 {{- $group := first (.Files.Get "alerts.yml" | fromYaml).groups }}
+{{- $_ := set $group "rules" (rest $group.rules) }}{{/* The first rule needs the node exporter. */}}
 {{- range $rule := $group.rules }}
   {{- /* Each metric gets the scope as a selector, which is then joined with any selector that follows it. */}}
   {{- $scoped := regexReplaceAll `\b(raftd_\w+|raftgate_\w+|ALERTS)` $rule.expr (printf "${0}{%s}" $scope) }}

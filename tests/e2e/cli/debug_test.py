@@ -80,7 +80,7 @@ class Metrics(unittest.TestCase):
         self.assertEqual({name for name, member, _ in samples if member != "n2"},
                          {"raftd_up", "raftd_connected", "raftd_gateway_up", "raftd_cluster_info",
                           "raftd_accepts_appends", "raftd_voters", "raftd_failures_tolerated",
-                          "raftd_client_written_bytes"})
+                          "raftd_client_written_bytes", "raftd_wrong_cluster"})
         self.assertIn(("raftd_term", "n2", None), samples)
         self.assertIn("did you mean", self.cluster.run("debug", "metrics", "m2", check=6).stderr)
         self.cluster.run("debug", "metrics", "-o", "json", check=2)

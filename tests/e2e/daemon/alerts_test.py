@@ -9,7 +9,7 @@ import tempfile
 import unittest
 
 from tests.harness.cluster import ROOT, main
-from tests.harness.prometheus import ALERTS, DASHBOARD, METRIC, RULES_FILE, dashboard_expressions, promtool
+from tests.harness.prometheus import ALERTS, DASHBOARD, METRIC, RECORDS, RULES_FILE, dashboard_expressions, promtool
 from tests.harness.tiers import long_tier
 
 GIB = 1 << 30
@@ -20,15 +20,26 @@ PAGES = {"RaftdNoMetrics", "RaftdNobodyAnswers", "RaftdQuorumLost", "RaftdNoLead
 
 class Form(unittest.TestCase):
     def test_rules_keep_installations_apart(self):
-        for name, alert in ALERTS.items():
+        rules = {name: alert.expression for name, alert in ALERTS.items()} | {text: text for text in RECORDS}
+        for name, text in rules.items():
             with self.subTest(name):
-                expression = " ".join(alert.expression.split())
+                expression = " ".join(text.split())
                 self.assertNotRegex(expression, r"\b(sum|min|max|avg|group|count|topk|bottomk|quantile) ?\(")
                 self.assertNotRegex(expression, r"\b(without|ignoring|scalar|vector)\b")
                 # Only a job that has never been scraped has no cluster. An instance belongs to one cluster.
                 rest = "" if name == "RaftdNeverScraped" else r", (cluster|instance)\b"
                 for labels in re.findall(r"\b(?:by|on) ?\((.*?)\)", expression):
                     self.assertRegex(labels, "^namespace, job" + rest)
+
+    def test_alerts_read_only_the_current_cluster(self):
+        # These alerts are about the targets themselves.
+        exceptions = {"RaftdNoMetrics", "RaftdNeverScraped", "RaftdOldMember"}
+        recorded = re.findall(r"- record: (\S+)", RULES_FILE.read_text())
+        self.assertEqual(len(recorded), len(RECORDS))
+        for name in ALERTS.keys() - exceptions:
+            for metric in re.findall(r"(?:\w+:)?" + METRIC.pattern, ALERTS[name].expression):
+                self.assertRegex(metric, "^current:", name)
+                self.assertIn(metric, recorded, name)
 
     def test_dashboard_keeps_installations_apart(self):
         job = 'job="$job",namespace="$namespace"'
@@ -92,6 +103,31 @@ def alarm(name):
     return {f'raftd_alarm{{name="{name}",member="{member}"}}': 1 for member in ("n1", "n2")}
 
 
+def on_machine(instance, samples):
+    """Returns `samples` as the reports of another target."""
+    return {f'{series}{{instance="{instance}"}}': values for series, values in samples.items()}
+
+
+def between(first, last, samples):
+    """Limits the constant series in `samples` to the steps from `first` to `last`."""
+    return {series: "_ " * first + f"{value}+0x{last - first} stale" if isinstance(value, (int, float)) else value
+            for series, value in samples.items()}
+
+
+STALE = {'node_textfile_mtime_seconds{file="/var/lib/x/raftd.prom"}': 0}
+# The cluster `a` is a recovery from n1, and has replaced the cluster `old`, in which n2 is left.
+RECOVERED = {'raftd_replaced_cluster_info{cluster_id="old"}': 1}
+OLD_0_4 = HEALTHY | {'raftd_cluster_info{cluster_id="a"}': None, 'raftd_up{member="n1"}': 0,
+                     'raftd_connected{member="n1"}': 0, 'raftd_gateway_up{member="n1"}': 0,
+                     'raftd_up{member="n2"}': 1, 'raftd_connected{member="n2"}': 1}
+OLD = OLD_0_4 | {'raftd_cluster_info{cluster_id="old"}': 1}
+FINDS_NEW_CLUSTER = {'raftd_wrong_cluster{member="n1"}': 1}
+STOPPED_0_4 = {"up": 1, 'raftd_up{member="n1"}': 0, 'raftd_up{member="n2"}': 0, 'raftd_connected{member="n1"}': 0,
+               'raftd_connected{member="n2"}': 0, "raftd_accepts_appends": 0, "raftgate_lease_missing": 1}
+# The machine m1 reports until the second step, and Prometheus cannot scrape it afterward.
+VANISHES = SILENT | between(0, 1, {series: value for series, value in HEALTHY.items()
+                                   if series != "up" and not isinstance(value, str)})
+
 # Each incident lists how it differs from HEALTHY, and the only alert that must fire.
 INCIDENTS = [
     ("RaftdNoMetrics", SILENT | {'raftd_up{member="n1"}': ENDS, 'raftd_connected{member="n1"}': ENDS}),
@@ -128,7 +164,7 @@ INCIDENTS = [
     ("RaftdSlowDisk", {"raftd_sync_p99_seconds": 0.2}),
     ("RaftdConsumerLag", {'raftd_cursor_lag_seconds{cursor="c"}': 400}),
     ("RaftdConsumerLag", {'raftd_cursor_lag_records{cursor="c"}': 2000000}),
-    ("RaftdMetricsStale", {'node_textfile_mtime_seconds{file="/var/lib/x/raftd.prom"}': 0}),
+    ("RaftdMetricsStale", on_machine("m2", HEALTHY | STALE)),
     ("RaftdUnitFailed", {'node_systemd_unit_state{name="raftd@a-n1.service",state="failed"}': 1})]
 
 
@@ -180,6 +216,65 @@ class Rules(unittest.TestCase):
             for namespace in ("shop", None):
                 with self.subTest(name, namespace=namespace):
                     self.check(changes, {"70m": [name]}, namespace=namespace)
+
+    def test_old_cluster_hides_no_incident(self):
+        for name, changes in INCIDENTS:
+            # A cluster in which no member responds cannot say what it has replaced.
+            if name in ("RaftdNoMetrics", "RaftdNeverScraped", "RaftdNobodyAnswers"):
+                continue
+            for version, old in (("0.5", OLD), ("0.4", OLD_0_4)):
+                with self.subTest(name, version=version):
+                    self.check(RECOVERED | changes | on_machine("old", old), {"70m": {name, "RaftdOldMember"}})
+
+    def test_old_cluster_causes_no_other_alert(self):
+        for name, changes in INCIDENTS:
+            if name not in ("RaftdNoMetrics", "RaftdNeverScraped", "RaftdMetricsStale", "RaftdUnitFailed",
+                            "RaftdIdentityChanged"):
+                with self.subTest(name):
+                    self.check(RECOVERED | on_machine("old", OLD | changes), {"70m": ["RaftdOldMember"]})
+        self.check(RECOVERED | on_machine("old", STOPPED_0_4), {"70m": []})
+
+    def test_old_machine_does_not_replace_missing_metrics(self):
+        # Prometheus has never seen the new cluster. The old machine returns after 10 minutes.
+        returns = {"stopped": STOPPED_0_4 | FINDS_NEW_CLUSTER, "running": OLD | FINDS_NEW_CLUSTER}
+        for state, old in returns.items():
+            with self.subTest(state):
+                old = between(10, FOREVER, old | {"raftd_backup_timestamp_seconds": None})
+                self.check(VANISHES | on_machine("old", old),
+                           {f"{minute}m": ["RaftdNoMetrics"] for minute in range(5, 30)}, "1m")
+        self.check(VANISHES | on_machine("old", between(2, FOREVER, HEALTHY | STALE)),
+                   {"70m": ["RaftdNoMetrics", "RaftdMetricsStale"]})
+
+    def test_old_cluster_pages_for_a_day_after_the_new_one_has_vanished(self):
+        # An undone recovery looks the same, so the page must end. The old cluster has all its members again.
+        for version, old in (("0.5", OLD), ("0.4", OLD_0_4)):
+            with self.subTest(version):
+                old = old | dict.fromkeys(('raftd_up{member="n1"}', 'raftd_connected{member="n1"}',
+                                           'raftd_gateway_up{member="n1"}'), 1)
+                new = VANISHES | between(0, 1, RECOVERED) | {'raftd_cluster_info{cluster_id="a"}': None}
+                self.check(new | on_machine("old", between(6, FOREVER, old)),
+                           {"25m": ["RaftdNoMetrics"], "30m": ["RaftdOldMember"], "23h": ["RaftdOldMember"], "25h": []})
+
+    def test_backups_of_the_old_cluster_do_not_count(self):
+        # The old cluster took a backup before Prometheus could scrape the new one.
+        old = between(0, 2, {'raftd_cluster_info{cluster_id="old"}': 1, "raftd_backup_timestamp_seconds": 20 * 3600})
+        self.check({"raftd_backup_timestamp_seconds": -27 * 3600} | between(3, FOREVER, RECOVERED)
+                   | on_machine("old", old), {"2h": ["RaftdIdentityChanged", "RaftdNoBackup"]})
+
+    def test_outage_of_a_cluster_that_was_never_recovered_ends(self):
+        self.check(VANISHES | on_machine("m2", between(10, FOREVER, HEALTHY)),
+                   {"9m": ["RaftdNoMetrics"], "10m": []}, "1m")
+
+    def test_one_wrong_address_hides_no_metrics(self):
+        self.check({'raftd_wrong_cluster{member="n2"}': 1, "raftd_disk_full_seconds": 3600},
+                   {"70m": ["RaftdDiskFullSoon"]})
+
+    def test_machine_of_version_0_4_in_a_recovered_cluster_counts(self):
+        # The upgraded member n1 is down from the tenth minute.
+        older = HEALTHY | {'raftd_cluster_info{cluster_id="a"}': None, 'raftd_up{member="n2"}': 1,
+                           'raftd_up{member="n1"}': "0 1x9 0x30", "raftd_disk_full_seconds": 3600}
+        self.check(between(0, 10, RECOVERED) | on_machine("m2", older),
+                   {"0m": []} | {f"{minute}m": ["RaftdDiskFullSoon"] for minute in range(3, 12)}, "1m")
 
     def test_outage_pages_once_from_its_start(self):
         for name, changes in INCIDENTS:

@@ -5,12 +5,13 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 import threading
 import time
 import unittest
 
 from tests.e2e.cli import run_test
-from tests.harness.cluster import BASE_PORT, IMPATIENT, Cluster, main, running, until
+from tests.harness.cluster import BASE_PORT, BUILD, IMPATIENT, Cluster, main, raftctl, running, until
 from tests.harness.prometheus import Prometheus
 from tests.harness.small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
 from tests.harness.tiers import long_tier
@@ -116,6 +117,30 @@ class Machines(unittest.TestCase):
         self.expect("RaftdNoLeader")
         cluster.run("stop", "n1", "--kill")
         self.expect("RaftdNobodyAnswers", gateways=["RaftdNoMetrics"])
+
+
+@long_tier
+@requires_prometheus
+class Recovery(unittest.TestCase):
+    def test_old_gateways_do_not_end_the_page_about_a_cluster_that_is_not_scraped(self):
+        cluster = self.enterContext(Cluster(3, gateways=3, election_timeout=IMPATIENT))
+        lost_gateways = [{"targets": gateways_of(cluster)[0]["targets"][1:]}]
+        prometheus = self.enterContext(Prometheus(cluster.work, {"raftd": lost_gateways}))
+        wait_until_monitored(prometheus)
+        pages = f'severity="critical",alertname!~"{NOISE}"'
+
+        cluster.run("stop", "--kill")
+        cluster.run("recover", "--force-new-cluster", "n1", "--yes")
+        raftctl("start", cwd=cluster.work / "demo-recovered")
+        wait_for_alerts(prometheus, pages, {"raftd RaftdNoMetrics"})
+
+        # Under systemd, a gateway starts even if its member has exited.
+        for name in ("n2", "n3"):
+            gateway = subprocess.Popen([BUILD / "raftgate", "--config", cluster.dir / name / "raftd.toml"])
+            self.addCleanup(gateway.wait)
+            self.addCleanup(gateway.kill)
+        until(lambda: len(prometheus.query("ignored:raftd_up") or []) == 2, "both gateways are ignored")
+        self.assertEqual({labels["alertname"] for labels in prometheus.query(f"ALERTS{{{pages}}}")}, {"RaftdNoMetrics"})
 
 
 @long_tier

@@ -9,8 +9,8 @@ import tempfile
 import unittest
 import urllib.request
 
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main
-from tests.harness.prometheus import ALERTS, METRIC, RULES_FILE, dashboard_expressions, promtool
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl
+from tests.harness.prometheus import ALERTS, METRIC, RECORDS, RULES_FILE, dashboard_expressions, promtool
 from tests.harness.tiers import long_tier
 
 
@@ -24,7 +24,7 @@ class Metrics(unittest.TestCase):
     def test_alerts_and_dashboard_use_existing_metrics(self):
         exported = set(re.findall(r"^# TYPE (\S+)", self.text, re.MULTILINE))
         exported |= set(re.findall(r"^(raftd_\w+_bucket)\{", self.text, re.MULTILINE))
-        for file, expressions in (("alerts.yml", [alert.expression for alert in ALERTS.values()]),
+        for file, expressions in (("alerts.yml", [*RECORDS, *(alert.expression for alert in ALERTS.values())]),
                                   ("grafana.json", dashboard_expressions())):
             named = {name for item in expressions for name in METRIC.findall(item)}
             self.assertGreater(len(named), 5, file)
@@ -57,6 +57,32 @@ class Metrics(unittest.TestCase):
         self.assertEqual(backup_time(), 0)
         cluster.run("snapshot", "save", "--into", cluster.work / "backup")
         self.assertGreater(backup_time(), 0)
+
+
+@long_tier
+class Recovery(unittest.TestCase):
+    def test_both_clusters_report_the_replacement(self):
+        def wrong_members():
+            return re.findall(r'^raftd_wrong_cluster.*member="(\w+)"} 1', cluster.run("debug", "metrics").stdout, re.M)
+
+        cluster = self.enterContext(Cluster(3, gateways=0))
+        old_id = cluster.status()["cluster_id"]
+        cluster.run("stop")
+        cluster.run("tls", "init")
+        cluster.run("recover", "--force-new-cluster", "n1", "--yes")
+        self.assertEqual(wrong_members(), [])
+
+        recovered = cluster.work / "demo-recovered"
+        raftctl("tls", "init", cwd=recovered)
+        raftctl("start", cwd=recovered)
+        self.assertIn(f'raftd_replaced_cluster_info{{cluster="demo",cluster_id="{old_id}"}} 1',
+                      raftctl("debug", "metrics", cwd=recovered).stdout)
+        shutil.rmtree(cluster.dir / "n1")  # Only the certificate at n1's address is left as evidence.
+        self.assertEqual(wrong_members(), ["n1"])
+
+        raftctl("stop", cwd=recovered)
+        (cluster.dir / "n2" / "data" / "replaced").touch()
+        self.assertEqual(wrong_members(), ["n2"])
 
 
 if __name__ == "__main__":

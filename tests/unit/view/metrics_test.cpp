@@ -104,6 +104,28 @@ TEST(Metrics, MemberAndItsReplacementShareOneSeries) {
               "raftd_up{cluster=\"demo\",member=\"n1\"} 1\nraftd_up{cluster=\"demo\",member=\"n2\"} 0\n");
 }
 
+// The alert rules use these two metrics to ignore the machines of a cluster that a recovery has replaced.
+TEST(Metrics, ListsReplacedClusters) {
+    pb::Status status = status_of_n1();
+    status.add_replaced_clusters()->set_low(7);
+    EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status), "n2"), "raftd_replaced_cluster_info"),
+              "raftd_replaced_cluster_info{cluster=\"demo\",cluster_id=\"" + std::string(31, '0') + "7\"} 1\n");
+}
+
+TEST(Metrics, OnlyAnotherIdOrCaIsAWrongCluster) {
+    ClusterView view;
+    view.name = "demo";
+    view.members.resize(3);
+    for (size_t i = 0; i < 3; ++i) view.members[i].name = "n" + std::to_string(i + 1);
+    view.members[0].is_wrong_cluster = true;
+    view.members[1].reason = Reason::peer_certificate_untrusted;
+    view.members[2].reason = Reason::peer_certificate_expired;
+    EXPECT_EQ(sample_lines(collect_metrics(view, "n3"), "raftd_wrong_cluster"),
+              "raftd_wrong_cluster{cluster=\"demo\",member=\"n1\"} 1\n"
+              "raftd_wrong_cluster{cluster=\"demo\",member=\"n2\"} 1\n"
+              "raftd_wrong_cluster{cluster=\"demo\",member=\"n3\"} 0\n");
+}
+
 // The alert for backups would fire for a member that cannot report them.
 TEST(Metrics, OlderMemberHasNoBackupTime) {
     EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status_of_n1()), ""), "raftd_backup_timestamp_seconds"), "");
@@ -168,8 +190,8 @@ TEST(Metrics, DownMemberHasOnlyAvailabilityMetrics) {
     const auto families = collect_metrics(build_cluster_view({}, spec), "n1");
     for (const MetricFamily& family : families) names.insert(names.end(), family.samples.size(), family.name);
     EXPECT_EQ(sample_lines(families, "raftd_up"), "raftd_up{cluster=\"demo\",member=\"n1\"} 0\n");
-    EXPECT_EQ(names,
-              (std::vector<std::string>{"raftd_up", "raftd_connected", "raftd_accepts_appends", "raftd_voters"}));
+    EXPECT_EQ(names, (std::vector<std::string>{"raftd_up", "raftd_connected", "raftd_wrong_cluster",
+                                               "raftd_accepts_appends", "raftd_voters"}));
 }
 
 }  // namespace
