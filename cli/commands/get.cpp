@@ -3,6 +3,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
+#include "cli/framework/data_output.h"
 #include "cli/framework/flags.h"
 #include "cli/records/location_argument.h"
 #include "cli/records/read_options.h"
@@ -33,7 +34,7 @@ Report report_record(const Context& context, const GetOptions& options, const Ta
     write_record(output, is_terminal ? Framing::lines : Framing::raw, as_bytes(record.data), is_terminal);
 
     Report report;
-    if (record.is_tombstone) report.note("the record is a tombstone, which deletes its key");
+    if (record.is_tombstone) print_note(context, "the record is a tombstone, which deletes its key");
     return report.data(std::move(output));
 }
 
@@ -72,6 +73,7 @@ Error missing_record_error(Client& client, const Tail& tail, const Scope& scope,
 }
 
 Result<Report> run_get(const Context& context, const GetOptions& options) {
+    const DataOutputGuard guard(!context.is_json());
     const Scope named = named_scope(options.topic);
     TRY_VOID(check_data_flag(context, options.data,
                              fmt::format("raftctl get{} {}", topic_flag(named), shell_quote(options.location))));

@@ -6,6 +6,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
+#include "cli/framework/data_output.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/records/cursor_hint.h"
@@ -604,7 +605,10 @@ Result<TailFlags> apply_all_partitions(TailFlags options) {
 }
 
 Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
+    // A message among lines is one more line. In the other formats, it would become part of a record.
+    const DataOutputGuard guard(flags.framing != Framing::lines);
     TRY(options, apply_all_partitions(flags));
+
     // Use a separate clock, so that usage errors are reported before connecting.
     TRY(range, parse_tail_range(context, options, unix_ms(client::make_asio_runner({})->clock().wall())));
     client::SessionOptions session;

@@ -17,6 +17,7 @@
 
 #include "base/format.h"
 #include "base/os_error.h"
+#include "cli/framework/data_output.h"
 #include "cli/framework/flags.h"
 
 namespace raftd::cli {
@@ -220,6 +221,8 @@ static std::string default_hint(const Context& context, const Error& error) {
 }
 
 ExitCode fail(const Context& context, const Error& original) {
+    DataOutputGuard::end();
+
     Error error = original;
     error.code = effective_error_code(original);
     error.hint = add_cluster_flag(context, error.hint);

@@ -7,19 +7,24 @@
 
 namespace raftd::cli {
 
+namespace {
+int saved_stderr = -1;  // -1 unless standard error has been replaced
+}
+
 DataOutputGuard::DataOutputGuard(bool writes_data) {
     if (!writes_data || !is_stderr_mixed_with_stdout()) return;
 
     const int discard = ::open("/dev/null", O_WRONLY | O_CLOEXEC);
-    saved_stderr_ = ::fcntl(STDERR_FILENO, F_DUPFD_CLOEXEC, 0);
+    saved_stderr = ::fcntl(STDERR_FILENO, F_DUPFD_CLOEXEC, 0);
     ::dup2(discard, STDERR_FILENO);
     ::close(discard);
 }
 
-DataOutputGuard::~DataOutputGuard() {
-    if (saved_stderr_ < 0) return;
-    ::dup2(saved_stderr_, STDERR_FILENO);
-    ::close(saved_stderr_);
+void DataOutputGuard::end() {
+    if (saved_stderr < 0) return;
+    ::dup2(saved_stderr, STDERR_FILENO);
+    ::close(saved_stderr);
+    saved_stderr = -1;
 }
 
 }  // namespace raftd::cli

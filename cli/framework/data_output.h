@@ -5,17 +5,17 @@
 namespace raftd::cli {
 
 /// Discards the command's messages during its lifetime, if they would otherwise be mixed with the data on standard
-/// output. An error that the command returns is printed later and still appears, because the data is then useless.
+/// output. The error that ends the command still appears, because the data is then incomplete anyway.
 class DataOutputGuard {
 public:
     /// Does nothing unless `writes_data` is true.
     explicit DataOutputGuard(bool writes_data);
-    ~DataOutputGuard();
+    ~DataOutputGuard() { end(); }
     DataOutputGuard(const DataOutputGuard&) = delete;
     DataOutputGuard& operator=(const DataOutputGuard&) = delete;
 
-private:
-    int saved_stderr_ = -1;  // -1 unless standard error has been replaced
+    /// Stops discarding messages, if a guard is doing so.
+    static void end();
 };
 
 }  // namespace raftd::cli

@@ -105,14 +105,18 @@ class Backup(unittest.TestCase):
             cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
             file = cluster.work / "mixed"
 
-            def run_mixed(*arguments):  # as nohup does on a terminal
+            def run_mixed(*arguments, check=True):  # as nohup does on a terminal
                 with open(file, "wb") as output:
                     subprocess.run(["raftctl", *arguments, "-v", "--progress", "always"], cwd=cluster.dir,
-                                   env=ENVIRONMENT, stdout=output, stderr=output, check=True)
+                                   env=ENVIRONMENT, stdout=output, stderr=output, check=check)
 
-            with self.subTest("checkpoint"):
-                run_mixed("checkpoint", "get")
-                self.assertEqual(file.read_text(), "state")
+            for command, data in (("checkpoint get", "state"), ("get 1", "one"), ("tail --format nul", "one\0"),
+                                  ("tail --format length", "\0\0\0\3one")):
+                with self.subTest(command):
+                    run_mixed(*command.split())
+                    self.assertEqual(file.read_text(), data)
+            run_mixed("tail", "--format", "length", "--from", "9", check=False)
+            self.assertTrue(file.read_text().startswith("raftctl: "))
             run_mixed("snapshot", "save", "-")
             cluster.run("snapshot", "verify", file)
 
