@@ -39,9 +39,7 @@ Result<BackupSession> begin_current_backup(const Context& context, const Located
 /// certificate even with TLS.
 template <class Destination>
 Result<void> record_tls_usage(MemberConnection& connection, Destination& destination) {
-    pb::Request request;
-    request.mutable_status();
-    TRY(response, query_member(connection, request));
+    TRY(response, query_member(connection, make_status_request()));
     if (response.has_status()) destination.record_tls(response.status().certificates_expiry_s() != 0);
     return {};
 }

@@ -134,9 +134,7 @@ Result<MemberConnection> connect_to_member(const std::string& endpoint, std::opt
                                            Duration timeout) {
     MemberConnection connection{open_admin({endpoint}, cluster_id, timeout), nullptr, timeout};
     connection.call = &connection.admin.open_call(endpoint);
-    pb::Request request;
-    request.mutable_status();
-    auto status = query_member(connection, request);
+    auto status = query_member(connection, make_status_request());
     if (status) return connection;
     if (status.error().code != Errc::unavailable) return status.error();
     return wrap_error(status.error(), Errc::unreachable, status.error().message, "raftctl status");
@@ -217,10 +215,26 @@ Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, con
                       "raftctl status");
 }
 
-MemberResponse query_status(const std::string& endpoint, Duration timeout, std::optional<ClusterId> cluster_id) {
+Result<pb::Response> query_named_member(const Context& context, const LocatedCluster& cluster, const std::string& name,
+                                        const pb::Request& request) {
+    TRY(address, find_client_address(context, cluster, name));
+    const MemberResponse reply = query_each({address}, request, context.timeout, known_cluster_id(cluster)).front();
+    if (is_interrupted()) return interrupted_error();
+    if (reply.response) return *reply.response;
+
+    record_member_attempts({{address, reply.failure}});
+    return denial_or(
+        error(Errc::unreachable, fmt::format("{} ({}): {}", name, address, reply.failure), "raftctl status"));
+}
+
+pb::Request make_status_request() {
     pb::Request request;
     request.mutable_status();
-    return query_each({endpoint}, request, timeout, cluster_id).front();
+    return request;
+}
+
+MemberResponse query_status(const std::string& endpoint, Duration timeout, std::optional<ClusterId> cluster_id) {
+    return query_each({endpoint}, make_status_request(), timeout, cluster_id).front();
 }
 
 }  // namespace raftd::cli

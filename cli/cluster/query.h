@@ -36,6 +36,12 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
                                        Duration timeout, std::optional<ClusterId> cluster_id);
 /// Makes query_each() give the full timeout again to the endpoints that have timed out.
 void forget_timeouts();
+/// Sends `request` to the member called `name` and returns the response, which may contain an error. Errors: those of
+/// find_client_address(); unreachable, denied, failed (interrupted).
+Result<pb::Response> query_named_member(const Context& context, const LocatedCluster& cluster, const std::string& name,
+                                        const pb::Request& request);
+/// Returns a request for a member's status.
+pb::Request make_status_request();
 /// Requests the status of the member at `endpoint` through query_each(), and returns the response or failure.
 MemberResponse query_status(const std::string& endpoint, Duration timeout, std::optional<ClusterId> cluster_id = {});
 /// Sends `request` to the leader and returns the response, which may contain an error. Waits up to `timeout`

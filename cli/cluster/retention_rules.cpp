@@ -136,9 +136,7 @@ std::optional<TopicInfo> find_largest_topic(const LocatedCluster& cluster) {
 
 /// Says how to free the space of the topics, or returns an empty string if that would free too little.
 std::string advise_on_topics(const LocatedCluster& cluster, const RetentionInfo& retention) {
-    pb::Request request;
-    request.mutable_status();
-    const auto response = ask_leader_briefly(cluster, request);
+    const auto response = ask_leader_briefly(cluster, make_status_request());
     if (!response) return {};
     const pb::Status& status = response->status();
 

@@ -1,6 +1,4 @@
 // `raftctl debug` inspects a member or its files. This file implements `debug dump`.
-#include "base/format.h"
-#include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
@@ -20,24 +18,14 @@ struct DebugDumpOptions {
 
 Result<Report> debug_dump(const Context& context, const DebugDumpOptions& options) {
     TRY(cluster, find_cluster(context));
-    TRY(address, find_client_address(context, cluster, options.node));
-
     pb::Request request;
     request.mutable_dump();
-    MemberResponse reply =
-        std::move(query_each({address}, request, context.timeout, known_cluster_id(cluster)).front());
-    if (is_interrupted()) return interrupted_error();
+    TRY(response, query_named_member(context, cluster, options.node, request));
+    if (!response.has_dump())
+        return denial_or(wrap_error(raftd::decode_error(response.error()), Errc::failed,
+                                    options.node + ": " + response.error().message()));
 
-    if (!reply.response) {
-        record_member_attempts({{address, reply.failure}});
-        return denial_or(error(Errc::unreachable, fmt::format("{} ({}): {}", options.node, address, reply.failure),
-                               "raftctl status"));
-    }
-    if (!reply.response->has_dump())
-        return denial_or(wrap_error(raftd::decode_error(reply.response->error()), Errc::failed,
-                                    options.node + ": " + reply.response->error().message()));
-
-    const std::string& text = reply.response->dump().text();
+    const std::string& text = response.dump().text();
     return Report(Json::object().add("node", options.node).add("dump", text))
         .text(text.ends_with("\n") ? text : text + "\n");
 }

@@ -3,7 +3,6 @@
 #include <cmath>
 
 #include "base/format.h"
-#include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
@@ -84,18 +83,10 @@ Result<pb::Request> make_fault_request(const FaultOptions& options) {
 Result<Report> run_fault(const Context& context, const FaultOptions& options) {
     TRY(request, make_fault_request(options));
     TRY(cluster, find_cluster(context));
-    TRY(address, find_client_address(context, cluster, options.node));
+    TRY(response, query_named_member(context, cluster, options.node, request));
+    if (!response.has_faults()) return decode_error(response.error());
 
-    const MemberResponse reply = query_each({address}, request, context.timeout, known_cluster_id(cluster)).front();
-    if (is_interrupted()) return interrupted_error();
-    if (!reply.response) {
-        record_member_attempts({{address, reply.failure}});
-        return denial_or(error(Errc::unreachable, fmt::format("{} ({}): {}", options.node, address, reply.failure),
-                               "raftctl status"));
-    }
-    if (!reply.response->has_faults()) return decode_error(reply.response->error());
-
-    const pb::Faults& faults = reply.response->faults();
+    const pb::Faults& faults = response.faults();
     const std::string text = format_faults(options.node, options.action, faults);
     Report report(faults_to_json(options.node, faults));
     return options.action == pb::FaultRequest::SHOW ? report.text(text) : report.summary(text);

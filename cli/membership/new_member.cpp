@@ -148,9 +148,7 @@ Result<conf::NodeSettings> choose_settings(const Context& context, const Located
     if (const auto shared = find_shared_settings(cluster, list, member)) return *shared;
 
     // No member is local, and the leader reports only its election timeout. That suffices to tolerate its heartbeats.
-    pb::Request request;
-    request.mutable_status();
-    TRY(response, query_leader(context, cluster, request));
+    TRY(response, query_leader(context, cluster, make_status_request()));
     conf::NodeSettings settings;
     const Duration timeout = milliseconds(static_cast<int64_t>(response.status().election_timeout_ms()));
     if (timeout == Duration{}) return settings;
