@@ -3,6 +3,7 @@
 // The exit codes are listed in lib/base/check.h and `raftctl help exit-codes`.
 #include <fcntl.h>
 #include <fmt/ranges.h>
+#include <sys/file.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -15,6 +16,7 @@
 #include "base/format.h"
 #include "base/os_error.h"
 #include "base/printable.h"
+#include "conf/address_file.h"
 #include "conf/argument_parser.h"
 #include "conf/config_index.h"
 #include "conf/load.h"
@@ -343,8 +345,21 @@ std::string status_line(const daemon::Node& node) {
                                    : fmt::format("following {} (term {})", leader->second.name, core.term());
 }
 
+io::asio::posix::Location locate_member_file(const char* name) {
+    return crash_context.member_dir->locate(crash_context.member_dir->path() + "/" + name);
+}
+
+/// Updates conf::kAddressFile. If the file is not needed, removes it, so that it cannot become outdated.
+void record_addresses(const daemon::MemberInfo& self, bool is_needed) {
+    const io::asio::posix::Location file = locate_member_file(conf::kAddressFile);
+    if (is_needed)
+        io::asio::write_file_best_effort(file, conf::render_addresses({self.id, self.peer, self.client}));
+    else
+        io::asio::posix::unlink_file(file);
+}
+
 int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
-                      io::asio::DirectoryWatch& watch, Credentials credentials) {
+                      io::asio::DirectoryWatch& watch, Credentials credentials, bool records_addresses) {
     const auto addresses = node.listen_addresses();
     if (!addresses) return report_failure(log, "start_failed", addresses.error());
     auto early_events = io::asio::wait_for_listen_addresses(loop, *addresses);
@@ -353,6 +368,8 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
         return 0;
     }
     if (auto started = node.start(); !started) return report_failure(log, "start_failed", started.error());
+    record_addresses(node.self(), records_addresses);
+
     const bool supervised = io::asio::notify_service_manager(fmt::format("READY=1\nMAINPID={}", ::getpid()));
     Process process(arguments, loop, node, log, watch, std::move(credentials));
     for (io::Event& event : *early_events) process.handle(event);
@@ -378,6 +395,22 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
     return 0;
 }
 
+/// Returns true if a running raftctl is moving this member. Removes a conf::kMoveFile that a killed one has left.
+bool is_being_moved(LogSink& log) {
+    const io::asio::posix::Location file = locate_member_file(conf::kMoveFile);
+    int ignored = 0;
+    const int descriptor = io::asio::posix::open_file(file, O_RDONLY | O_NONBLOCK, ignored);
+    if (descriptor < 0) return false;
+    const bool is_abandoned = ::flock(descriptor, LOCK_SH | LOCK_NB) == 0;
+    ::close(descriptor);
+    if (!is_abandoned) return true;
+
+    io::asio::posix::unlink_file(file);
+    LogLine(log, LogLevel::warn, "move_abandoned")("message", "the command that was moving this member was killed")(
+        "hint", "run that command again");
+    return false;
+}
+
 /// Loads the cluster.toml that the settings refer to, if it exists. The data directory must then belong to
 /// that cluster. The path is relative to the settings file, and the OS resolves any symbolic links.
 Result<void> read_cluster_file(const Arguments& arguments, LogSink& log, daemon::NodeOptions& options) {
@@ -392,11 +425,6 @@ Result<void> read_cluster_file(const Arguments& arguments, LogSink& log, daemon:
     for (const conf::Problem& warning : warnings)
         LogLine(log, LogLevel::warn, "settings_warning")("message", warning.location + ": " + warning.message);
     options.cluster_spec = std::move(spec);
-
-    const std::filesystem::path move_file = std::filesystem::path(arguments.config).parent_path() / conf::kMoveFile;
-    if (conf::has_config_index(*options.cluster_spec) || !std::filesystem::exists(move_file, ignored)) return {};
-    TRY(moved, conf::load_cluster_spec(move_file.string()));
-    options.cluster_spec = std::move(moved);
     return {};
 }
 
@@ -434,7 +462,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     io::asio::DirectoryWatch watch({crash_context.member_dir, *data_dir}, exit_without_directory);
     // `raftctl init` or a restore may have been killed before it synced the names of these directories.
     for (const std::string& directory : {settings.data_dir, member_dir.path()}) io::asio::sync_path_to(directory);
-    io::asio::PidFile pid_file(member_dir.locate(member_dir.path() + "/raftd.pid"));
+    io::asio::PidFile pid_file(locate_member_file("raftd.pid"));
 
     io::asio::LoopOptions options;
     options.data_dir = *data_dir;
@@ -452,6 +480,13 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     node_options.settings = settings;
     if (auto read = read_cluster_file(arguments, log, node_options); !read)
         return report_failure(log, "start_failed", read.error());
+    const bool lacks_base = node_options.cluster_spec && !conf::has_config_index(*node_options.cluster_spec);
+    if (is_being_moved(log)) {
+        auto moved = conf::load_cluster_spec(locate_member_file(conf::kMoveFile).path);
+        if (!moved) return report_failure(log, "start_failed", moved.error());
+        node_options.cluster_spec = std::move(*moved);
+    }
+
     node_options.accepts_joins = arguments.accepts_joins;
     node_options.disk_check_interval = seconds(1);
     node_options.wal_idle_time = seconds(20);
@@ -462,7 +497,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     if (!node) return report_failure(log, "start_failed", node.error());
     crash_context.node = node->get();
     log_setting_warnings(settings, log);
-    int code = run_until_stopped(arguments, loop, **node, log, watch, std::move(*credentials));
+    int code = run_until_stopped(arguments, loop, **node, log, watch, std::move(*credentials), lacks_base);
     crash_context.node = nullptr;
     return code;
 }

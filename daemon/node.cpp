@@ -79,6 +79,8 @@ Result<std::vector<std::string>> Node::listen_addresses() const {
     return addresses;
 }
 
+const MemberInfo& Node::self() const { return impl_->context.self_info; }
+
 Result<void> Node::start() {
     Context& context = impl_->context;
     TRY(addresses, listen_addresses());

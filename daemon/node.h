@@ -65,6 +65,8 @@ public:
     /// with Errc::conflict if no peer address is known, Errc::bad_input if an address cannot be used, or
     /// Errc::io. A failure to listen on admin.sock is only logged.
     Result<void> start();
+    /// Returns this member with the addresses that it advertises until it restarts. Requires: start() has succeeded.
+    const state::MemberInfo& self() const;
     /// Applies the changed settings that can be reloaded at run time. Returns which settings were applied and
     /// which require a restart.
     conf::ReloadResult reload(const conf::NodeSettings& new_settings);

@@ -9,6 +9,7 @@
 
 #include "base/format.h"
 #include "base/os_error.h"
+#include "conf/address_file.h"
 #include "conf/argument_parser.h"
 #include "conf/gateway.h"
 #include "conf/listeners.h"
@@ -326,6 +327,21 @@ uint64_t load_member_id(const Arguments& arguments) {
     return is_here ? raw(member->id) : 0;
 }
 
+/// Returns the client addresses of the members. A member's gateway tries that member first, so that reads stay on the
+/// machine.
+std::vector<std::string> list_member_endpoints(const Arguments& arguments, const conf::ClusterSpec& spec) {
+    // The member's own record is better than cluster.toml, all of whose addresses may be outdated.
+    const auto recorded = arguments.member ? conf::read_addresses(arguments.member_dir) : std::nullopt;
+    std::vector<std::string> endpoints;
+    for (const conf::MemberSpec& member : spec.members)
+        endpoints.insert(member.name == arguments.member_name ? endpoints.begin() : endpoints.end(), member.client);
+    if (!recorded) return endpoints;
+
+    std::erase(endpoints, recorded->client);
+    endpoints.insert(endpoints.begin(), recorded->client);
+    return endpoints;
+}
+
 Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     GatewayOptions options;
     options.has_background_polls = true;
@@ -340,10 +356,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     options.session.starts_at_random_endpoint = arguments.config.empty();
     if (!arguments.cluster.empty()) {
         TRY(spec, conf::load_cluster_spec(cluster_file(arguments)));
-        std::vector<std::string>& endpoints = options.session.endpoints;
-        // A member's gateway tries that member first, so that reads stay on the machine.
-        for (const conf::MemberSpec& member : spec.members)
-            endpoints.insert(member.name == arguments.member_name ? endpoints.begin() : endpoints.end(), member.client);
+        options.session.endpoints = list_member_endpoints(arguments, spec);
         if (spec.id != ClusterId{}) options.session.cluster = spec.id;
         options.spec = std::move(spec);
         if (arguments.member) options.load_member_id = [arguments] { return load_member_id(arguments); };

@@ -6,6 +6,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "conf/address_file.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
 
@@ -38,9 +39,9 @@ Result<void> share_files(const std::string& config) {
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
     for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);
     change_mode(member, 0, S_IRGRP);  // the gateway locks the directory
-    for (const fs::path& file :
-         {fs::path(config), cluster_file, member / "gateway.toml", tls / "gate.pem", tls / "gate.key",
-          tls / "members-ca.pem", tls / "clients-ca.pem", tls / "tls.crt", tls / "tls.key", tls / "ca.crt"})
+    for (const fs::path& file : {fs::path(config), cluster_file, member / "gateway.toml", member / conf::kAddressFile,
+                                 tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem", tls / "clients-ca.pem",
+                                 tls / "tls.crt", tls / "tls.key", tls / "ca.crt"})
         change_mode(file, S_IWGRP, S_IRGRP);
     return {};
 }

@@ -8,6 +8,7 @@
 #include "cli/local/plans.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "view/diagnosis.h"
@@ -297,11 +298,14 @@ Error unknown_member_error(const ClusterView& view, const std::string& node) {
 
 Result<std::string> find_client_address(const Context& context, const LocatedCluster& cluster,
                                         const std::string& node) {
-    if (cluster.spec)
-        if (const conf::MemberSpec* member = conf::find_member(*cluster.spec, node)) return member->client;
-    ClusterView view = observe(cluster, context.timeout);
-    TRY_VOID(check_status_allowed());
+    // A file without a base may be outdated, so the members are asked first.
+    const conf::MemberSpec* listed = find_listed_member(cluster, node);
+    if (listed != nullptr && conf::has_config_index(*cluster.spec)) return listed->client;
+
+    const ClusterView view = observe(cluster, context.timeout);
+    if (listed == nullptr) TRY_VOID(check_status_allowed());
     if (const MemberView* member = view.find(node)) return member->client;
+    if (listed != nullptr) return listed->client;
     return unknown_member_error(view, node);
 }
 

@@ -15,6 +15,7 @@
 #include "cli/local/plans.h"
 #include "cli/local/systemd.h"
 #include "cli/tls/tls_files.h"
+#include "conf/address_file.h"
 #include "conf/config_index.h"
 #include "conf/load.h"
 #include "snapshot/file_names.h"
@@ -157,7 +158,7 @@ Result<void> remove_member(const LocatedCluster& cluster, const LocalMember& mem
     }
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) TRY_VOID(remove_file(link));
     for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log", "raftgate.log.1",
-                             "raftgate.pid", "gateway.toml", kSupersededFile, conf::kMoveFile})
+                             "raftgate.pid", "gateway.toml", kSupersededFile, conf::kMoveFile, conf::kAddressFile})
         TRY_VOID(remove_file(fs::path(member.dir) / name));
     return remove_file(member.dir);
 }

@@ -3,8 +3,11 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "cli/files/owner.h"
 #include "cli/local/ports.h"
 #include "cli/local/survey.h"
+#include "conf/address_file.h"
+#include "conf/config_index.h"
 #include "conf/exposure.h"
 #include "conf/load.h"
 #include "io/asio/resolver.h"
@@ -15,9 +18,10 @@ namespace {
 constexpr Duration kAddressLookupTimeout = seconds(2);
 
 /// Returns the peer and client address that a member listens on. Its raftd.toml overrides cluster.toml.
-std::vector<std::string> listen_addresses(const LocalMember& member) {
+std::vector<std::string> listen_addresses(const LocatedCluster& cluster, const LocalMember& member) {
     const auto settings = conf::load_node_settings(member.config_file());
-    return conf::listen_addresses(settings ? *settings : conf::NodeSettings(), member.spec);
+    return conf::listen_addresses(settings ? *settings : conf::NodeSettings(),
+                                  predict_addresses(*cluster.spec, member));
 }
 
 /// Returns true if the peer address of any member resolves to something other than loopback.
@@ -69,6 +73,18 @@ std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec
 
 }  // namespace
 
+conf::MemberSpec predict_addresses(const conf::ClusterSpec& file, const LocalMember& member) {
+    conf::MemberSpec predicted = member.spec;
+    if (conf::has_config_index(file)) return predicted;
+
+    const ScopedImpersonation as_owner(member.dir);
+    const auto recorded = conf::read_addresses(member.dir);
+    const bool is_known = recorded && recorded->id == member.spec.id;
+    predicted.peer = is_known ? recorded->peer : "";
+    predicted.client = is_known ? recorded->client : "";
+    return predicted;
+}
+
 std::vector<AddressProblem> find_address_problems(const LocatedCluster& cluster,
                                                   const std::vector<LocalMember>& members) {
     std::vector<AddressProblem> problems;
@@ -78,9 +94,9 @@ std::vector<AddressProblem> find_address_problems(const LocatedCluster& cluster,
             io::asio::start_lookup(address);
     };
     for (const conf::MemberSpec& member : cluster.spec->members) prefetch(member.peer);
-    for (const LocalMember& member : members) std::ranges::for_each(listen_addresses(member), prefetch);
+    for (const LocalMember& member : members) std::ranges::for_each(listen_addresses(cluster, member), prefetch);
     for (const LocalMember& member : members)
-        for (const std::string& address : listen_addresses(member))
+        for (const std::string& address : listen_addresses(cluster, member))
             if (auto problem = check_listen_address(*cluster.spec, member, address)) {
                 problems.push_back(std::move(*problem));
                 break;

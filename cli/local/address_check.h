@@ -19,6 +19,10 @@ struct AddressProblem {
     bool is_harmless = false;  // for `loopback`: all members use loopback, so they still reach each other
 };
 
+/// Returns the block of `member` with the addresses that the member uses, which need not be those in `file` if that has
+/// no `config_index`. The addresses are empty if only the member's log has them.
+conf::MemberSpec predict_addresses(const conf::ClusterSpec& file, const LocalMember& member);
+
 /// Checks the listen addresses of `members` and returns at most one problem for each member. Blocks while the
 /// host names are looked up concurrently; each lookup times out after 2 s.
 std::vector<AddressProblem> find_address_problems(const LocatedCluster& cluster,

@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <deque>
 #include <filesystem>
 #include <fstream>
@@ -13,6 +14,8 @@
 #include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/files/owner.h"
+#include "cli/local/ports.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -80,11 +83,22 @@ Result<void> check_names_are_listed(const conf::ClusterSpec& spec, const std::ve
 }  // namespace
 
 void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster) {
-    std::error_code ec;
-    for (const conf::MemberSpec& member : cluster.spec->members)
-        if (!member.data.empty() && member.id != NodeId{} &&
-            !fs::exists(conf::resolve_relative_to_file(cluster.file, member.data), ec))
-            print_warning(context, fmt::format("{}: {}", missing_dir_message(member), missing_dir_hint(member)));
+    for (const conf::MemberSpec& member : cluster.spec->members) {
+        if (member.data.empty()) continue;
+        const fs::path dir = conf::resolve_relative_to_file(cluster.file, member.data);
+        const std::string warning = fmt::format("{}: {}", missing_dir_message(member), missing_dir_hint(member));
+        std::error_code ec;
+        if (member.id != NodeId{}) {
+            if (!fs::exists(dir, ec)) print_warning(context, warning);
+            continue;
+        }
+
+        // In a file without a base, a lost directory takes the ID along, so the member looks like one that has not
+        // been added yet. Such a file may also have `data` for the members of other machines.
+        if (conf::has_config_index(*cluster.spec) || fs::exists(dir / "raftd.toml", ec) || ec) continue;
+        if (probe_listen_errno(member.peer) != EADDRNOTAVAIL)
+            print_warning(context, fmt::format("{}; if {} is new: raftctl member apply", warning, member.name));
+    }
 }
 
 std::vector<ListedMember> locate_listed_members(const LocatedCluster& cluster) {

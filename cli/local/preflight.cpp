@@ -5,6 +5,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "cli/local/address_check.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "cli/local/survey.h"
@@ -22,11 +23,14 @@ namespace {
 /// Checks the member's certificates as the daemon does. Validity dates are checked only if `is_running`: a
 /// wrong clock after a power loss must not prevent a start, but a working member should not be restarted with
 /// an expired certificate.
-Result<void> check_member_certificates(const LocalMember& member, const conf::NodeSettings& settings, bool is_running) {
+Result<void> check_member_certificates(const LocalMember& member, const conf::NodeSettings& settings,
+                                       const std::string& peer, bool is_running) {
     const std::string& dir = settings.tls.dir;
     TRY(keys, daemon::load_member_keys(settings, is_running));
     if (keys == nullptr) return {};
-    if (const auto address = conf::parse_host_port(member.spec.peer))
+
+    // If `peer` is unknown, cluster.toml is the best guess. Only a running member is worth a mistaken refusal.
+    if (const auto address = conf::parse_host_port(peer.empty() && is_running ? member.spec.peer : peer))
         TRY_VOID(check_own_host(keys->principal(), address->host, dir));
     const auto identity = read_identity(member.data_dir);
     if (!identity) return {};  // the daemon reports problems with its data directory
@@ -138,18 +142,21 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
         const std::string cluster_file = conf::resolve_relative_to_file(member.config_file(), settings.cluster);
         std::error_code ec;
         std::optional<ClusterId> cluster_id;
+        conf::MemberSpec used = member.spec;
         if (fs::exists(cluster_file, ec)) {
             TRY(spec, conf::load_cluster_spec(cluster_file));
             cluster_id = spec.id;
+            used = predict_addresses(spec, member);
         }
         TRY_VOID(check_data_dir(member, settings, cluster_id, !running.empty()));
         TRY_VOID(check_no_copy_running(member, settings));
-        TRY_VOID(check_member_certificates(member, settings, !running.empty()));
+        TRY_VOID(check_member_certificates(member, settings, used.peer, !running.empty()));
+
         const std::string &peer = settings.listen_peer, &client = settings.listen_client;
         for (const ListenAddress& listener :
-             {ListenAddress{member.spec.name, "peer", peer.empty() ? member.spec.peer : peer, !peer.empty()},
-              ListenAddress{member.spec.name, "client", client.empty() ? member.spec.client : client,
-                            !client.empty()}}) {
+             {ListenAddress{member.spec.name, "peer", peer.empty() ? used.peer : peer, !peer.empty()},
+              ListenAddress{member.spec.name, "client", client.empty() ? used.client : client, !client.empty()}}) {
+            if (listener.address.empty()) continue;  // unknown; the daemon reports a port that is in use
             TRY_VOID(check_can_listen(member, cluster_file, listener, running, wait));
             listeners.push_back(listener);
         }

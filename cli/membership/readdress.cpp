@@ -1,5 +1,8 @@
 #include "cli/membership/readdress.h"
 
+#include <sys/file.h>
+#include <unistd.h>
+
 #include <array>
 #include <cerrno>
 
@@ -14,6 +17,7 @@
 #include "cli/local/stop_members.h"
 #include "cli/membership/cluster_file.h"
 #include "cli/membership/placement.h"
+#include "conf/address_file.h"
 #include "conf/config_index.h"
 #include "conf/load.h"
 #include "conf/member_address.h"
@@ -85,9 +89,8 @@ Result<void> check_new_address(const LocatedCluster& cluster, const PlannedMembe
                            : "choose another address for " + member.name);
 }
 
-/// Lets the next start of `local` use its addresses in `moved`, if cluster.toml cannot do that.
-Result<void> write_move_file(const LocatedCluster& cluster, const LocalMember& local, const pb::MemberList& moved) {
-    if (conf::has_config_index(*cluster.spec)) return {};
+/// Writes conf::kMoveFile with the addresses in `moved`. Returns a descriptor that holds the lock on the file.
+Result<int> write_move_file(const LocatedCluster& cluster, const LocalMember& local, const pb::MemberList& moved) {
     conf::ClusterSpec spec{cluster.spec->name, cluster.spec->id, moved.config_index(), {}};
     for (const pb::MemberInfo& info : moved.members())
         if (find_by_name(moved, info.name()) == &info)  // a name occurs twice during a replacement
@@ -95,8 +98,10 @@ Result<void> write_move_file(const LocatedCluster& cluster, const LocalMember& l
 
     DirectoryBuilder builder;
     TRY_VOID(builder.write_file(local.dir, conf::kMoveFile, conf::render_cluster_toml(spec)));
+    TRY(descriptor, open_for_writing(std::filesystem::path(local.dir) / conf::kMoveFile, WriteMode::append));
+    ::flock(descriptor, LOCK_EX);
     builder.commit();
-    return {};
+    return descriptor;
 }
 
 /// Runs `raftctl start` for the member `name`, which prints only its errors. Returns true if that succeeds.
@@ -107,6 +112,19 @@ bool start_quietly(const Context& context, const LocatedCluster& cluster, const 
     quiet.cluster = cluster.file;
     quiet.endpoints.clear();
     return quiet.raftctl->run(quiet, {"start", name, "--wait", "ready"}) == to_exit_code(Errc::ok);
+}
+
+/// Starts `local` at its addresses in `moved`. Returns true if the start succeeds.
+Result<bool> start_moved(const Context& context, const LocatedCluster& cluster, const LocalMember& local,
+                         const pb::MemberList& moved) {
+    if (conf::has_config_index(*cluster.spec)) return start_quietly(context, cluster, local.spec.name);
+
+    TRY(lock, write_move_file(cluster, local, moved));
+    (void)remove_file(std::filesystem::path(local.dir) / conf::kAddressFile);  // the old ports need not be free
+    const bool is_started = start_quietly(context, cluster, local.spec.name);
+    (void)remove_file(std::filesystem::path(local.dir) / conf::kMoveFile);
+    ::close(lock);
+    return is_started;
 }
 
 }  // namespace
@@ -182,9 +200,7 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     if (is_running) TRY_VOID(stop_members(context, {*local}));
     TRY_VOID(stop_gateways(context, {*local}));  // the old address may be the only one that the gateway knows
 
-    TRY_VOID(write_move_file(cluster, *local, moved));
-    const bool is_started = start_quietly(context, cluster, member.name);
-    (void)remove_file(std::filesystem::path(local->dir) / conf::kMoveFile);
+    TRY(is_started, start_moved(context, cluster, *local, moved));
     if (is_interrupted()) return error(Errc::failed, "interrupted");
     if (!is_started)
         return error(Errc::failed, fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),

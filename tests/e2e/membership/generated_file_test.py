@@ -4,9 +4,11 @@ before every command. Without these tests, the commands could depend on somethin
 import json
 import re
 import shutil
+import socket
 import unittest
+import urllib.request
 
-from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl
+from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, raftctl
 from tests.harness.tiers import long_tier
 
 
@@ -92,6 +94,56 @@ class GeneratedFile(unittest.TestCase):
             template.run("restart")
             raftctl("--endpoint", template.blocks["n1"]["client"], "append", "two")
             template.run("member", "apply")
+
+    def test_an_outdated_file_does_not_hide_the_addresses_in_use(self):
+        with Cluster(1) as cluster:
+            template = Template(cluster)
+            template.blocks["n1"]["http"] = cluster.url().removeprefix("http://")
+            template.run("member", "set", "n1", "--peer", f"127.0.0.1:{BASE_PORT + 30}",
+                         "--client", f"127.0.0.1:{BASE_PORT + 130}")
+            template.run("append", "one")
+            template.run("stop")
+            with self.subTest("the port in use"), socket.create_server(("127.0.0.1", BASE_PORT + 30)):
+                self.assertIn(f":{BASE_PORT + 30} is in use by", template.run("start", check=7).stderr)
+            with self.subTest("the port in the file"), socket.create_server(("127.0.0.1", BASE_PORT)):
+                template.run("start")
+                template.run("restart")
+
+            template.run("start")
+            with self.subTest("the gateway"):
+                url = f"http://{template.blocks['n1']['http']}/v1/records/1"
+                with urllib.request.urlopen(url, timeout=TIMEOUT) as response:
+                    self.assertEqual(response.read(), b"one")
+            with self.subTest("a member by name"):
+                template.run("debug", "dump", "n1")
+
+    @long_tier
+    def test_a_killed_command_moves_nothing_later(self):
+        with Cluster(1, gateways=0) as cluster:
+            template = Template(cluster)
+            template.run("stop")
+            left = cluster.dir / "n1/move.toml"
+            left.write_text(template.text(cluster.dir).replace("[[member]]", "config_index = 99\n[[member]]")
+                            .replace(f":{BASE_PORT + 100}", f":{BASE_PORT + 130}"))
+            template.run("start")
+            raftctl("--endpoint", template.blocks["n1"]["client"], "append", "one")
+            self.assertFalse(left.exists())
+
+    @long_tier
+    def test_a_missing_directory_is_reported(self):
+        with Cluster(3, gateways=0) as cluster:
+            template = Template(cluster)
+            template.run("stop", "n3")
+            shutil.rmtree(cluster.dir / "n3")
+            template.place("n4", 20)
+            for command in "start", "config check", "member diff":
+                warnings = template.run(*command.split(), check=False).stderr
+                self.assertIn("the data directory n3 for member n3 is missing", warnings, command)
+            self.assertNotIn("n4 is missing", warnings)  # the leader says that n4 is new
+
+            (cluster.dir / "n3").mkdir()  # the disk is not mounted
+            template.blocks["n4"] = {"peer": "192.0.2.1:7101"}
+            self.assertEqual(re.findall(r"member (\w+) is missing", template.run("start").stderr), ["n3"])
 
     def replace_n3(self, cluster, identity=None):
         """Replaces n3, whose data stays, and returns a template that still names the former directory."""
