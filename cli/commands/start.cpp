@@ -40,39 +40,16 @@ struct PreparedStart {
     std::string daemon;  // the path of raftd
 };
 
-/// Returns the error for a member that cluster.toml does not list. The message depends on whether the cluster
-/// knows the member and whether the member has a local directory.
-Error unlisted_member_error(const LocatedCluster& cluster, const std::string& name) {
-    const std::string& cluster_name = cluster.spec->name;
-    const ClusterView view = observe(cluster, kStartQueryTimeout);
-    const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
-    const auto local_match =
-        std::ranges::find(on_disk, name, [](const LocalMember& candidate) { return candidate.spec.name; });
-    for (const MemberView& member : view.members)
-        if (member.name == name)
-            return error(Errc::not_found,
-                         fmt::format("{} is a member of {} at {}, but is not listed in {}", name, cluster_name,
-                                     member.client, cluster.file),
-                         local_match == on_disk.end() ? "on the member's machine, run raftctl start " + name
-                                                      : "raftctl member apply --rebase && raftctl start " + name);
-    for (const LocalMember& former : on_disk)
-        if (former.spec.name == name)
-            return error(Errc::not_found,
-                         fmt::format("{} was removed from {} or was never added; its directory is {}", name,
-                                     cluster_name, former.dir),
-                         "raftctl member list");
-    std::string names;
-    for (const conf::MemberSpec& member : cluster.spec->members) names += (names.empty() ? "" : ", ") + member.name;
-    return error(Errc::not_found,
-                 fmt::format("{} has no member named `{}`; the members are {}", cluster_name, name, names),
-                 conf::is_valid_name(name) ? "raftctl member add " + name + " --local" : "raftctl status");
-}
-
 /// Runs all preflight checks. Does not start any process. The caller must hold the lock on the cluster directory.
 Result<PreparedStart> prepare_start(const Context& context, const LocatedCluster& cluster,
                                     const std::vector<std::string>& names) {
-    for (const std::string& name : names)
-        if (conf::find_member(*cluster.spec, name) == nullptr) return unlisted_member_error(cluster, name);
+    for (const std::string& name : names) {
+        if (conf::find_member(*cluster.spec, name) != nullptr) continue;
+        const ClusterView view = observe(cluster, kStartQueryTimeout);
+        const auto member = std::ranges::find(view.members, name, &MemberView::name);
+        return unlisted_member_error(cluster, scan_member_dirs(cluster), name,
+                                     member == view.members.end() ? std::nullopt : std::optional(member->client));
+    }
 
     wait_for_orphans(cluster.dir);
     Survey survey = survey_machine(cluster, SurveyScope::cluster_users);

@@ -5,6 +5,7 @@
 
 #include "base/format.h"
 #include "conf/load.h"
+#include "conf/units.h"
 
 namespace raftd::cli {
 namespace {
@@ -71,6 +72,29 @@ Result<StartPlan> plan_start(const Survey& survey, const std::vector<std::string
     plan.members = std::move(members);
     plan.can_form_quorum = can_form_quorum(survey, names);
     return plan;
+}
+
+Error unlisted_member_error(const LocatedCluster& cluster, const std::vector<LocalMember>& on_disk,
+                            const std::string& name, const std::optional<std::string>& client) {
+    const std::string& cluster_name = cluster.spec->name;
+    const auto local = std::ranges::find(on_disk, name, [](const LocalMember& member) { return member.spec.name; });
+    if (client)
+        return error(Errc::not_found,
+                     fmt::format("{} is a member of {} at {}, but is not listed in {}", name, cluster_name, *client,
+                                 cluster.file),
+                     local == on_disk.end() ? "on the member's machine, run raftctl start " + name
+                                            : "raftctl member apply --rebase && raftctl start " + name);
+    if (local != on_disk.end())
+        return error(Errc::not_found,
+                     fmt::format("{} was removed from {} or was never added; its directory is {}", name, cluster_name,
+                                 local->dir),
+                     "raftctl member list");
+
+    std::string names;
+    for (const conf::MemberSpec& member : cluster.spec->members) names += (names.empty() ? "" : ", ") + member.name;
+    return error(Errc::not_found,
+                 fmt::format("{} has no member named `{}`; the members are {}", cluster_name, name, names),
+                 conf::is_valid_name(name) ? "raftctl member add " + name + " --local" : "raftctl status");
 }
 
 Result<std::vector<LocalMember>> plan_stop(const Survey& survey, const std::vector<std::string>& names) {

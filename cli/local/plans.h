@@ -15,6 +15,10 @@ struct StartPlan {
 /// Selects the members to start or restart. Errors: those of check_member_dirs(), local_members() and
 /// check_accessible().
 Result<StartPlan> plan_start(const Survey& survey, const std::vector<std::string>& names);
+/// Returns the error of `start` for a `name` that cluster.toml does not list. `client` is the address of that member if
+/// the cluster has it.
+Error unlisted_member_error(const LocatedCluster& cluster, const std::vector<LocalMember>& on_disk,
+                            const std::string& name, const std::optional<std::string>& client);
 
 /// Selects the members to stop. Includes running members that cluster.toml omits or lists with another directory.
 /// Errors: those of local_members().

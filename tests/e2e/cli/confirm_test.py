@@ -13,7 +13,7 @@ import unittest
 from tests.harness import wire
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.terminal import run_on_tty
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 
 class Records(unittest.TestCase):
@@ -174,6 +174,7 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
         self.put()
         self.check_deletion(self.replace, 7, [True])
 
+    @long_tier
     def test_a_replacement_is_reported_after_a_lost_request(self):
         def replace_and_kill_leader():
             self.replace()
@@ -182,6 +183,7 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
         self.put()
         self.check_deletion(replace_and_kill_leader, 7, [True])
 
+    @long_tier
     def test_an_evicted_upload_does_not_stop_the_deletion(self):
         def evict():
             for size in range(1000, 1020):
@@ -250,26 +252,17 @@ class Clusters(unittest.TestCase):
             self.assertIn("--cluster", again.split("hint: ")[1])
             self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
 
-    def test_hint_repeats_cluster_flag(self):
-        with Cluster(1) as cluster, Cluster(1, start=False) as other:
-            hint = other.run("--cluster", cluster.dir, "destroy", check=7).stderr.split("hint: ")[1]
-            self.assertEqual(hint.count(f"raftctl --cluster {cluster.dir}"), hint.count("raftctl"))
-
-    def test_hints_about_records_repeat_cluster_flag(self):
+    def test_hints_repeat_the_flags_that_select_the_cluster(self):
+        """tests/unit/cli/command_test.cpp has the variations."""
         with Cluster(1) as cluster:
             def run(*words, **options):
                 return raftctl("--cluster", cluster.dir, *words, cwd=cluster.work, **options).stderr
 
             run("append", "one")
-            with self.subTest("a name that ends like the command cd"):
-                self.assertIn(f"raftctl --cluster {cluster.dir} cursor set etcd 2",
-                              run("cursor", "set", "etcd", 9, check=6))
+            self.assertIn(f"&& raftctl --cluster {cluster.dir} destroy", run("destroy", check=7))
             run("checkpoint", "put", "-", "--upto", 1, stdin="state")
             self.assertIn(f"raftctl --cluster {cluster.dir} tail --from 2", run("checkpoint", "get"))
 
-    def test_hint_repeats_endpoint_flag(self):
-        with Cluster(1) as cluster:
-            cluster.run("append", "one")
             endpoint = cluster.status()["members"][0]["client"]
             done = raftctl("append", "--endpoint", endpoint, "--expect-lsn", 1, "two", cwd=cluster.work, check=7)
             program, *words = done.stderr.split("hint: ")[1].split()
@@ -324,6 +317,7 @@ class Clusters(unittest.TestCase):
             self.assertIn("belongs to member n1 of cluster demo", cluster.run("destroy", "--yes", check=7).stderr)
             self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
 
+    @long_tier
     def test_destroy_in_a_copy_spares_a_member_directory_elsewhere(self):
         for mode in ("link", "path"):
             with self.subTest(mode), Cluster(1, start=False, flags=("--tls",)) as cluster:

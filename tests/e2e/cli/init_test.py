@@ -40,15 +40,6 @@ class Defaults(InTemporaryDirectory):
         raftctl("wait", "healthy", cwd=cluster)
         self.assertLessEqual(disk_usage(cluster), 20_000_000)
 
-    def test_an_address_that_other_machines_cannot_use_is_rejected(self):
-        for host, kind in (("0.0.0.0", "wildcard"), ("0", "wildcard"), ("[::]", "wildcard"), ("224.0.0.1", "multicast"),
-                           ("[::ffff:0.0.0.0]", "wildcard"), ("[ff02::1]", "multicast"), ("[fe80::1]", "link-local"),
-                           ("255.255.255.255", "broadcast"), ("127.0.0.1", "loopback"), ("localhost", "loopback")):
-            done = self.init("--member", f"n1={host}:7101", "--member", "n2=240.0.0.1:7101", check=2)
-            self.assertIn(f"{kind} address", done.stderr.splitlines()[0])
-        self.assertIn("wildcard address", self.init("--host", "0.0.0.0", check=2).stderr)
-        self.assertEqual(os.listdir(self.work), [])
-
     def test_the_hint_to_create_a_cluster_omits_the_missing_one(self):
         done = raftctl("--cluster", "missing", "status", cwd=self.work, check=6)
         self.assertEqual(last_hint(done), "to create a cluster, run raftctl init DIR")
@@ -103,7 +94,8 @@ class Init(unittest.TestCase):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
             for arguments in (["--nodes", 0], ["--nodes", 10], ["--nodes", 9, "--learners", 8],
                               ["--nodes", 3, "--learners", 2**32 - 2], ["--member", "tls=127.0.0.1:22000"],
-                              ["--member", "n1=127.0.0.1"], ["--member", "a b=127.0.0.1:7000"],
+                              ["--member", "n1=127.0.0.1"], ["--member", "a b=127.0.0.1:7000"], ["--host", "0.0.0.0"],
+                              ["--member", "n1=127.0.0.1:22000", "--member", "n2=240.0.0.1:22001"],
                               ["--member", "n1=127.0.0.1:22000", "--member", "n1=127.0.0.1:22001"],
                               ["--member", "n1=127.0.0.1:22000", "--member", "n2=127.0.0.1:22000"]):
                 done = raftctl("init", "x", *arguments, cwd=work, check=2)

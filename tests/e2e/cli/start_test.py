@@ -6,7 +6,7 @@ import unittest
 
 from tests.harness.cluster import BASE_PORT, Cluster, ENVIRONMENT, EXPIRING, main, raftctl, until
 from tests.harness.helpers import edit, follow, hints_of
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 LONG = "600s"  # longer than TIMEOUT, so a command that waits in vain fails the test
 
@@ -17,10 +17,12 @@ class Preflight(unittest.TestCase):
         with Cluster(2, start=False) as cluster:
             (cluster.dir / "n1" / "data" / "identity.toml").unlink()
             done = cluster.run("start", "--wait", "none", check=1)
-            self.assertIn("n1 exited during startup with exit code 23", done.stderr)
+            for text in ("n1 exited during startup with exit code 23", "is incomplete or was emptied", "hint: "):
+                self.assertIn(text, done.stderr)
             self.assertNotIn("n1 started", done.stderr)
             self.assertIn("n2 started", done.stderr)
 
+    @long_tier
     def test_start_and_why_read_a_json_log(self):
         with Cluster(1, start=False) as cluster:
             (cluster.dir / "n1" / "data" / "snapshot" / "CURRENT").write_text("corrupt")
@@ -43,22 +45,6 @@ class Preflight(unittest.TestCase):
             done = raftctl("start", cwd=second, check=7)
             self.assertIn(f"n1 cannot start: {port} is in use by n1 of demo ({cluster.dir})", done.stderr)
             self.assertIn(f"set a different peer address for n1 in {second}/cluster.toml", hints_of(done)[0])
-
-    def test_unknown_unlisted_and_removed_members_are_distinguished(self):
-        with Cluster(1) as cluster:
-            done = cluster.run("start", "n6", check=6)
-            self.assertIn("demo has no member named `n6`; the members are n1", done.stderr)
-            follow(hints_of(done)[0], cluster.dir)  # adds n6
-            with_n6 = (cluster.dir / "cluster.toml").read_text()
-            before = with_n6.split("\n[[member]]\nid = 2")[0] + "\n"
-            (cluster.dir / "cluster.toml").write_text(before)
-            self.assertIn("n6 is a member of demo at 127.0.0.1:", cluster.run("start", "n6", check=6).stderr)
-            (cluster.dir / "cluster.toml").write_text(with_n6)
-            cluster.run("member", "remove", "n6", "--yes")
-            done = cluster.run("start", "n6", check=6)
-            self.assertIn("n6 was removed from demo or was never added", done.stderr)
-            follow(hints_of(done)[0], cluster.dir)
-            cluster.run("stop")
 
     def test_missing_client_certificate_fails_fast(self):
         with Cluster(1, flags=("--tls",)) as cluster:
@@ -124,13 +110,6 @@ class Start(unittest.TestCase):
             cluster.run("start")
             self.assertEqual(cluster.run("append", "x").stdout, "1\n")
 
-    def test_incomplete_data_directory_is_reported(self):
-        with Cluster(1, start=False) as cluster:
-            (cluster.dir / "n1" / "data" / "identity.toml").unlink()
-            done = cluster.run("start", check=1)
-            for text in ("n1 exited during startup with exit code 23", "is incomplete or was emptied", "hint: "):
-                self.assertIn(text, done.stderr)
-
 
 class InheritedSignals(unittest.TestCase):
     """The parent process blocks all signals and ignores SIGCHLD, both of which survive an exec."""
@@ -158,6 +137,7 @@ class InheritedSignals(unittest.TestCase):
 
 
 class StartupFailure(unittest.TestCase):
+    @long_tier
     def test_daemon_that_dies_at_start_shows_its_log(self):
         with Cluster(1, start=False) as cluster:
             for file in (cluster.dir / "n1" / "data" / "wal").iterdir():

@@ -241,12 +241,6 @@ class RestartPreflight(unittest.TestCase):
             edit(file, "[raft]\n", '[raft]\nelection_timeot = "1s"\n')
             self.refused("election_timeot", 2)
 
-    def test_rejects_misspelled_member_key(self):
-        with self.changed("cluster.toml") as file:
-            edit(file, 'role = "voter"', 'rolle = "voter"')
-            self.assertIn("rolle", self.cluster.run("restart", check=2).stderr)
-        self.cluster.run("wait", "healthy")
-
     def test_rejects_missing_or_wrong_certificate(self):
         with self.changed("n2/tls/member.pem") as file:
             file.unlink()

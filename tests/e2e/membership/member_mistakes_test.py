@@ -1,5 +1,5 @@
 """Tests that operator mistakes, such as a typo in cluster.toml or a copied, moved or lost directory, harm no healthy
-member, and that the error names the mistake and its remedy."""
+member, and that the error names the mistake and its remedy. The tables in tests/unit/cli/ have the variations."""
 
 import json
 import re
@@ -34,26 +34,16 @@ class Mistakes(unittest.TestCase):
 
     def test_typo_in_member_block_is_rejected(self):
         cluster = self.cluster()
-        for pattern, by, output in ((r'^data = "n3"', 'data = "nn3"', "the data directory for n3 is n3"),
-                                    (r'^data = "n3"', 'data = "n3/data"', "the data directory for n3 is n3"),
-                                    (r"^id = 3", "id = 7", "n3 has ID 3, not 7; nothing was changed\nhint: if n3 was")):
-            self.write_mistake(pattern, by)
-            for words in (("config", "check"), ("restart", "n3"), ("member", "apply", "--yes"),
-                          ("member", "replace", "n3", "--yes")):
-                done = cluster.run(*words, check=2)
-                self.assertIn(output, done.stderr, words)
-                self.assert_all_run(cluster)
         self.write_mistake(r'^data = "n3"', 'data = "n3/data"')
+        for words in ("config check", "restart n3", "member apply --yes", "member replace n3 --yes"):
+            self.assertIn("the data directory for n3 is n3", cluster.run(*words.split(), check=2).stderr, words)
+            self.assert_all_run(cluster)
         cluster.run("stop", "n3")
         self.assertFalse(cluster.alive("n3"))
 
-    def test_duplicate_address_is_rejected(self):
+    @long_tier
+    def test_another_name_for_the_own_address_is_no_duplicate(self):
         cluster = self.cluster()
-        self.write_mistake(rf'^peer = "127.0.0.1:{BASE_PORT + 1}"', f'peer = "127.0.0.1:{BASE_PORT + 2}"')
-        cluster.run("member", "apply", "--yes", check=2)
-        self.write_mistake(r"\Z", f'\n[[member]]\nname = "n4"\npeer = "127.0.0.1:{BASE_PORT + 1}"\n'
-                           'client = "127.0.0.1:22222"\ndata = "n4"\n')
-        cluster.run("member", "apply", "--yes", check=2)
         self.write_mistake(rf'^peer = "127.0.0.1:{BASE_PORT + 1}"', f'peer = "localhost:{BASE_PORT + 1}"')
         cluster.run("member", "apply", "--yes")
         cluster.run("wait", "healthy")
@@ -225,9 +215,6 @@ class Mistakes(unittest.TestCase):
         cluster.run("restart", "x3", check=2)
         self.assertTrue(cluster.alive("n3"))
         cluster.run("stop", "x3")
-        done = cluster.run("start", check=2)
-        self.assertIn('data = "n3" for x3 is the data directory for n3', done.stderr)
-        self.assertIn("members cannot be renamed", done.stderr)
         self.file.write_text(self.good)
         cluster.run("start", "--wait", "ready")
 

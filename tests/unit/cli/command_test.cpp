@@ -89,6 +89,19 @@ TEST(Text, QuotesShellWords) {
 }
 
 // `start` and `why` show the daemon's exit reason and hint, but never those of an earlier run.
+// Otherwise, a pasted hint would act on the cluster in the working directory.
+TEST(Hints, RepeatTheClusterFlag) {
+    Context context;
+    context.cluster = "/c";
+    const std::pair<const char*, const char*> cases[] = {
+        {"raftctl stop && raftctl destroy", "raftctl --cluster /c stop && raftctl --cluster /c destroy"},
+        {"raftctl cursor set etcd 2", "raftctl --cluster /c cursor set etcd 2"},  // the name ends like `cd`
+        {"cd new && raftctl start", "cd new && raftctl start"},
+        {"raftctl --cluster /other status", "raftctl --cluster /other status"},
+    };
+    for (const auto& [hint, expected] : cases) EXPECT_EQ(add_cluster_flag(context, hint), expected);
+}
+
 TEST(ExitReason, UsesOnlyTheLastRun) {
     ExitReason reason = find_exit_reason(
         {"T info recovered member=n1", "T error start_failed message=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});

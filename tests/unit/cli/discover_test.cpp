@@ -6,6 +6,7 @@
 
 #include "cli/local/discover.h"
 #include "cli/local/survey.h"
+#include "conf/load.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -33,6 +34,11 @@ protected:
     void TearDown() override {
         fs::current_path(original_cwd_);
         fs::remove_all(dir_);
+    }
+    void write_settings(const std::string& name) {
+        fs::create_directory(dir_ / name);
+        std::ofstream(dir_ / name / "raftd.toml")
+            << "format = 1\ncluster = '../cluster.toml'\ndata_dir = 'data'\nname = '" << name << "'\n";
     }
     fs::path dir_, original_cwd_;
 };
@@ -100,6 +106,42 @@ TEST_F(Discover, LocalMembersHaveLocalDirectory) {
     auto unknown = local_members(*cluster, {"m1"});
     ASSERT_FALSE(unknown);
     EXPECT_EQ(unknown.error().hint, "did you mean n1?");
+}
+
+// Otherwise, a half-written block for a new member would disable the commands of a healthy cluster.
+TEST_F(Discover, AnInvalidDraftIsOnlyAWarning) {
+    const std::string good = kTwoMemberToml, file = dir_ / "cluster.toml";
+    const std::string peer = "peer = 'h:9'\n", named = "[[member]]\nname = 'n9'\n";
+    write_settings("n1");
+    for (const std::string& draft :
+         {named + peer + "rolle = 'voter'\n", named + peer + "priority = 'high'\n", named, std::string("[[member]]\n"),
+          named + "peer = 'nowhere'\n", "[[member]]\nname = 'n1'\n" + peer, named + "peer = '127.0.0.1:7101'\n",
+          named + peer + "id = 1\n", named + peer + "data = 'n1'\n", named + peer + "id = 9\nrolle = 1\n",
+          "[[membr]]\nname = 'n9'\n" + peer, "[membr]\nname = 'n9'\n" + peer})
+        for (const auto& [offset, line] : {std::pair{good.find("[[member]]"), 5}, std::pair{good.size(), 17}}) {
+            std::ofstream(file) << std::string(good).insert(offset, draft);
+            std::vector<conf::Problem> warnings;
+            const auto spec = conf::load_cluster_spec(file, &warnings);
+            ASSERT_TRUE(spec && warnings.size() == 1) << draft;
+            EXPECT_EQ(spec->members, conf::parse_cluster_spec(good, file, warnings).members) << draft;
+            EXPECT_TRUE(warnings[0].hint.ends_with("block at line " + std::to_string(line))) << draft;
+        }
+}
+
+TEST_F(Discover, AWrongNameDoesNotTurnAMemberIntoADraft) {
+    const std::string file = dir_ / "cluster.toml", third = "[[member]]\npeer = 'h:9'\n";
+    write_settings("n1");
+    write_settings("n3");
+    const std::pair<const char*, bool> cases[] = {
+        {"id = 3\nname = 'n1'\ndata = 'n3'\n", false},
+        {"id = 3\nname = 'n33'\ndata = 'n3'\nrolle = 1\n", false},
+        {"id = 3\nname = 'n1'\n[[member]]\nid = 4\nname = 'n4'\npeer = 'h:8'\n", false},
+        {"name = 'n3'\ndata = 'n3-2'\nrolle = 1\n", true},  // reuses the name of a removed member
+    };
+    for (const auto& [rest, is_draft] : cases) {
+        std::ofstream(file) << kTwoMemberToml << third << rest;
+        EXPECT_EQ(conf::load_cluster_spec(file).has_value(), is_draft) << rest;
+    }
 }
 
 // Otherwise, `start` would call a voter removed, or start a former member in the place of its successor.

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "cli/files/files.h"
+#include "cli/local/initial_members.h"
 #include "cli/membership/cluster_file.h"
 #include "cli/membership/placement.h"
 
@@ -158,6 +159,23 @@ TEST(ClusterFile, NeverRevertsToOlderMembership) {
 }
 
 // A new member must be able to follow the others, but must not accept plaintext from the network without need.
+TEST(MemberAddresses, MustBeUsableFromOtherMachines) {
+    const conf::MemberSpec remote{.name = "n2", .peer = "240.0.0.1:7101", .client = "240.0.0.1:7201", .data = ""};
+    const std::pair<std::string, std::string> cases[] = {
+        {"0.0.0.0", "wildcard"},     {"0", "wildcard"},
+        {"[::]", "wildcard"},        {"[::ffff:0.0.0.0]", "wildcard"},
+        {"224.0.0.1", "multicast"},  {"[ff02::1]", "multicast"},
+        {"[fe80::1]", "link-local"}, {"255.255.255.255", "broadcast"},
+        {"127.0.0.1", "loopback"},   {"localhost", "loopback"},
+    };
+    for (const auto& [host, kind] : cases) {
+        const conf::MemberSpec member{.name = "n1", .peer = host + ":7101", .client = host + ":7201", .data = ""};
+        const auto checked = check_member_addresses({member, remote});
+        ASSERT_FALSE(checked) << host;
+        EXPECT_NE(checked.error().message.find(kind + " address"), std::string::npos) << checked.error().message;
+    }
+}
+
 TEST(SharedSettings, AreInheritedByANewMember) {
     const struct {
         const char *peer, *tls_dir, *exposure;

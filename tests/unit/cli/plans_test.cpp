@@ -22,10 +22,10 @@ struct SurveyedDir {
     std::string link_to{};  // another `path`, which leads to the same directory
 };
 
-/// A state of the machine, the arguments of a command, and the plan or a part of the error message.
+/// A state of the machine, the arguments of a command, and the plan or a part of the error.
 struct PlanCase {
     const char* what;
-    std::vector<std::string> file;  // NAME, or NAME=DATA
+    std::vector<std::string> file;  // NAME, NAME=DATA or NAME#ID
     std::vector<SurveyedDir> dirs;
     std::vector<std::string> names;
     std::string expected;
@@ -55,9 +55,11 @@ Survey make_survey(const PlanCase& row) {
 
     survey.cluster.spec.emplace().name = "demo";
     for (const std::string& entry : row.file) {
-        const size_t equals = entry.find('=');
-        const std::string path = equals == std::string::npos ? entry : entry.substr(equals + 1);
-        const LocalMember member = member_at_path(entry.substr(0, equals), path, 1);
+        const size_t equals = entry.find('='), hash = entry.find('#');
+        const std::string name = entry.substr(0, std::min(equals, hash));
+        const std::string path = equals == std::string::npos ? name : entry.substr(equals + 1);
+        const uint64_t id = hash == std::string::npos ? 1 : std::stoull(entry.substr(hash + 1));
+        const LocalMember member = member_at_path(name, path, id);
         survey.cluster.spec->members.push_back(member.spec);
         survey.listed.push_back({member, survey.dirs.contains(member.dir)});
     }
@@ -76,7 +78,7 @@ void expect_plans(const std::vector<PlanCase>& rows, Result<std::string> (*descr
         if (plan)
             EXPECT_EQ(*plan, row.expected) << row.what;
         else
-            EXPECT_NE(plan.error().message.find(row.expected), std::string::npos)
+            EXPECT_NE((plan.error().message + "\n" + plan.error().hint).find(row.expected), std::string::npos)
                 << row.what << ": " << plan.error().message;
     }
 }
@@ -151,12 +153,18 @@ TEST(Plans, StartSelectsStoppedMembersAndRejectsWrongDirectories) {
         {"a missing directory by name", {"n1", "n2"}, {kStoppedN1}, {"n2"}, "n2 for member n2 is missing"},
         {"the member is outside", {"n1", "n2"}, {kOutsideN2, kStoppedN1}, {}, "start [n1] keep [] quorum"},
         {"a mistyped directory", {"n1", "n2=typo"}, {kStoppedN1, kStoppedN2}, {}, "the data directory for n2 is n2"},
+        {"the path of the data", {"n2=n2/data"}, {kStoppedN2}, {}, "the data directory for n2 is n2"},
+        {"a mistyped ID", {"n1#7"}, {kStoppedN1}, {}, "n1 has ID 1, not 7; nothing was changed\nif n1 was replaced"},
         {"a mistake in another block",
          {"n1", "n2=typo"},
          {kStoppedN1, kStoppedN2},
          {"n1"},
          "start [n1] keep [] quorum"},
-        {"a renamed member", {"new=n1"}, {kStoppedN1}, {}, "members cannot be renamed"},
+        {"a renamed member",
+         {"new=n1"},
+         {kStoppedN1},
+         {},
+         "for new is the data directory for n1, and members cannot be renamed"},
         {"an interrupted replacement",
          {"n1"},
          {{.path = "n1", .name = "n1", .id = 4}},
@@ -168,6 +176,26 @@ TEST(Plans, StartSelectsStoppedMembersAndRejectsWrongDirectories) {
         return fmt::format("start {} keep {}{}", join_paths(plan.stopped), join_paths(plan.running),
                            plan.can_form_quorum ? " quorum" : "");
     });
+}
+
+TEST(Plans, StartDistinguishesUnknownUnlistedAndRemovedMembers) {
+    const Survey survey = make_survey({"n2 has a directory", {"n1"}, {kStoppedN1, kStoppedN2}, {}, ""});
+    const struct {
+        const char* name;
+        std::optional<std::string> client;
+        std::string message, hint;
+    } cases[] = {
+        {"n6", {}, "demo has no member named `n6`; the members are n1", "raftctl member add n6 --local"},
+        {"n 6", {}, "demo has no member named `n 6`", "raftctl status"},
+        {"n6", "h:1", "n6 is a member of demo at h:1", "on the member's machine, run raftctl start n6"},
+        {"n2", "h:1", "n2 is a member of demo at h:1", "raftctl member apply --rebase && raftctl start n2"},
+        {"n2", {}, "n2 was removed from demo or was never added", "raftctl member list"},
+    };
+    for (const auto& test : cases) {
+        const Error failure = unlisted_member_error(survey.cluster, survey.on_disk, test.name, test.client);
+        EXPECT_EQ(failure.message.substr(0, test.message.size()), test.message);
+        EXPECT_EQ(failure.hint, test.hint);
+    }
 }
 
 }  // namespace

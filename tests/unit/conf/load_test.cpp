@@ -254,6 +254,8 @@ TEST(ClusterSpec, RejectsDuplicateOrInvalidMemberFields) {
               "cluster.toml:13:8: member.name: \"n1\" is already another member's name");
     EXPECT_EQ(first_cluster_problem(member("2", "n2", "127.0.0.1:7201", "127.0.0.1:7202")),
               "cluster.toml:14:8: member.peer: \"127.0.0.1:7201\" is already the client address of n1");
+    EXPECT_EQ(first_cluster_problem(member("2", "n2", "127.0.0.1:7101", "127.0.0.1:7202")),
+              "cluster.toml:14:8: member.peer: \"127.0.0.1:7101\" is already the peer address of n1");
     EXPECT_EQ(first_cluster_problem(member("2", "n2", "127.0.0.1", "127.0.0.1:7202")),
               "cluster.toml:14:8: member.peer: \"127.0.0.1\" is not an address like \"127.0.0.1:7101\"");
     EXPECT_EQ(first_cluster_problem("[[member]]\nidd = 2\n"), "cluster.toml:11:1: member.name: missing");
