@@ -30,7 +30,21 @@ struct ClientKeys {
     std::string name;
     std::vector<uint64_t> ids;
     std::vector<std::string> hosts = {};  // of a certificate from another CA
+    bool is_complete = true;              // false if the name may have further keys
 };
+
+Error unknown_keys_error(const LocatedCluster& cluster, const std::string& name) {
+    const std::string tls = cluster.dir + "/tls";
+    return error(Errc::conflict,
+                 fmt::format("{} may have valid keys that were not revoked: {}/authority is a copy, and lacks any key "
+                             "that was issued after the copy was made",
+                             escape_unprintable(name), tls),
+                 fmt::format("revoke each newer certificate by its file, or replace the client CA, as described under "
+                             "\"Replace a compromised key\" in certificates.md. If you have the original "
+                             "tls/authority/issued-keys, or know that this one is current, copy that file into {} "
+                             "and repeat the command",
+                             shell_quote(tls)));
+}
 
 Error not_a_client_error(const std::string& target) {
     return error(Errc::bad_input,
@@ -69,14 +83,14 @@ Result<ClientKeys> find_client_keys(const LocatedCluster& cluster, const std::st
     if (ca == CaLocation::none)
         return error(Errc::not_found, cluster.spec->name + " has no certificates", "raftctl tls init");
     const bool may_be_name = target.find('/') == std::string::npos;
-    if (ca == CaLocation::local && may_be_name) {
-        TRY(ids, find_issued_keys(cluster.dir, target));
-        if (!ids.empty()) return ClientKeys{target, ids};
-    }
+    const bool has_list = ca == CaLocation::local && may_be_name;
+    TRY(issued, has_list ? find_issued_keys(cluster.dir, target) : Result<IssuedKeys>(IssuedKeys{}));
+    if (!issued.ids.empty()) return ClientKeys{.name = target, .ids = issued.ids, .is_complete = issued.is_complete};
     if (cluster.spec && conf::find_member(*cluster.spec, target) != nullptr) return not_a_client_error(target);
     if (std::error_code ec; !may_be_name || std::filesystem::exists(target, ec))
         return read_client_key(cluster, target);
-    if (ca == CaLocation::local)
+    if (has_list && !issued.is_complete) return unknown_keys_error(cluster, target);
+    if (has_list)
         return error(Errc::not_found, "no client certificate was issued to " + target,
                      "tls/authority/issued-keys has the names; for a token, use raftctl token revoke; a gateway's "
                      "certificate cannot be revoked");
@@ -172,10 +186,11 @@ Result<Report> tls_revoke(const Context& context, const RevokeOptions& options) 
     std::vector<std::string> ids;
     for (const uint64_t id : keys.ids) ids.push_back(to_hex(id));
     Json json = Json::object().add("name", keys.name).add("keys", Json::string_array(ids));
-    Report report(json.add("unconfirmed", Json::string_array(unconfirmed)));
+    Report report(json.add("unconfirmed", Json::string_array(unconfirmed)).add("complete", keys.is_complete));
     report.note(fmt::format("revoked {} of {}: {}", format_count(ids.size(), "key"), escape_unprintable(keys.name),
                             fmt::join(ids, " ")),
                 Formats::all);
+    if (!keys.is_complete) report.fail(unknown_keys_error(cluster, keys.name), Formats::all);
     if (!is_own_key) return report;
 
     report.note(

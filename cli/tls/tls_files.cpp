@@ -31,7 +31,9 @@ constexpr const char *kMembersCaStem = "members-ca", *kClientsCaStem = "clients-
                      *kClientStem = "client", *kGatewayStem = "gate";
 constexpr const char* kGatewayCopiesDir = "gateways";
 constexpr const char* kIssuedKeysFile = "issued-keys";  // has the line `KEY_ID NAME` for each key of a client
-constexpr const char* kAdminName = "admin";             // the client name in raftctl's own certificate
+// This line of kIssuedKeysFile says that tls/ has a mirror of the file. Version 0.4.0 reads it as an unknown client.
+constexpr std::string_view kMirroredLine = "0000000000000000 mirror=tls/issued-keys\n";
+constexpr const char* kAdminName = "admin";  // the client name in raftctl's own certificate
 
 std::string read_text_or_empty(const fs::path& file) {
     auto text = conf::read_text_file(file.string());
@@ -177,10 +179,41 @@ CertificateFile describe_external(const std::string& dir,
     return result;
 }
 
-Result<std::string> read_issued_keys(const fs::path& ca_dir) {
+Result<std::optional<std::string>> read_issued_keys(const fs::path& dir) {
     std::error_code ec;
-    if (!fs::exists(ca_dir / kIssuedKeysFile, ec) && !ec) return std::string();
-    return conf::read_text_file((ca_dir / kIssuedKeysFile).string());
+    if (!fs::exists(dir / kIssuedKeysFile, ec) && !ec) return std::optional<std::string>();
+    TRY(text, conf::read_text_file((dir / kIssuedKeysFile).string()));
+    return std::optional(std::move(text));
+}
+
+/// The lines of kIssuedKeysFile, and whether they have every key that the client CA has certified.
+struct KeyList {
+    std::string text;
+    bool is_complete = false;
+};
+
+/// A backup of tls/authority lacks the keys that were issued later, and looks like the original. The list is therefore
+/// mirrored in tls/, which such a backup does not include. A mirror supplies the later keys, and its absence reveals a
+/// copy. For a list of version 0.4.0, the only evidence of a copy is that the list lacks raftctl's own key.
+Result<KeyList> load_key_list(const fs::path& cluster_dir, const fs::path& ca_dir) {
+    TRY(listed, read_issued_keys(ca_dir));
+    TRY(mirror, read_issued_keys(cluster_dir / kTlsDir));
+    std::string text = listed.value_or("");
+    if (!mirror) {
+        const auto own = parse_certificate_info(read_key_pair(cluster_dir / kTlsDir, kClientStem).certificate);
+        const bool lacks_own_key = own && text.find(to_hex(own->key_id)) == text.npos;
+        return KeyList{text, !lacks_own_key && text.find(kMirroredLine) == text.npos};
+    }
+
+    if (text.starts_with(*mirror)) return KeyList{text, true};
+    std::istringstream lines(*mirror);
+    for (std::string line; std::getline(lines, line);) {
+        // Another user may own tls/, and must not obtain the lines of another file by means of a link.
+        const size_t digits = line.find_first_not_of("0123456789abcdef");
+        const bool is_key = digits == kMirroredLine.find(' ') && line[digits] == ' ';
+        if (is_key && text.find(line + "\n") == text.npos) text += line + "\n";
+    }
+    return KeyList{text, true};
 }
 
 /// Records the key in a client's `certificate`, so that the key can be revoked after the certificate is lost.
@@ -188,10 +221,13 @@ Result<void> record_issued_key(DirectoryBuilder& builder, const ClusterCas& cas,
                                const std::string& certificate) {
     TRY(info, parse_certificate_info(certificate));
     TRY(ca_dir, builder.create_pinned_dir(cas.cluster_dir / kTlsDir, kCaDir));
-    TRY(text, read_issued_keys(ca_dir));
-    const std::string line = to_hex(info.key_id) + " " + name + "\n";
-    if (text.find(line) != std::string::npos) return {};
-    return builder.write_file(ca_dir, kIssuedKeysFile, text + line);
+    TRY(list, load_key_list(cas.cluster_dir, ca_dir));
+    for (const std::string& line : {std::string(kMirroredLine), to_hex(info.key_id) + " " + name + "\n"})
+        if (list.text.find(line) == std::string::npos) list.text += line;
+
+    // The mirror goes first, so that a crash cannot make the original look like a copy.
+    if (list.is_complete) TRY_VOID(builder.write_file(cas.cluster_dir / kTlsDir, kIssuedKeysFile, list.text));
+    return builder.write_file(ca_dir, kIssuedKeysFile, list.text);
 }
 
 fs::path gateway_copy_dir(const fs::path& cluster_dir, const std::string& member) {
@@ -344,11 +380,11 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
     return write_key_pair(builder, holder.dir, name, issued, written);
 }
 
-Result<std::vector<uint64_t>> find_issued_keys(const fs::path& cluster_dir, const std::string& name) {
+Result<IssuedKeys> find_issued_keys(const fs::path& cluster_dir, const std::string& name) {
     TRY(pinned, PinnedDirectory::open(cluster_dir / kTlsDir, kCaDir, false));
-    TRY(text, read_issued_keys(pinned.path()));
-    std::vector<uint64_t> ids;
-    std::istringstream lines(text);
+    TRY(list, load_key_list(cluster_dir, pinned.path()));
+    IssuedKeys keys{{}, list.is_complete};
+    std::istringstream lines(list.text);
     for (std::string line; std::getline(lines, line);) {
         std::istringstream fields(line);
         uint64_t id = 0;
@@ -358,9 +394,9 @@ Result<std::vector<uint64_t>> find_issued_keys(const fs::path& cluster_dir, cons
                          fmt::format("{} has the invalid line `{}`",
                                      (cluster_dir / kTlsDir / kCaDir / kIssuedKeysFile).string(), line),
                          "correct the line, or pass the certificate's file instead of its name");
-        if (holder == name) ids.push_back(id);
+        if (holder == name) keys.ids.push_back(id);
     }
-    return ids;
+    return keys;
 }
 
 Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const ClusterCas& cas, const fs::path& dir,
@@ -402,6 +438,12 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
     const CaDirectory ca_dir{tls / kCaDir, pinned};
     for (const auto& [name, role] : {std::pair{kMembersCaStem, "members"}, std::pair{kClientsCaStem, "clients"}})
         TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir), setup.written));
+    // A new client CA has certified no key, so the list is complete again, even in a copy of tls/authority.
+    const fs::path clients_ca = ca_dir.path / (std::string(kClientsCaStem) + ".pem");
+    if (std::ranges::count(setup.written, clients_ca.string()) != 0) {
+        TRY(list, load_key_list(cluster_dir, pinned));
+        TRY_VOID(builder.write_file(tls, kIssuedKeysFile, list.text));
+    }
     TRY(cas, load_cas(cluster_dir, spec.name));
     for (const auto& [member, member_dir] : members) TRY_VOID(check_ca_not_replaced(cas, member_dir));
 

@@ -1,6 +1,6 @@
 // Manages the certificate files of a cluster. The paths are relative to the directory of cluster.toml:
 //
-//   tls/            raftctl's own client certificate, and the gateway tokens
+//   tls/            raftctl's own client certificate, the gateway tokens, and a mirror of the IDs of issued keys
 //   tls/authority/  the two certificate authorities (CAs) and the IDs of issued keys; belongs on one machine only
 //   MEMBER/tls/     the certificates of a member and its gateway
 //
@@ -81,9 +81,14 @@ using WrittenPaths = std::vector<std::string>;
 Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas, const CertificateHolder& holder,
                                 const IssueOptions& issue_options, WrittenPaths& written);
 
-/// Returns the Principal::key_id of every certificate that the CA in `cluster_dir` has issued to the client `name`.
-/// Errors: not_found, denied or damaged if tls/authority cannot be read.
-Result<std::vector<uint64_t>> find_issued_keys(const std::filesystem::path& cluster_dir, const std::string& name);
+/// The Principal::key_id of the certificates that were issued to one client.
+struct IssuedKeys {
+    std::vector<uint64_t> ids;
+    bool is_complete = false;  // false if tls/authority is a copy, whose original may have issued more certificates
+};
+/// Returns the keys that the CA in `cluster_dir` has recorded for the client `name`. Errors: not_found, denied or
+/// damaged if tls/authority cannot be read.
+Result<IssuedKeys> find_issued_keys(const std::filesystem::path& cluster_dir, const std::string& name);
 
 /// Describes the certificate that the gateway of `member` should have in `dir`. The permissions and hosts
 /// of an earlier certificate are kept, and the host of the member's `http` and its advertised hosts are added.

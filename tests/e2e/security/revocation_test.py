@@ -16,6 +16,7 @@ from tests.harness.authority import install, requires_openssl
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver
+from tests.harness.tiers import long_tier
 
 
 def first_address(cluster, key):
@@ -92,6 +93,29 @@ class OwnCa(unittest.TestCase):
             self.assertIn("n3", revoke(cluster, "first/client.pem")["unconfirmed"])
             self.assertIn("not confirmed by n3", cluster.run("tls", "revoke", "first", "-q").stderr)
             cluster.run("--credentials", "second", "append", "x")
+
+    @long_tier
+    def test_a_copy_of_the_ca_does_not_claim_to_know_all_keys(self):
+        with Cluster(1, flags=["--tls"], gateways=0) as cluster:
+            tls, original = cluster.dir / "tls", cluster.work / "original"
+            issue(cluster, "older")
+            shutil.copytree(tls / "authority", cluster.work / "backup")
+            issue(cluster, "newer")
+            # Another machine gets only the backup.
+            (tls / "authority").rename(original)
+            (tls / "issued-keys").unlink()
+            shutil.copytree(cluster.work / "backup", tls / "authority")
+
+            refused = cluster.run("tls", "revoke", "app", "-o", "json", check=7)
+            self.assertFalse(json.loads(refused.stdout)["complete"])
+            self.assertIn("is a copy", refused.stderr)
+            self.assertIn("is a copy", cluster.run("tls", "revoke", "unknown", check=7).stderr)
+            cluster.run("--credentials", "older", "append", "x", check=9)
+            cluster.run("--credentials", "newer", "append", "x")
+
+            shutil.copy(original / "issued-keys", tls)
+            self.assertTrue(revoke(cluster, "app")["complete"])
+            cluster.run("--credentials", "newer", "append", "x", check=9)
 
     def test_a_removed_member_that_still_runs_is_unconfirmed(self):
         with Cluster(3, flags=["--tls"], gateways=0) as cluster:

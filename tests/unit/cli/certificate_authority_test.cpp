@@ -239,6 +239,63 @@ TEST_F(TlsFiles, NewClientCaKeepsMemberCertificates) {
     EXPECT_EQ(untrusted, "ingest-tls/client.pem");
 }
 
+/// A CA that has issued raftctl's certificate, was backed up, and has then issued a second one to the same name.
+struct IssuedKeyList : TlsFiles {
+    void SetUp() override {
+        secure();
+        backup = file_text("tls/authority/issued-keys");
+        issue();
+    }
+    void issue() {
+        fs::remove(dir_ / "tls/client.pem");
+        DirectoryBuilder builder;
+        WrittenPaths written;
+        CertificateHolder holder = admin_holder(dir_, spec_);
+        ASSERT_TRUE(ensure_certificate(builder, *load_cas(dir_, "demo"), holder, {}, written));
+        builder.commit();
+    }
+    void write_list(const std::string& text) { std::ofstream(dir_ / "tls/authority/issued-keys") << text; }
+    /// Returns the number of known keys, and whether they are all.
+    std::pair<size_t, bool> find() {
+        const IssuedKeys keys = find_issued_keys(dir_, "admin").value();
+        return {keys.ids.size(), keys.is_complete};
+    }
+    std::string backup;
+};
+
+TEST_F(IssuedKeyList, IsCompletedIfItIsRestoredOnTheOriginalMachine) {
+    write_list(backup);
+    EXPECT_EQ(find(), std::pair(size_t{2}, true));
+    issue();
+    EXPECT_EQ(find(), std::pair(size_t{3}, true));
+}
+
+TEST_F(IssuedKeyList, IsIncompleteOnAnotherMachineUntilTheClientCaIsReplaced) {
+    fs::remove(dir_ / "tls/issued-keys");
+    EXPECT_EQ(find(), std::pair(size_t{2}, false));
+    issue();
+    secure();
+    EXPECT_EQ(find(), std::pair(size_t{3}, false));
+    for (const char* file : {"tls/authority/clients-ca.pem", "tls/authority/clients-ca.key"}) fs::remove(dir_ / file);
+    secure();
+    EXPECT_TRUE(find().second);
+}
+
+TEST_F(IssuedKeyList, WithoutAMirrorLineIsACopyIfItLacksTheOwnKey) {
+    const auto without_first_line = [](const std::string& text) { return text.substr(text.find('\n') + 1); };
+    fs::remove(dir_ / "tls/issued-keys");
+    write_list(without_first_line(file_text("tls/authority/issued-keys")));
+    EXPECT_EQ(find(), std::pair(size_t{2}, true));
+    write_list(without_first_line(backup));
+    EXPECT_EQ(find(), std::pair(size_t{1}, false));
+}
+
+TEST_F(IssuedKeyList, GetsOnlyKeysFromTheMirror) {
+    std::ofstream(dir_ / "tls/issued-keys") << "daemon:secret\n0123456789abcdef0secret\n";
+    issue();
+    EXPECT_EQ(file_text("tls/issued-keys").find("secret"), std::string::npos);
+}
+
 TEST_F(TlsFiles, MissingCaKeyDoesNotCreateNewCa) {
     secure();
     fs::remove(dir_ / "tls/authority/members-ca.key");
