@@ -22,7 +22,14 @@ inline bool is_bucket_location(std::string_view location) { return location.star
 struct ObjectInfo {
     std::string name;
     uint64_t bytes = 0;
+    /// A listing sets this to the storage class of a *cold* object, which cannot be read directly. Refers to a literal.
+    std::string_view cold_class{};
 };
+
+/// The hint for an error about a cold object.
+inline constexpr const char* kColdObjectHint =
+    "exclude the prefix from lifecycle rules and archive tiers; then copy the objects back to the class STANDARD with "
+    "an S3 client, or save to a new prefix";
 
 /// The objects under one prefix of a bucket. A call with several objects processes them in parallel, and may have
 /// processed any of them if it fails.

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/random.h"
 #include "snapshot/archive.h"
 
 namespace raftd::backup {
@@ -43,6 +44,7 @@ Result<LogPoint> BucketChecker::adopt(const BucketCatalog& catalog, const SavedS
 }
 
 Result<void> BucketChecker::check() {
+    intact_.clear();
     if (point_) return check(*point_);
     return check_listing(BackupObject::Kind::part, Index{}, {});  // Another cluster may be saving its first snapshot.
 }
@@ -70,7 +72,8 @@ Result<void> BucketChecker::check_listing(BackupObject::Kind kind, Index after, 
     for (const BackupObject& object : needed) {
         const bool is_in_range = object.kind == kind && (kind != BackupObject::Kind::log || object.last > after);
         if (!is_in_range || is_listed(listed, object)) continue;
-        if (listed.size() < kListedMax) return lost_object_error(bucket_, object);
+        if (listed.size() < kListedMax || find_listed(listed, object) != nullptr)
+            return lost_object_error(bucket_, object, listed);
         if (NameOrder()(listed.back(), object)) break;
         return read(std::array{&object});  // A server that does not sort its listing may list the object later.
     }
@@ -89,10 +92,7 @@ Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed)
         else
             others.push_back(&object);
     }
-    // The rotation runs backward, because it would never reach the end of a log that grows faster than it is read.
-    std::ranges::reverse(others);
-    const auto was_read = [&](const BackupObject* object) { return object->info.name >= rotation_name_; };
-    std::rotate(others.begin(), std::ranges::partition_point(others, was_read), others.end());
+    order_for_rotation(others);
     others.resize(std::min<size_t>(others.size(), kRotationObjects));
     rotation_credit_ = std::min<int64_t>(rotation_credit_, 0) + kRotationBytes;
     std::string last_name = rotation_name_;
@@ -107,6 +107,55 @@ Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed)
     return {};
 }
 
+/// Puts `objects`, which must be ordered by name, into the order in which the rotation reaches them.
+void BucketChecker::order_for_rotation(std::vector<const BackupObject*>& objects) {
+    if (objects.empty()) return;
+    // With a fixed start, processes that end early would all read the same objects.
+    if (rotation_name_.empty()) rotation_name_ = objects[Random(raw(clock_.wall())).below(objects.size())]->info.name;
+
+    // The rotation runs backward, because it would never reach the end of a log that grows faster than it is read.
+    std::ranges::reverse(objects);
+    const auto was_read = [&](const BackupObject* object) { return object->info.name >= rotation_name_; };
+    std::rotate(objects.begin(), std::ranges::partition_point(objects, was_read), objects.end());
+}
+
+Result<ContentEvidence> BucketChecker::read_share(uint64_t bytes_max) {
+    const std::vector<BackupObject>& needed = point_.value().needed;
+    std::vector<const BackupObject*> unread;
+    for (const BackupObject& object : needed)
+        if (!intact_.contains(object.info.name)) unread.push_back(&object);
+    order_for_rotation(unread);
+
+    size_t count = 0;
+    for (uint64_t bytes = 0; count < unread.size() && bytes < bytes_max; ++count) bytes += unread[count]->info.bytes;
+    TRY_VOID(read_in_batches(std::span(unread).first(count)));
+    if (count != 0) rotation_name_ = unread[count - 1]->info.name;
+
+    ContentEvidence evidence;
+    for (const BackupObject& object : needed) {
+        evidence.needed_bytes_ += object.info.bytes;
+        if (intact_.contains(object.info.name)) evidence.checked_bytes_ += object.info.bytes;
+    }
+    return evidence;
+}
+
+/// Continues after a lost object, so that one repair can replace all of them.
+Result<void> BucketChecker::read_in_batches(std::span<const BackupObject* const> objects) {
+    Result<void> result;
+    while (!objects.empty()) {
+        size_t count = 0;
+        const size_t count_max = std::min<size_t>(objects.size(), kTransferObjects);
+        for (uint64_t bytes = 0; count < count_max && bytes + kPartBytes <= kTransferBytes; ++count)
+            bytes += objects[count]->info.bytes;
+        const Result<void> batch = read(objects.first(count));
+        if (!batch && batch.error().code != Errc::damaged) return batch;
+        if (!batch) result = batch;
+        objects = objects.subspan(count);
+        TRY_VOID(keep_up_());
+    }
+    return result;
+}
+
 Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
     TRY_VOID(bucket_.put(objects));
     std::vector<ObjectInfo> infos;
@@ -119,6 +168,7 @@ Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
                                      objects[i].name, contents[i] ? "other content" : "nothing"),
                          "check AWS_ENDPOINT_URL, and any proxy in front of the server");
         lost_.erase(objects[i].name);
+        intact_.insert(objects[i].name);
     }
     return {};
 }
@@ -139,8 +189,10 @@ Result<void> BucketChecker::read(std::span<const BackupObject* const> objects) {
         const BackupObject& object = *objects[i];
         if (contents[i]) {
             lost_.erase(object.info.name);
+            intact_.insert(object.info.name);
             continue;
         }
+        intact_.erase(object.info.name);
         if (object.kind != BackupObject::Kind::manifest) losses_ += lost_.insert(object.info.name).second;
         result = lost_object_error(bucket_, object);
     }
@@ -169,11 +221,7 @@ Result<BaseEvidence> BucketChecker::read_base(BucketCatalog& catalog, const Save
     TRY(log, find_completing_log(catalog, base.object));
     if (!log) return lost_object_error(bucket_, base.object);
     for (const BackupObject& object : *log) unread.push_back(&object);
-    constexpr size_t kObjectsPerRead = kTransferBytes / kPartBytes;
-    for (size_t i = 0; i < unread.size(); i += kObjectsPerRead) {
-        TRY_VOID(read(std::span(unread).subspan(i, std::min(kObjectsPerRead, unread.size() - i))));
-        TRY_VOID(keep_up_());
-    }
+    TRY_VOID(read_in_batches(unread));
     return BaseEvidence(base.object.after);
 }
 

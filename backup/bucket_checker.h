@@ -27,6 +27,19 @@ private:
     Instant checked_at_{};
 };
 
+/// Evidence that this process has downloaded and verified checked_bytes() of the needed_bytes() of the newest point.
+class ContentEvidence {
+public:
+    uint64_t checked_bytes() const { return checked_bytes_; }
+    uint64_t needed_bytes() const { return needed_bytes_; }
+    bool is_complete() const { return checked_bytes_ == needed_bytes_; }
+
+private:
+    friend class BucketChecker;
+    ContentEvidence() = default;
+    uint64_t checked_bytes_ = 0, needed_bytes_ = 0;
+};
+
 /// Evidence that no earlier snapshot restores a later point than the snapshot at index() does.
 class BaseEvidence {
 public:
@@ -61,6 +74,12 @@ public:
     Result<LogPoint> adopt(const BucketCatalog& catalog, const SavedSnapshot& snapshot);
     /// Renews the evidence, if there is any, at a bounded cost. Errors: damaged if the point lacks an object; conflict.
     Result<void> check();
+    /// Continues the rotation for about `bytes_max`, and skips the objects that this process has read. Requires
+    /// evidence(). Errors: damaged, after all lost objects of that share have been found.
+    Result<ContentEvidence> read_share(uint64_t bytes_max);
+    /// The rotation continues before the object with this name, which need not exist. It starts at a random object.
+    const std::string& rotation_name() const { return rotation_name_; }
+    void set_rotation_name(std::string name) { rotation_name_ = std::move(name); }
     void discard_evidence() { point_.reset(); }
     std::optional<PointEvidence> evidence() const { return point_ ? std::optional(point_->evidence) : std::nullopt; }
 
@@ -68,7 +87,7 @@ public:
     Result<void> store(std::span<const Bucket::Upload> objects);
     /// Stores the log object `object`, which ends at `end`. Extends the evidence if the object continues its point.
     Result<void> store_log(const BackupObject& object, std::string content, const LogPoint& end);
-    /// Downloads `objects`. Errors: damaged if one of them is lost.
+    /// Downloads `objects` at once. Errors: damaged if one of them is lost.
     Result<void> read(std::span<const BackupObject* const> objects);
 
     /// Returns the log objects without which the snapshot of `manifest` cannot be restored, or std::nullopt if one of
@@ -92,6 +111,8 @@ private:
     Result<void> check(Point& point);
     Result<void> check_listing(BackupObject::Kind kind, Index after, std::span<const BackupObject> needed);
     Result<void> read_sample(const std::vector<BackupObject>& needed);
+    void order_for_rotation(std::vector<const BackupObject*>& objects);
+    Result<void> read_in_batches(std::span<const BackupObject* const> objects);
 
     Bucket& bucket_;
     io::Clock& clock_;
@@ -100,7 +121,8 @@ private:
     std::optional<Point> point_;
     std::set<std::string> lost_;  // Manifests are not remembered, because each use reads them.
     uint64_t losses_ = 0;
-    std::string rotation_name_;    // The rotation continues before this object.
+    std::set<std::string> intact_;  // These objects have passed a read since the last call of check().
+    std::string rotation_name_;
     int64_t rotation_credit_ = 0;  // The rotation may read this many bytes. A large object makes the value negative.
 };
 

@@ -86,13 +86,24 @@ std::string_view BackupObject::hash() const {
     return std::string_view(info.name).substr(info.name.size() - kObjectHashDigits);
 }
 
-bool is_listed(std::span<const BackupObject> listed, const BackupObject& object) {
+const BackupObject* find_listed(std::span<const BackupObject> listed, const BackupObject& object) {
     const auto at = std::ranges::lower_bound(listed, object, NameOrder());
-    return at != listed.end() && at->info.name == object.info.name && at->info.bytes == object.info.bytes;
+    return at != listed.end() && at->info.name == object.info.name ? &*at : nullptr;
 }
 
-Error lost_object_error(const Bucket& bucket, const BackupObject& object) {
-    return error(Errc::damaged, fmt::format("{}/{} is missing or corrupt", bucket.location(), object.info.name));
+bool is_listed(std::span<const BackupObject> listed, const BackupObject& object) {
+    const BackupObject* found = find_listed(listed, object);
+    return found != nullptr && found->info.bytes == object.info.bytes && !found->is_cold();
+}
+
+Error lost_object_error(const Bucket& bucket, const BackupObject& object, std::span<const BackupObject> listed) {
+    const BackupObject* found = find_listed(listed, object);
+    const std::string_view cold_class = (found != nullptr ? *found : object).info.cold_class;
+    const std::string path = bucket.location() + "/" + object.info.name;
+    if (cold_class.empty()) return error(Errc::damaged, path + " is missing or corrupt");
+    return error(Errc::damaged,
+                 fmt::format("{} is in the storage class {}, which cannot be read directly", path, cold_class),
+                 kColdObjectHint);
 }
 
 std::optional<BackupObject> parse_object(ObjectInfo info) {
@@ -190,7 +201,7 @@ std::vector<const BackupObject*> follow_log(const std::vector<BackupObject>& log
     std::vector<const BackupObject*> sequence;
     for (const BackupObject& object : log) {
         if (object.after > after) break;
-        if (object.last <= after) continue;
+        if (object.last <= after || object.is_cold()) continue;
         sequence.push_back(&object);
         after = object.last;
     }

@@ -4,9 +4,10 @@
 //     snapshots/AFTER-LAST-LSN-TIME-HISTORY-HASH       a manifest, which lists the parts of one snapshot
 //     log/LAST-AFTER-LSN-TIME-BASED-HISTORY-HASH       compressed log entries
 //     unverified-gap                                   a marker that suspends expiry until an operator deletes it
+//     check-position                                   the object before which the next single save continues its check
 //
-// HASH covers the stored bytes, so an object never changes, and a repeated or late write is harmless. The names alone
-// tell which points can be restored. All calls block. Read next: backup/bucket_saver.h.
+// HASH covers the stored bytes, so an object never changes, and a repeated or late write is harmless. A listing alone
+// tells which points can be restored. All calls block. Read next: backup/bucket_saver.h.
 #pragma once
 
 #include <map>
@@ -41,15 +42,18 @@ struct BackupObject {
     std::string_view file() const;
     /// Returns the hash of the stored bytes, as 32 hex digits.
     std::string_view hash() const;
+    bool is_cold() const { return !info.cold_class.empty(); }
 };
 /// Orders objects by name.
 struct NameOrder {
     bool operator()(const BackupObject& a, const BackupObject& b) const { return a.info.name < b.info.name; }
 };
-/// Returns true if `listed`, which must be ordered by name, has `object` with its size.
+/// Returns the object with the name of `object` in `listed`, which must be ordered by name, or nullptr.
+const BackupObject* find_listed(std::span<const BackupObject> listed, const BackupObject& object);
+/// Returns true if `listed`, which must be ordered by name, has `object` with its size, and not as a cold object.
 bool is_listed(std::span<const BackupObject> listed, const BackupObject& object);
-/// Returns the error `damaged` for an object that is missing or corrupt.
-Error lost_object_error(const Bucket& bucket, const BackupObject& object);
+/// Returns the error `damaged` for an object that is missing or corrupt, or is cold according to itself or to `listed`.
+Error lost_object_error(const Bucket& bucket, const BackupObject& object, std::span<const BackupObject> listed = {});
 /// Returns the object that `info` names, or std::nullopt if it does not belong to a backup.
 std::optional<BackupObject> parse_object(ObjectInfo info);
 
@@ -64,6 +68,9 @@ Result<bool> has_unverified_gap(Bucket& bucket);
 /// Returns a warning that explains the object kUnverifiedGapName and says what to do.
 std::string describe_unverified_gap(const Bucket& bucket);
 
+/// The name of the object in which a single save records how far it has checked a backup that it cannot read entirely.
+inline constexpr const char* kCheckPositionName = "check-position";
+
 /// Returns the content of a log object for the complete entries `entries`.
 std::string compress_entries(std::string_view entries);
 /// Returns the entries in `content`, or std::nullopt unless they are valid and are those that `object` names.
@@ -71,7 +78,7 @@ std::optional<std::string> decompress_entries(const BackupObject& object, std::s
 /// Returns the log point after `entries`, or std::nullopt unless they are valid and continue the log from `point`.
 std::optional<LogPoint> continue_log(LogPoint point, ByteView entries);
 /// Returns the longest sequence of objects in `log` that continues the log from the entry `after` without a gap. The
-/// objects may overlap. `log` must be sorted by BackupObject::after.
+/// objects may overlap, and are not cold. `log` must be sorted by BackupObject::after.
 std::vector<const BackupObject*> follow_log(const std::vector<BackupObject>& log, Index after);
 
 /// The content of a manifest.
@@ -113,7 +120,7 @@ public:
     /// Returns a listed part that has the file, size and content of `part` and was uploaded for a snapshot at `since`
     /// or later, or nullptr if there is none.
     const BackupObject* find_copy(const BackupObject& part, Index since) const;
-    /// Returns the first of `parts` that is not listed with its size, or nullptr if all are.
+    /// Returns the first of `parts` for which is_listed() is false, or nullptr if there is none.
     const BackupObject* find_missing(std::span<const BackupObject> parts) const;
 
     /// Lists at most `count_max` objects of `kind`, and orders them by name. Of the log, lists only the objects that

@@ -79,8 +79,13 @@ const BackupObject& BucketReader::log_end(const BackupObject& manifest) const {
 /// Serves the files of `manifest` from now on. Returns false if it lacks a part or the log that completes it.
 Result<bool> BucketReader::mount(const BackupObject& manifest) {
     if (!first_choice_) first_choice_ = manifest.after;
+    if (manifest.is_cold()) {
+        damage_ = lost_object_error(bucket_, manifest).message;
+        return false;
+    }
     if (log_end(manifest).last < manifest.last) {
-        damage_ = fmt::format("{} lacks log entries after entry {}", bucket_.location(), manifest.after);
+        damage_ = find_cold_log(manifest.after)
+                      .value_or(fmt::format("{} lacks log entries after entry {}", bucket_.location(), manifest.after));
         return false;
     }
     Result<SavedSnapshot> saved = catalog_.read_snapshot(manifest);
@@ -91,7 +96,7 @@ Result<bool> BucketReader::mount(const BackupObject& manifest) {
     }
     for (const BackupObject& part : saved->manifest.parts) {
         if (catalog_.find_missing({&part, 1}) == nullptr && !lost_.contains(part.info.name)) continue;
-        damage_ = lost_object_error(bucket_, part).message;
+        damage_ = lost_object_error(bucket_, part, catalog_.parts()).message;
         return false;
     }
     mounted_ = std::move(*saved);
@@ -219,6 +224,7 @@ std::string BucketReader::find_log_gap(const std::optional<RestoreTarget>& targe
 
 /// Describes the first log object after the entry `from` that was restorable when it was written, but no longer is.
 std::string BucketReader::find_log_gap(Index from) const {
+    if (std::optional<std::string> cold = find_cold_log(from)) return std::move(*cold);
     auto manifest = catalog_.manifests().begin();
     for (const BackupObject& object : log_) {
         // Only an object that was written before its manifest can begin before that snapshot.
@@ -231,6 +237,16 @@ std::string BucketReader::find_log_gap(Index from) const {
             return fmt::format("{} lacks the log entries {} to {}", bucket_.location(), from + 1, object.after);
     }
     return {};
+}
+
+/// Describes the first cold log object after the entry `from` whose entries no other objects have.
+std::optional<std::string> BucketReader::find_cold_log(Index from) const {
+    for (const BackupObject& object : log_) {
+        if (!object.is_cold() || object.last <= from) continue;
+        const std::vector<const BackupObject*> others = follow_log(log_, std::max(from, object.after));
+        if (others.empty() || others.back()->last < object.last) return lost_object_error(bucket_, object).message;
+    }
+    return std::nullopt;
 }
 
 /// Tells expiry from corruption. Expiry deletes the oldest manifests, and only afterward the objects that they need.
@@ -327,6 +343,13 @@ Result<void> BucketReader::verify_log(const BackupObject& manifest, std::vector<
     }
 }
 
+// Expiry deletes a manifest before the objects that only this manifest needs.
+Result<bool> BucketReader::has_expired(const BackupObject& manifest) {
+    if (manifest.is_cold() || &manifest == &catalog_.manifests().back()) return false;
+    TRY(stored, bucket_.get({&manifest.info, 1}));
+    return !stored.front();
+}
+
 // The oldest objects come first, because a saver may delete them soon.
 Result<std::vector<std::string>> BucketReader::verify() {
     std::set<std::string> verified;
@@ -344,10 +367,9 @@ Result<std::vector<std::string>> BucketReader::verify() {
         const Error cause = explain(result.error());
         failure_.reset();
         if (cause.code != Errc::damaged) return cause;
-        // Expiry deletes a manifest before the objects that only this manifest needs.
-        TRY(stored, bucket_.get({&manifest.info, 1}));
-        const bool has_expired = !stored.front() && &manifest != &catalog_.manifests().back();
-        if (damage.empty() && !has_expired) damage = cause.message;
+        if (!damage.empty()) continue;
+        TRY(is_expired, has_expired(manifest));
+        if (!is_expired) damage = cause.message;
     }
     if (!damage.empty()) return unrestorable_error(std::nullopt, damage);
     return warnings;

@@ -79,7 +79,9 @@ private:
     Result<void> verify_log(const BackupObject& manifest, std::vector<std::string>& warnings);
     std::string find_log_gap(const std::optional<RestoreTarget>& target) const;
     std::string find_log_gap(Index from) const;
+    std::optional<std::string> find_cold_log(Index from) const;
     Result<void> check_not_expired();
+    Result<bool> has_expired(const BackupObject& manifest);
     Error unrestorable_error(const std::optional<RestoreTarget>& target, const std::string& damage);
     Result<const std::string*> fetch(std::span<const BackupObject* const> objects);
     Error mark_lost(const BackupObject& object);

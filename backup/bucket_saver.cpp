@@ -16,6 +16,8 @@ constexpr Duration kGapReportTime = seconds(3600), kRetryDelay = seconds(2);
 // Maintenance lists the entire bucket, so its retries become rare, unless the backup cannot continue without it.
 constexpr Duration kRetryDelayMax = seconds(600), kUrgentRetryDelayMax = seconds(30);
 constexpr uint32_t kShorterLogsMax = 3;  // A deposed leader has a shorter log only for an election timeout.
+constexpr int kRepairsMax = 2;           // A bucket that keeps losing objects must not make a single save run forever.
+constexpr uint64_t kObjectNameBytesMax = 1024;
 constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // The rest waits for the next round.
 
 uint64_t to_millis(Duration duration) { return static_cast<uint64_t>(duration.ns / 1'000'000); }
@@ -59,7 +61,7 @@ public:
         const bool is_expected = !snapshot_ || snapshot_->needs_file(name) || name == snapshot_->genesis_name;
         if (!is_expected || bytes > snapshot::backup_file_bytes_max(name) || files_.contains(name_))
             return invalid_download_error(name_);
-        fetched_archives_ += snapshot::is_archive_name(name);
+        saver_.fetched_archives_ += snapshot::is_archive_name(name);
         return {};
     }
 
@@ -97,8 +99,6 @@ public:
         TRY_VOID(saver_.put({&upload, 1}));  // Durable: this upload is the commit point.
         return object_;
     }
-
-    uint64_t fetched_archives() const { return fetched_archives_; }
 
 private:
     /// Decides whether the save may proceed, before anything is uploaded for it.
@@ -163,16 +163,58 @@ private:
     std::string name_, manifest_text_, part_;
     uint64_t remaining_ = 0;  // This many bytes of the file `name_` have not arrived yet.
     std::vector<Bucket::Upload> queued_;
-    uint64_t queued_bytes_ = 0, fetched_archives_ = 0;
+    uint64_t queued_bytes_ = 0;
 };
 
 Result<BucketSaver::Summary> BucketSaver::save() {
     TRY(contents, load());
     TRY(index, origin_.take_snapshot());
     if (index == Index{}) return empty_log_error();
-    TRY(summary, save_snapshot(contents, index));
-    TRY_VOID(delete_expired());
-    return summary;
+
+    for (int repairs = 0;; ++repairs) {
+        const uint64_t losses = checker_.losses();
+        const Result<Summary> summary = save_and_check(contents, index);
+        if (summary) TRY_VOID(delete_expired());
+        if (summary || checker_.losses() == losses || repairs == kRepairsMax) return summary;
+        warn_of_repair(summary.error());
+        TRY(reloaded, load());
+        contents = std::move(reloaded);
+    }
+}
+
+Result<BucketSaver::Summary> BucketSaver::save_and_check(const Contents& contents, Index index_min) {
+    TRY(info, save_snapshot(contents, index_min));
+    TRY(content, check_next_share());
+    return Summary{info, checker_.evidence().value(), content};
+}
+
+/// Continues the check of the previous save. The position moves only after a success, so damage that a save cannot
+/// repair also fails the next save. Any position is valid, so a missing or corrupt one does no harm.
+Result<ContentEvidence> BucketSaver::check_next_share() {
+    const auto stored = bucket_.get(std::array{ObjectInfo{kCheckPositionName, kObjectNameBytesMax}});
+    if (stored && stored->front()) checker_.set_rotation_name(*stored->front());
+    TRY(content, checker_.read_share(options_.check_bytes));
+    if (content.is_complete()) return content;
+
+    const Bucket::Upload position{kCheckPositionName, checker_.rotation_name()};
+    if (const Result<void> result = bucket_.put({&position, 1}); !result)
+        origin_.warn(result.error().message + "; the next save may check the same objects again");
+    return content;
+}
+
+void BucketSaver::warn_of_repair(const Error& damage) {
+    origin_.warn(damage.message + "; saving again what the cluster still has");
+}
+
+/// A save replaces the cold parts of the newest snapshot, but older points stay lost, and the cause needs an operator.
+void BucketSaver::warn_of_cold_objects(const BucketCatalog& catalog) {
+    const BackupObject* cold = nullptr;
+    for (const std::vector<BackupObject>* objects : {&catalog.manifests(), &catalog.parts()})
+        if (const auto found = std::ranges::find_if(*objects, &BackupObject::is_cold); found != objects->end())
+            cold = &*found;
+    if (cold != nullptr && !has_cold_objects_)
+        origin_.warn(fmt::format("{} ({})", lost_object_error(bucket_, *cold).message, kColdObjectHint));
+    has_cold_objects_ = cold != nullptr;
 }
 
 Duration BucketSaver::follow() {
@@ -262,7 +304,7 @@ Result<BucketSaver::Contents> BucketSaver::load() {
         const uint64_t losses = checker_.losses();
         Result<Contents> contents = try_load();
         if (contents || checker_.losses() == losses) return contents;
-        origin_.warn(contents.error().message + "; saving again what the cluster still has");
+        warn_of_repair(contents.error());
     }
 }
 
@@ -271,6 +313,7 @@ Result<BucketSaver::Contents> BucketSaver::try_load() {
     if (position_ && member.genesis() != member_.genesis()) return replaced_cluster_error();
     member_ = std::move(member);
     TRY(catalog, checker_.load(member_.genesis()));
+    warn_of_cold_objects(catalog);
     Contents contents{std::move(catalog)};
     TRY_VOID(find_newest(contents));
     if (!contents.newest) {
@@ -465,8 +508,7 @@ Result<void> BucketSaver::update_snapshot() {
 }
 
 /// Uploads a snapshot, and then looks for it as a restore would.
-Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents, Index index_min,
-                                                        uint64_t finished_min) {
+Result<pb::BackupStarted> BucketSaver::save_snapshot(const Contents& contents, Index index_min, uint64_t finished_min) {
     if (contents.newest) finished_min = std::max(finished_min, contents.newest->current.snapshot->cleaning.finished);
     TRY(info, origin_.begin_backup(index_min, finished_min));
     SnapshotUpload upload(*this, contents, info);
@@ -475,12 +517,15 @@ Result<BucketSaver::Summary> BucketSaver::save_snapshot(const Contents& contents
     TRY(manifest, upload.commit());
     TRY(stored, load());
     const std::optional<PointEvidence> evidence = checker_.evidence();
-    if (!evidence || stored.newest->object.after < manifest.after || evidence->end().index < manifest.last)
-        return error(
-            Errc::unavailable,
-            fmt::format("{} does not list all objects of the snapshot that was just saved", bucket_.location()),
-            "check that nothing else deletes objects, and that the server lists new objects at once");
-    return Summary{info, upload.fetched_archives(), *evidence};
+    if (evidence && stored.newest->object.after >= manifest.after && evidence->end().index >= manifest.last)
+        return info;
+
+    const BackupObject* part = stored.newest ? stored.catalog.find_missing(stored.newest->manifest.parts) : nullptr;
+    if (part != nullptr && find_listed(stored.catalog.parts(), *part) != nullptr)
+        return lost_object_error(bucket_, *part, stored.catalog.parts());
+    return error(Errc::unavailable,
+                 fmt::format("{} does not list all objects of the snapshot that was just saved", bucket_.location()),
+                 "check that nothing else deletes objects, and that the server lists new objects at once");
 }
 
 bool Uptime::includes(LogTime time) const {

@@ -66,6 +66,7 @@ struct SaverOptions {
     std::optional<Duration> keep;  // Points stay restorable for this long, or forever if this is unset.
     Duration log_interval = seconds(5);
     Duration check_interval = seconds(60);  // Members withdraw a point whose evidence is twice as old.
+    uint64_t check_bytes = 64u << 20;       // A single save reads this much of what earlier saves have stored.
     /// A new snapshot of the cluster is saved after this time or this much log. `keep` can shorten the time.
     Duration snapshot_interval = seconds(3600);
     uint64_t snapshot_log_bytes = 256u << 20;
@@ -90,11 +91,11 @@ public:
     /// What save() has done.
     struct Summary {
         pb::BackupStarted info;
-        uint64_t fetched_archives = 0;
         PointEvidence evidence;
+        ContentEvidence content;
     };
-    /// Saves a snapshot of all committed entries, and deletes expired objects. Fails with not_found if the log is
-    /// empty.
+    /// Saves a snapshot of all committed entries, checks the next share of that snapshot's objects, replaces those that
+    /// are lost, and deletes expired objects. Fails with not_found if the log is empty.
     Result<Summary> save();
     /// Uploads the new entries, does the other work that is due, and reports. A task that fails does not stop the
     /// others: its error is reported until a later attempt succeeds. Returns how long to wait before the next call.
@@ -103,6 +104,7 @@ public:
     /// lacks.
     Result<void> flush();
 
+    uint64_t fetched_archives() const { return fetched_archives_; }
     uint64_t written_bytes() const { return written_bytes_; }
     uint64_t deleted_objects() const { return deleted_objects_; }
 
@@ -119,6 +121,11 @@ private:
     };
     /// The parts of follow() that can fail independently, with the most important one first.
     enum class Task : uint8_t { check, log, snapshot, expiry, report };
+
+    Result<Summary> save_and_check(const Contents& contents, Index index_min);
+    Result<ContentEvidence> check_next_share();
+    void warn_of_repair(const Error& damage);
+    void warn_of_cold_objects(const BucketCatalog& catalog);
 
     bool is_based() const;
     bool needs_snapshot() const { return !is_based() || is_overtaken_; }
@@ -142,7 +149,7 @@ private:
     void report(const std::optional<PointEvidence>& evidence);
     void maintain();
     Result<void> update_snapshot();
-    Result<Summary> save_snapshot(const Contents& contents, Index index_min, uint64_t finished_min = 0);
+    Result<pb::BackupStarted> save_snapshot(const Contents& contents, Index index_min, uint64_t finished_min = 0);
     Result<void> mark_gap_unless_verified();
     Result<void> prepare_log(const LogPoint& at, Index complete_at);
     Result<void> delete_expired();
@@ -177,7 +184,8 @@ private:
     Instant log_due_at_{}, check_due_at_{}, maintenance_due_at_{}, gap_until_{};
     Instant failed_at_{};  // This is the time of the last failure of load() or maintain().
     Duration retry_delay_{};
-    uint64_t written_bytes_ = 0, deleted_objects_ = 0;
+    bool has_cold_objects_ = false;  // This is true if the last load() has listed a cold part or manifest.
+    uint64_t fetched_archives_ = 0, written_bytes_ = 0, deleted_objects_ = 0;
 };
 
 }  // namespace raftd::backup

@@ -244,25 +244,21 @@ public:
 
     Result<void> list(std::string_view directory, std::string_view after,
                       const std::function<bool(ObjectInfo)>& visit) override {
-        const std::string start = fmt::format("{}{}{}", config_.prefix, directory, after);
+        const std::string prefix = config_.prefix + std::string(directory), start = prefix + std::string(after);
         std::string token;
         std::set<std::string> first_keys;  // A page that is repeated counts as empty.
         for (int empty_pages = 0; empty_pages < kS3EmptyPagesMax; ++empty_pages) {
-            S3Request request = make_request("GET", directory);
-            request.response_bytes_max = kS3PageBytesMax;
-            request.head.path = config_.path.empty() ? "/" : config_.path;
             // The keys are encoded because XML cannot represent all characters.
-            request.head.query = (token.empty() ? "" : "continuation-token=" + encode_uri(token) + "&") +
-                                 "encoding-type=url&list-type=2&prefix=" + encode_uri(request.key) +
-                                 (token.empty() && !after.empty() ? "&start-after=" + encode_uri(start) : "");
-            TRY_VOID(send({&request, 1}));
-            const std::vector<ObjectInfo>& objects = request.page.objects;
-            if (!objects.empty() && first_keys.insert(objects.front().name).second) empty_pages = 0;
-            for (const ObjectInfo& object : objects) {
+            const std::string query = (token.empty() ? "" : "continuation-token=" + encode_uri(token) + "&") +
+                                      "encoding-type=url&list-type=2&prefix=" + encode_uri(prefix) +
+                                      (token.empty() && !after.empty() ? "&start-after=" + encode_uri(start) : "");
+            TRY(page, fetch_page(directory, query));
+            if (!page.objects.empty() && first_keys.insert(page.objects.front().name).second) empty_pages = 0;
+            for (const ObjectInfo& object : page.objects) {
                 if (object.name <= start) continue;
-                if (!visit({object.name.substr(config_.prefix.size()), object.bytes})) return {};
+                if (!visit({object.name.substr(config_.prefix.size()), object.bytes, object.cold_class})) return {};
             }
-            token = request.page.next_token;
+            token = page.next_token;
             if (token.empty()) return {};
         }
         return error(Errc::unavailable, "cannot list " + location() + ": the server's listing does not end");
@@ -275,6 +271,22 @@ public:
     }
 
 private:
+    /// Only an optional header makes a listing show which cold objects have a readable copy. Servers may reject headers
+    /// that they do not know, so the header is sent only to a server that has listed a cold object.
+    Result<S3Page> fetch_page(std::string_view directory, const std::string& query) {
+        S3Request request = make_request("GET", directory);
+        request.response_bytes_max = kS3PageBytesMax;
+        request.head.path = config_.path.empty() ? "/" : config_.path;
+        request.head.query = query;
+        if (has_cold_objects_) request.head.headers["x-amz-optional-object-attributes"] = "RestoreStatus";
+        TRY_VOID(send({&request, 1}));
+
+        const auto is_cold = [](const ObjectInfo& object) { return !object.cold_class.empty(); };
+        if (has_cold_objects_ || std::ranges::none_of(request.page.objects, is_cold)) return std::move(request.page);
+        has_cold_objects_ = true;
+        return fetch_page(directory, query);
+    }
+
     Result<void> upload(std::span<const Upload> objects) {
         std::vector<S3Request> requests;
         for (const Upload& object : objects) {
@@ -416,6 +428,10 @@ private:
         const bool is_garbled = code == "BadDigest" || code == "XAmzContentSHA256Mismatch" || code == "IncompleteBody";
         if (is_busy || has_timed_out || is_garbled) return fail_with(Errc::unavailable, "");
         if (code == "RequestTimeTooSkewed") return fail_with(Errc::denied, "correct the clock of this machine");
+        if (code == "InvalidObjectState") {
+            what += "; the object's storage class or tier cannot be read directly";
+            return fail_with(Errc::denied, kColdObjectHint);
+        }
         if (code == "ExpiredToken" || code == "InvalidToken" || code == "TokenRefreshRequired")
             return fail_with(Errc::denied, "renew the temporary credentials, including AWS_SESSION_TOKEN");
         const Errc errc = status == 401 || status == 403 ? Errc::denied : Errc::bad_input;
@@ -458,6 +474,7 @@ private:
     CredentialCache credentials_;
     bool is_encryption_in_doubt_ = !storage_.encryption.empty();  // The server has yet to confirm it, or has failed to.
     std::set<std::string> unencrypted_;  // These objects may have been stored without the requested encryption.
+    bool has_cold_objects_ = false;      // A listing has shown such an object.
     CURLM* const multi_ = libcurl().multi_init();
 };
 

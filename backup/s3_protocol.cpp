@@ -104,6 +104,16 @@ std::string decode_listed_key(std::string_view text) {
     return key;
 }
 
+/// Returns ObjectInfo::cold_class for an element of a listing. An object keeps its class while S3 has a temporary
+/// copy of it, which is readable.
+std::string_view parse_cold_class(std::string_view entry) {
+    if (xml_text(entry, "IsRestoreInProgress") == "false") return {};
+    const std::string listed = xml_text(entry, "StorageClass");
+    for (const char* name : {"GLACIER", "DEEP_ARCHIVE"})
+        if (listed == name) return name;
+    return {};
+}
+
 }  // namespace
 
 std::string strip_blanks(std::string_view text) {
@@ -255,6 +265,7 @@ std::optional<S3Page> parse_s3_page(std::string_view xml, std::string_view prefi
         if (is_encoded) object.name = decode_listed_key(object.name);
         if (object.name.empty() || !object.name.starts_with(prefix)) return std::nullopt;
         if (!parse_digits(xml_text(*entry, "Size"), 10, object.bytes)) return std::nullopt;
+        object.cold_class = parse_cold_class(*entry);
     }
     if (xml.find("<Contents") != xml.npos) return std::nullopt;
     // Servers that store objects in directories list `a/b` before `a-b`.

@@ -165,6 +165,13 @@ Result<void> follow_log_into(backup::BucketSaver& saver, ClusterOrigin& origin) 
     return {};
 }
 
+std::string format_check(const backup::ContentEvidence& content) {
+    const std::string needed = format_bytes(content.needed_bytes());
+    if (content.is_complete()) return fmt::format("checked all {} that the newest point needs", needed);
+    return fmt::format("checked {} of the {} that the newest point needs; the next save continues the check",
+                       format_bytes(content.checked_bytes()), needed);
+}
+
 Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY(bucket, open_bucket(options.dir, options.storage));
     const std::unique_ptr<client::Runner> runner = client::make_asio_runner({});
@@ -179,12 +186,13 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
     TRY(saved, saver.save());
     origin.report_stored(saved.evidence);
     Json json = backup_to_json(bucket->location(), saved.info, saved.info.bytes());
-    json.add("fetched_archives", saved.fetched_archives).add("written_bytes", saver.written_bytes());
+    json.add("fetched_archives", saver.fetched_archives()).add("written_bytes", saver.written_bytes());
     json.add("deleted_objects", saver.deleted_objects());
+    json.add("checked_bytes", saved.content.checked_bytes()).add("needed_bytes", saved.content.needed_bytes());
     return Report(json).summary(fmt::format(
-        "{}\nfetched {}, wrote {}, deleted {}\n", format_backup(bucket->location(), saved.info, saved.info.bytes()),
-        format_count(saved.fetched_archives, "archive"), format_bytes(saver.written_bytes()),
-        format_count(saver.deleted_objects(), "object")));
+        "{}\nfetched {}, wrote {}, deleted {}\n{}\n", format_backup(bucket->location(), saved.info, saved.info.bytes()),
+        format_count(saver.fetched_archives(), "archive"), format_bytes(saver.written_bytes()),
+        format_count(saver.deleted_objects(), "object"), format_check(saved.content)));
 }
 
 /// Downloads the snapshot of `session` into the open `file`, completes the file and tells the member.

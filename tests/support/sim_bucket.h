@@ -4,6 +4,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 
 #include "backup/bucket.h"
 #include "base/random.h"
@@ -38,6 +39,8 @@ public:
     std::function<void()> interfere = [] {};
     /// The bucket calls this function after it has stored or deleted an object.
     std::function<void(const std::string& name, bool is_late)> on_changed = [](const std::string&, bool) {};
+    /// The objects with these names are listed as GLACIER and cannot be read, until an upload replaces them.
+    std::set<std::string> cold;
     Counts counts;
 
     /// Applies a random change of an earlier call that has failed. Returns false if there is none.
@@ -73,6 +76,8 @@ public:
     Result<std::vector<std::optional<std::string>>> get(std::span<const backup::ObjectInfo> objects) override {
         counts.gets += objects.size();
         interfere();
+        for (const backup::ObjectInfo& object : objects)
+            if (cold.contains(object.name)) return error(Errc::denied, "the object is in the storage class GLACIER");
         std::vector<std::optional<std::string>> contents(objects.size());
         for (size_t i = 0; i < objects.size(); ++i)
             if (const auto found = objects_.find(objects[i].name); found != objects_.end())
@@ -88,7 +93,8 @@ public:
         std::vector<backup::ObjectInfo> listed;
         for (auto each = objects_.upper_bound(std::string(directory).append(after));
              each != objects_.end() && each->first.starts_with(directory); ++each)
-            if (!random_.chance(omitted_share)) listed.push_back({each->first, each->second.size()});
+            if (!random_.chance(omitted_share))
+                listed.push_back({each->first, each->second.size(), cold.contains(each->first) ? "GLACIER" : ""});
         for (size_t i = listed.size(); !is_sorted && i > 1; --i) std::swap(listed[i - 1], listed[random_.below(i)]);
         ++counts.lists;
         TRY_VOID(respond(random_.chance(failure_chance)));
@@ -114,6 +120,7 @@ private:
         return respond(fails);
     }
     void apply(const Change& change, bool is_late) {
+        cold.erase(change.first);
         if (change.second)
             objects_[change.first] = *change.second;
         else if (objects_.erase(change.first) == 0)

@@ -59,6 +59,7 @@ class Commands(unittest.TestCase):
                 append(cluster, record)
                 saved = document(cluster, "snapshot", "save", "--into", LOCATION)
                 self.assertEqual((saved["archives"], saved["fetched_archives"]), (archives, 1))
+                self.assertEqual(saved["checked_bytes"], saved["needed_bytes"])
             self.assertRegex(cluster.run("snapshot", "verify", LOCATION).stdout,
                              r"(?s)demo  good\n.*2 snapshots.*restorable  LSN 1 to 2, ")
             self.assertEqual(start_restored(cluster), {1: "a", 2: "b"})
@@ -194,6 +195,37 @@ class Commands(unittest.TestCase):
                 until(lambda: not before <= self.server.objects.keys(), "the expiry after the repair")
                 saver.stop()
             self.assertEqual(start_restored(cluster), {1: "a", 2: "b"})
+
+    @long_tier
+    def test_single_saves_find_and_repair_corruption_anywhere_in_a_large_backup(self):
+        with Cluster(1, gateways=0) as cluster:
+            for _ in range(5):
+                cluster.run("append", stdin="".join(os.urandom(100_000).hex() + "\n" for _ in range(200)))
+                save(cluster)
+            self.assertRegex(save(cluster).stdout, "checked .* of the .*; the next save continues the check")
+            parts = sorted(key for key, size in self.server.list("demo/files/").items() if size > 2**20)
+            for key in parts[0], parts[len(parts) // 2], parts[-1]:
+                self.server.corrupt(key)
+                self.assertIn(f"{key} is missing or corrupt", save(cluster).stderr + save(cluster).stderr)
+            cluster.run("snapshot", "verify", LOCATION)
+
+    @long_tier
+    def test_cold_archive_is_not_restorable_until_a_save_replaces_it(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            self.assertIn("checked all ", save(cluster).stdout)
+            [key] = self.server.list("demo/files/1-")
+            self.server.paginate = lambda listed: [[
+                entry.replace("<Size>", "<StorageClass>GLACIER</StorageClass><Size>") if key in entry else entry
+                for entry in listed]]
+            cause = f"{key} is in the storage class GLACIER"
+            for words in ("verify", LOCATION), ("inspect", LOCATION), ("restore", LOCATION, "../new", "--dry-run"):
+                self.assertIn(cause, cluster.run("snapshot", *words, check=8).stderr)
+            self.assertIn(cause, save(cluster, check=8).stderr)  # The listing does not change with the upload.
+            with Saver(cluster):
+                self.assertIsNone(wait_for_problem(cluster, cause)["lsn"])
+                self.server.paginate = lambda listed: [listed]
+                wait_until_working(cluster, 1)
 
     @long_tier
     def test_unsorted_pages_hide_no_object(self):

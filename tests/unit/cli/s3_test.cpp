@@ -284,6 +284,29 @@ TEST_F(S3, ListingFollowsTokensUntilTheVisitorStops) {
     EXPECT_EQ(server.connections, 1u);
 }
 
+TEST_F(S3, ObjectIsColdUnlessItsClassOrATemporaryCopyIsReadable) {
+    const auto page_with = [](const std::string& storage_class, const std::string& is_in_progress) {
+        std::string entry = "<Key>a b/d/1</Key><Size>1</Size><StorageClass>" + storage_class + "</StorageClass>";
+        if (!is_in_progress.empty())
+            entry += "<RestoreStatus><IsRestoreInProgress>" + is_in_progress + "</IsRestoreInProgress></RestoreStatus>";
+        return response(200, page_of({}, "", "<Contents>" + entry + "</Contents>"));
+    };
+    for (const std::string name : {"STANDARD", "STANDARD_IA", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE"})
+        for (const std::string is_in_progress : {"", "true", "false"}) {
+            SCOPED_TRACE(name + " " + is_in_progress);
+            ScriptedServer server({page_with(name, ""), page_with(name, is_in_progress)});
+            std::vector<std::string> classes;
+            ASSERT_TRUE(open()->list("d/", "", [&](ObjectInfo object) {
+                classes.emplace_back(object.cold_class);
+                return true;
+            }));
+            const bool is_cold_class = name == "GLACIER" || name == "DEEP_ARCHIVE";
+            EXPECT_EQ(classes, std::vector{is_cold_class && is_in_progress != "false" ? name : ""});
+            EXPECT_FALSE(has(server.requests().front(), "RestoreStatus"));
+            EXPECT_EQ(has(server.requests().back(), "RestoreStatus"), is_cold_class);
+        }
+}
+
 TEST_F(S3, UploadIsRetriedUntilItSucceeds) {
     write("credentials", "[default]\naws_access_key_id=K\naws_secret_access_key=S\naws_session_token=T\n");
     for (const std::string& failure : {response(500), response(429), refusal(400, "RequestTimeout"),
@@ -340,6 +363,7 @@ TEST_F(S3, RefusalIsNotRetriedAndHasAHint) {
              {refusal(403, "AccessDenied", "<Message>FILEKEY hunter2\n</Message>"), Errc::denied,
               "403 AccessDenied: ******* *******\\x0a"},
              {refusal(403, "RequestTimeTooSkewed"), Errc::denied, "clock"},
+             {refusal(403, "InvalidObjectState"), Errc::denied, "lifecycle rules"},
              {refusal(400, "ExpiredToken"), Errc::denied, "AWS_SESSION_TOKEN"},
              {refusal(400, "AuthorizationHeaderMalformed", "<Region>g</Region>"), Errc::bad_input, "AWS_REGION=g"},
              {response(301, "", redirect), Errc::bad_input, "AWS_REGION=eu-west-2"}}) {
