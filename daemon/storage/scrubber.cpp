@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/random.h"
 #include "daemon/storage/repair.h"
 #include "snapshot/archive_reader.h"
 
@@ -19,6 +20,14 @@ constexpr Duration kReportLifetime = seconds(60);
 std::span<const snapshot::ArchiveInfo> skip_files_before(std::span<const snapshot::ArchiveInfo> files, Lsn from) {
     const auto is_before = [from](const snapshot::ArchiveInfo& file) { return file.end.lsn_next <= from; };
     return {std::ranges::partition_point(files, is_before), files.end()};
+}
+
+/// Returns the start of a random file of `manifest` if its files have more than `bytes_min`, and otherwise LSN 1.
+Lsn choose_random_start(const SharedManifest& manifest, uint64_t bytes_min, uint64_t seed) {
+    uint64_t bytes = 0;
+    for (size_t i = 0; manifest && i < manifest->file_count(); ++i) bytes += manifest->file(i).content_bytes;
+    if (bytes <= bytes_min) return Lsn{1};
+    return manifest->file(Random(seed).below(manifest->file_count())).before.lsn_next;
 }
 
 }  // namespace
@@ -112,9 +121,14 @@ void Scrubber::schedule_scrub() {
     if (next_scrub_at_ == Instant{})
         next_scrub_at_ = context_.now + scrub_interval() / 60;  // the first scrub runs soon after startup
     if (context_.now < next_scrub_at_) return;
+
+    // If restarts or requested runs keep interrupting a long scrub, a fixed start would leave the later files unread.
+    const bool has_finished_scrub = background_ && report_.done;
     background_ = true;
     report_ = {};
-    start(Lsn{1}, reader_.durable());
+    const uint64_t interval_bytes = rate() * static_cast<uint64_t>(scrub_interval().ns / seconds(1).ns);
+    const uint64_t seed = context_.world.seed ^ static_cast<uint64_t>(context_.now.ns);
+    start(has_finished_scrub ? Lsn{1} : choose_random_start(files_.current(), interval_bytes, seed), reader_.durable());
 }
 
 Duration Scrubber::scrub_interval() const {
@@ -375,15 +389,19 @@ void Scrubber::finish() {
     (void)handle_truncation();
     stage_ = Stage::idle;
     report_.done = true;
-    alarms_.clear();
+    const bool is_partial = from_ > Lsn{1};
+    if (!is_partial) alarms_.clear();  // a run says nothing about the files that it has skipped
     for (const Corruption& corruption : report_.corruptions)
         if (std::ranges::count(repaired_files_, corruption.file) == 0) alarms_.push_back(corruption.file);
     std::sort(alarms_.begin(), alarms_.end());
     alarms_.erase(std::unique(alarms_.begin(), alarms_.end()), alarms_.end());
-    if (background_) ++context_.counters.scrub_passes;
-    // Give the client time to fetch a requested run's report before the next scrub overwrites it.
-    next_scrub_at_ =
-        background_ ? context_.now + scrub_interval() : std::max(next_scrub_at_, context_.now + kReportLifetime);
+    if (!background_) {
+        // Give the client time to fetch a requested run's report before the next scrub overwrites it.
+        next_scrub_at_ = std::max(next_scrub_at_, context_.now + kReportLifetime);
+    } else if (!is_partial) {  // after a partial scrub, a complete one is due at once
+        ++context_.counters.scrub_passes;
+        next_scrub_at_ = context_.now + scrub_interval();
+    }
     context_.log(LogLevel::info, background_ ? "scrub_done" : "verify_done")("entries", report_.entries)(
         "bytes", report_.bytes)("archives", report_.archives)("corruptions", report_.corruptions.size());
 }

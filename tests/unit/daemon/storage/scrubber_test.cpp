@@ -135,6 +135,10 @@ TEST(Scrubber, DetectsDivergentEntryAtSegmentEnd) {
     const pb::VerifyProgress report = verify_to_end(log.harness);
     ASSERT_EQ(report.corruptions_size(), 1);
     EXPECT_EQ(report.corruptions(0).first(), raw(last) + 1);
+
+    // A run that skips the file must not clear its alarm.
+    ASSERT_EQ(verify_to_end(log.harness, 30, 8).corruptions_size(), 0);
+    EXPECT_TRUE(log.harness.has_alarm("corrupt " + report.corruptions(0).file()));
 }
 
 // The response must fit in a frame however bad the disk is, and later corruptions must not extend the last
@@ -367,6 +371,34 @@ TEST_F(ScrubberArchivesTest, ScrubSlowsDownButContinuesUnderLoad) {
     };
     EXPECT_NEAR(slowdown_with(0), 1, 0.2);
     EXPECT_NEAR(slowdown_with(2), 7.5, 1);
+}
+
+// No process lives long enough to read a second archive.
+TEST_F(ScrubberArchivesTest, InterruptedScrubsFinallyReadEveryArchive) {
+    set_scrub_rate(archives[0].content_bytes / 10);
+    for (const auto& archive : archives) {
+        int starts = 0;
+        do {
+            ASSERT_LT(++starts, 50) << archive.name();
+            harness.start();
+            harness.before_opening(archive.name(), [] {});  // the startup itself opens every archive
+            harness.run_for(milliseconds(500));
+        } while (!harness.was_opened());
+    }
+    EXPECT_EQ(harness.counter("scrub_passes"), 0u);
+}
+
+TEST_F(ScrubberArchivesTest, OnlyACompleteScrubCountsAsAPass) {
+    for (int starts = 0; starts < 4; ++starts) {
+        set_scrub_rate(archives[0].content_bytes / 2);
+        harness.start();
+        harness.before_opening(archives[0].name(), [] {});
+        harness.run_for(milliseconds(500));
+        set_scrub_rate(1u << 20);  // the scrub has chosen its start
+        for (int i = 0; i < 100 && harness.counter("scrub_passes") == 0; ++i) harness.run_for(milliseconds(100));
+        EXPECT_EQ(harness.counter("scrub_passes"), 1u);
+        EXPECT_TRUE(harness.was_opened());
+    }
 }
 
 // A reload can set the rate to 0 at any time, here just before the pause after a read is computed.
