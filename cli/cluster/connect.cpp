@@ -21,6 +21,9 @@ constexpr Duration kLeaderCheckTimeout = seconds(1), kReconnectPause = milliseco
 
 /// Returns a hint for a failure to connect, or an empty string if there is none.
 std::string connect_error_hint(const LocatedCluster& cluster, const Error& failure) {
+    // After a recovery, the new cluster refuses the old ID and certificates, and nothing is wrong with either.
+    if (std::string hint = find_replacement_hint({}, cluster); !hint.empty()) return hint;
+
     const Errc code = failure.code;
     if (failure.reason == Reason::name_unresolved)
         return "check the spelling of the host name, and that it resolves on this machine: getent hosts NAME";

@@ -21,16 +21,6 @@ constexpr Duration kNewTermTimeout = seconds(1), kNewTermPollInterval = millisec
 constexpr Duration kRestartGracePeriod = seconds(2), kGracePollInterval = milliseconds(50);
 constexpr Duration kVoterTimeout = milliseconds(500);
 
-/// Returns why a local member that does not respond must not run, if a recovery has replaced the cluster.
-std::optional<Error> find_local_replacement(const ClusterView& view, const LocatedCluster& cluster) {
-    if (!cluster.spec) return std::nullopt;
-    for (const MemberView& member : view.members) {
-        const auto local = member.status ? std::nullopt : find_local_member(cluster, member.name);
-        if (auto replacement = local ? find_replacement(*local) : std::nullopt) return replacement;
-    }
-    return std::nullopt;
-}
-
 bool has_alarms(const ClusterView& view) {
     return std::ranges::any_of(
                view.members,
@@ -252,9 +242,21 @@ Reason error_reason(const ClusterView& view) {
     return view.state == ClusterState::unavailable ? Reason::no_leader : Reason::none;
 }
 
+std::string find_replacement_hint(const ClusterView& view, const LocatedCluster& cluster) {
+    if (!cluster.spec) return {};
+    for (const conf::MemberSpec& listed : cluster.spec->members) {
+        const MemberView* member = view.find(listed.name);
+        if (member != nullptr && member->status) continue;
+
+        const auto local = find_local_member(cluster, listed.name);
+        if (const auto replacement = local ? find_replacement(*local) : std::nullopt)
+            return replacement->message + "; " + replacement->hint;
+    }
+    return {};
+}
+
 NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster) {
-    if (const auto replacement = find_local_replacement(view, cluster))
-        return {replacement->message + "; " + replacement->hint};
+    if (std::string hint = find_replacement_hint(view, cluster); !hint.empty()) return {std::move(hint)};
     if (cluster_error_code(view) == Errc::denied)
         return {access_denied_hint(std::ranges::find_if(view.members, &MemberView::is_denied)->reason)};
     if (cluster_error_code(view) == Errc::conflict) return {kWrongClusterHint};

@@ -83,6 +83,9 @@ struct NextStep {
 /// The hint is empty if the cluster is healthy and has no alarms. It is also empty if no member is local,
 /// unless access was denied or the addresses belong to another cluster.
 NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster);
+/// Explains why a local member that has no status in `view` must not run, if a recovery has replaced its cluster.
+/// Otherwise returns an empty string.
+std::string find_replacement_hint(const ClusterView& view, const LocatedCluster& cluster);
 /// Returns the recommended action for the cluster's state, or an empty string if there is no recommendation.
 /// See choose_next_step().
 std::string next_step_hint(const ClusterView& view, const LocatedCluster& cluster);

@@ -267,8 +267,8 @@ class OldMembers(unittest.TestCase):
             until(lambda: all((cluster.dir / name / "data" / "replaced").exists() and not cluster.alive(name)
                               for name in ("n1", "n2")), "the old members stop")
             self.assertIn("old_member: n3 has found a member", raftctl("why", cwd=third, check=10).stdout)
-            for command in ("start", "status", "why", "recover --force-new-cluster n1 --yes"):
-                is_denied = flags and command in ("status", "why")  # The new n3 has another CA.
+            for command in ("start", "status", "why", "append fork", "recover --force-new-cluster n1 --yes"):
+                is_denied = flags and command in ("status", "why", "append fork")  # The new n3 has another CA.
                 done = cluster.run(*command.split(), check=9 if is_denied else 7)
                 self.assertRegex(done.stdout + done.stderr, "(?s)a recovery has replaced.*Undo a recovery")
             daemon = subprocess.run([BUILD / "raftd", "--config", cluster.dir / "n1" / "raftd.toml"],
