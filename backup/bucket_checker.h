@@ -77,7 +77,7 @@ public:
     /// Continues the rotation for about `bytes_max`, and skips the objects that this process has read. Requires
     /// evidence(). Errors: damaged, after all lost objects of that share have been found.
     Result<ContentEvidence> read_share(uint64_t bytes_max);
-    /// The rotation continues before the object with this name, which need not exist. It starts at a random object.
+    /// Returns the name of the object before which the rotation continues, or an empty string before its random start.
     const std::string& rotation_name() const { return rotation_name_; }
     void set_rotation_name(std::string name) { rotation_name_ = std::move(name); }
     void discard_evidence() { point_.reset(); }

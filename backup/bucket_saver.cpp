@@ -174,8 +174,13 @@ Result<BucketSaver::Summary> BucketSaver::save() {
     for (int repairs = 0;; ++repairs) {
         const uint64_t losses = checker_.losses();
         const Result<Summary> summary = save_and_check(contents, index);
-        if (summary) TRY_VOID(delete_expired());
-        if (summary || checker_.losses() == losses || repairs == kRepairsMax) return summary;
+        if (summary) {
+            TRY_VOID(delete_expired());
+            return summary;
+        }
+
+        // Only the loss of an object can be repaired by saving again.
+        if (checker_.losses() == losses || repairs == kRepairsMax) return summary;
         warn_of_repair(summary.error());
         TRY(reloaded, load());
         contents = std::move(reloaded);

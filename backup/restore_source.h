@@ -39,6 +39,12 @@ struct RestoreSource {
     std::shared_ptr<const pb::TokenTable> newest_tokens;
     /// Returns true if the source has log entries after its archives.
     bool has_log_entries() const { return has_log && last.index != dir.base.index; }
+    /// Returns the member of `config` that is called `name`, or nullptr if there is none.
+    const snapshot::MemberInfo* find_member(const std::string& name) const {
+        for (const auto& [id, member] : config.infos)
+            if (member.name == name) return &member;
+        return nullptr;
+    }
     /// Returns true if the source is a stopped member, and false if it is a backup.
     bool is_member() const { return !dir.path.empty(); }
 };

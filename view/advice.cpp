@@ -61,15 +61,16 @@ constexpr const char* kNoSurvivorHint =
     "no responding member has a complete log, so compare the others and your backup with raftctl recover "
     "--force-new-cluster SOURCE --dry-run";
 
-// Members know only of a continuous backup, and only if its saver has reached them since they started.
-constexpr const char* kCompareBackupText =
-    "If you have a backup, compare the output of raftctl recover --force-new-cluster BACKUP --dry-run with term {} and "
-    "last entry {}, and use the backup if it is more recent. ";
-
 /// Returns a sentence that compares `survivor` with the backup. `newer` is the result of find_newer_backup().
 std::string compare_with_backup(const MemberView& survivor, const pb::BackupPoint* newer) {
     const auto [term, index] = log_position(survivor);
-    if (newer == nullptr) return fmt::format(kCompareBackupText, term, index);
+
+    // Members know only of a continuous backup, and only if its saver has reached them since they started.
+    if (newer == nullptr)
+        return fmt::format(
+            "If you have a backup, compare the output of raftctl recover --force-new-cluster BACKUP --dry-run with "
+            "term {} and last entry {}, and use the backup if it is more recent. ",
+            term, index);
     return fmt::format(
         "The continuous backup reaches entry {} (LSN {}), and has acknowledged entries that {} lacks (term {}, last "
         "entry {}). ",

@@ -62,6 +62,7 @@ using backup::RestoreTarget;
 constexpr uint64_t kRestoreErrorMsMax = 10'000;
 
 Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
+    if (source.member_dir.empty()) return error(Errc::not_found, "the source is no member");
     return conf::load_node_settings(source.member_dir + "/raftd.toml");
 }
 
@@ -82,16 +83,14 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     spec.id = {random_number(), random_number()};  // random, so that two recoveries never share an ID
     const std::string former_http = load_original_member(source).http;
     if (options.is_single_member()) {
-        const auto has_name = [&](const auto& entry) { return entry.second.name == source.member_name; };
-        const auto found = std::ranges::find_if(source.config.infos, has_name);
-        if (found == source.config.infos.end())
+        const snapshot::MemberInfo* self = source.find_member(source.member_name);
+        if (self == nullptr)
             return error(Errc::bad_input,
                          "found no member of the backup's cluster whose place the new cluster can take",
                          "run this command in the old cluster's directory, or pass --nodes N or --config FILE");
 
-        const snapshot::MemberInfo& self = found->second;
         spec.members.push_back(
-            {.id = NodeId{1}, .name = self.name, .peer = self.peer, .client = self.client, .data = self.name});
+            {.id = NodeId{1}, .name = self->name, .peer = self->peer, .client = self->client, .data = self->name});
         TRY(http, inherited_http_address(spec.members.back(), former_http));
         spec.members.back().http = std::move(http);
         return spec;
@@ -119,8 +118,7 @@ Error same_cluster_id_error(const RestoreSource& source, const std::string& conf
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
 std::optional<bool> source_uses_tls(const RestoreSource& source) {
-    if (!source.member_dir.empty())
-        if (const auto settings = load_member_settings(source)) return !settings->tls.dir.empty();
+    if (const auto settings = load_member_settings(source)) return !settings->tls.dir.empty();
     if (source.backup_has_tls) return source.backup_has_tls;
 
     const auto enclosing = find_enclosing_cluster();
@@ -131,8 +129,7 @@ std::optional<bool> source_uses_tls(const RestoreSource& source) {
 /// Returns the settings of the new members. They are based on those of the stopped member, if there is one.
 conf::NodeSettings make_restored_settings(const RestoreSource& source, const RestoreOptions& options) {
     conf::NodeSettings settings;
-    if (!source.member_dir.empty())
-        if (auto old = load_member_settings(source)) settings = std::move(*old);
+    if (auto old = load_member_settings(source)) settings = std::move(*old);
     if (!options.is_single_member()) {
         settings.listen_peer.clear();
         settings.listen_client.clear();
@@ -430,11 +427,9 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
 std::optional<Result<Report>> confirm_recovery(const Context& context, const RestoreSource& source,
                                                const RestoreOptions& options, const std::string& dir,
                                                const SuspendedRetention& retention) {
-    const std::string comparison = fmt::format(
-        "compare this with {} by running raftctl recover --force-new-cluster {} --dry-run, and choose the highest "
-        "term; if the terms are equal, choose the highest last entry",
-        source.is_member() ? "your backup and the other survivors" : "each survivor",
-        source.is_member() ? "BACKUP_OR_DATA_DIR" : "DATA_DIR");
+    const std::string comparison =
+        "compare your backup and each survivor by running raftctl recover --force-new-cluster BACKUP_OR_DATA_DIR "
+        "--dry-run, and choose the highest term; if the terms are equal, choose the highest last entry";
     if (options.dry_run)
         return Report(add_retention_json(survivor_to_json(source).add_null("dir"), retention))
             .text(format_survivor(source))

@@ -102,9 +102,7 @@ Result<std::string> create_backup_dir(io::Files& files, const std::string& argum
 }
 
 Result<backup::Uptime> query_uptime(MemberConnection& connection) {
-    pb::Request request;
-    request.mutable_status();
-    TRY(status, query_member(connection, request));
+    TRY(status, query_member(connection, make_status_request()));
     TRY(log, query_member(connection, backup::make_entries_request(Index{UINT64_MAX})));
     return backup::Uptime{milliseconds(static_cast<int64_t>(status.status().uptime_ms())),
                           WallTime{log.log_entries().time_ms()}};

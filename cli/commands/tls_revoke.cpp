@@ -84,7 +84,12 @@ Result<ClientKeys> find_client_keys(const LocatedCluster& cluster, const std::st
         return error(Errc::not_found, cluster.spec->name + " has no certificates", "raftctl tls init");
     const bool may_be_name = target.find('/') == std::string::npos;
     const bool has_list = ca == CaLocation::local && may_be_name;
-    TRY(issued, has_list ? find_issued_keys(cluster.dir, target) : Result<IssuedKeys>(IssuedKeys{}));
+    IssuedKeys issued;
+    if (has_list) {
+        TRY(found, find_issued_keys(cluster.dir, target));
+        issued = std::move(found);
+    }
+
     if (!issued.ids.empty()) return ClientKeys{.name = target, .ids = issued.ids, .is_complete = issued.is_complete};
     if (cluster.spec && conf::find_member(*cluster.spec, target) != nullptr) return not_a_client_error(target);
     if (std::error_code ec; !may_be_name || std::filesystem::exists(target, ec))

@@ -93,8 +93,8 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
             continue;
         }
 
-        // In a file without a base, a lost directory takes the ID along, so the member looks like one that has not
-        // been added yet. Such a file may also have `data` for the members of other machines.
+        // In a file without a base, only the member's directory has its ID, so a member that has lost it looks like
+        // one that has not been added yet. Such a file may also have `data` for the members of other machines.
         if (conf::has_config_index(*cluster.spec) || fs::exists(dir / "raftd.toml", ec) || ec) continue;
         if (probe_listen_errno(member.peer) != EADDRNOTAVAIL)
             print_warning(context, fmt::format("{}; if {} is new: raftctl member apply", warning, member.name));

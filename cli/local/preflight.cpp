@@ -29,7 +29,8 @@ Result<void> check_member_certificates(const LocalMember& member, const conf::No
     TRY(keys, daemon::load_member_keys(settings, is_running));
     if (keys == nullptr) return {};
 
-    // If `peer` is unknown, cluster.toml is the best guess. Only a running member is worth a mistaken refusal.
+    // If `peer` is unknown, cluster.toml is the best guess. It is used only for a running member, because a wrong
+    // refusal leaves that member running.
     if (const auto address = conf::parse_host_port(peer.empty() && is_running ? member.spec.peer : peer))
         TRY_VOID(check_own_host(keys->principal(), address->host, dir));
     const auto identity = read_identity(member.data_dir);

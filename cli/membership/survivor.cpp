@@ -101,6 +101,23 @@ void inherit_keys(const RestoreSource& source, const std::string& member_dir, Re
                          replaced_dir / to_hex(earlier), cluster);
 }
 
+std::string describe_effect_on_old_members(const RestoreSource& source, const RestoredCluster& cluster,
+                                           bool gets_new_ca) {
+    const auto cannot_stop = [](const std::string& reason) {
+        return "the new cluster cannot stop the old members, because it has " + reason +
+               ". Keep them off, or two clusters will accept appends";
+    };
+    const auto is_taken_over = [&](const auto& entry) {
+        return std::ranges::count(cluster.spec.members, entry.second.peer, &conf::MemberSpec::peer) != 0;
+    };
+
+    if (std::ranges::none_of(source.config.infos, is_taken_over)) return cannot_stop("none of their peer addresses");
+    if (gets_new_ca && cluster.member_files.empty())
+        return cannot_stop("a new CA, and no old member's key is on this machine");
+    return "the new cluster takes the original's addresses. Whenever it runs, it permanently stops the original's "
+           "members, even if they have newer records";
+}
+
 }  // namespace
 
 void locate_member(const Context& context, const std::string& argument, RestoreSource& source) {
@@ -123,8 +140,7 @@ void locate_survivor(const Context& context, RestoreSource& source) {
     for (const ListedMember& listed : locate_listed_members(*cluster))
         if (listed.has_dir && !listed.refusal) candidates.push_back(listed.member);
     for (const LocalMember& local : candidates) {
-        const auto has_name = [&](const auto& entry) { return entry.second.name == local.spec.name; };
-        if (local.is_superseded || std::ranges::none_of(source.config.infos, has_name)) continue;
+        if (local.is_superseded || source.find_member(local.spec.name) == nullptr) continue;
         source.member_name = local.spec.name;
         source.member_dir = local.dir;
         return;
@@ -167,21 +183,8 @@ void prepare_for_old_members(RestoreSource& source, RestoredCluster& cluster) {
     }
     if (source.config.infos.size() < 2) return;  // no other member can return
 
-    const auto is_taken_over = [&](const auto& entry) {
-        return std::ranges::count(cluster.spec.members, entry.second.peer, &conf::MemberSpec::peer) != 0;
-    };
-    std::string lack;
-    if (gets_new_ca && cluster.member_files.empty()) lack = "a new CA, and no old member's key is on this machine";
-    if (std::ranges::none_of(source.config.infos, is_taken_over)) lack = "none of their peer addresses";
-
-    const std::string effect =
-        lack.empty()
-            ? "the new cluster takes the original's addresses. Whenever it runs, it permanently stops the original's "
-              "members, even if they have newer records"
-            : "the new cluster cannot stop the old members, because it has " + lack +
-                  ". Keep them off, or two clusters will accept appends";
-    source.warnings.push_back(effect +
-                              ". For a rehearsal, use raftctl snapshot restore instead, which never stops any");
+    source.warnings.push_back(describe_effect_on_old_members(source, cluster, gets_new_ca) +
+                              ". For a rehearsal, use raftctl snapshot restore instead, which never stops a member");
 }
 
 std::optional<uint64_t> known_commit_index(const RestoreSource& source) {

@@ -202,15 +202,17 @@ Result<KeyList> load_key_list(const fs::path& cluster_dir, const fs::path& ca_di
     if (!mirror) {
         const auto own = parse_certificate_info(read_key_pair(cluster_dir / kTlsDir, kClientStem).certificate);
         const bool lacks_own_key = own && text.find(to_hex(own->key_id)) == text.npos;
-        return KeyList{text, !lacks_own_key && text.find(kMirroredLine) == text.npos};
+        const bool expects_mirror = text.find(kMirroredLine) != text.npos;
+        return KeyList{text, !lacks_own_key && !expects_mirror};
     }
 
     if (text.starts_with(*mirror)) return KeyList{text, true};
     std::istringstream lines(*mirror);
     for (std::string line; std::getline(lines, line);) {
         // Another user may own tls/, and must not obtain the lines of another file by means of a link.
+        constexpr size_t kKeyIdDigits = 16;
         const size_t digits = line.find_first_not_of("0123456789abcdef");
-        const bool is_key = digits == kMirroredLine.find(' ') && line[digits] == ' ';
+        const bool is_key = digits == kKeyIdDigits && line[digits] == ' ';
         if (is_key && text.find(line + "\n") == text.npos) text += line + "\n";
     }
     return KeyList{text, true};

@@ -1,6 +1,6 @@
 // Remembers where members of a cluster that a recovery has replaced were seen, for the alarm `old_member`
-// (docs/decisions/0054-replaced-clusters.md). With TLS, only the host of such a member is known, because nothing that
-// it sends is read. Loop thread only. peers.cpp tells these members to stop.
+// (docs/decisions/0054-replaced-clusters.md). With the cluster's own CA, only the host of such a member is known,
+// because nothing that it sends is read. Loop thread only. peers.cpp tells these members to stop.
 #pragma once
 
 #include <map>
@@ -18,7 +18,7 @@ public:
 
     /// Raises the alarm for a member that has stated `address` as its peer address, or was reached there.
     void on_seen_at(const std::string& address) { raise("peer=" + address); }
-    /// Raises the alarm for a member that has called from the socket address `source`. Returns true if that is news.
+    /// Raises the alarm for a member that has called from the socket address `source`. Returns true if it has started.
     bool on_call_from(const std::string& source) { return raise(verified_detail(source)); }
     /// Raises the alarm if callers keep refusing this member's certificate, as old members do that cannot be stopped.
     void on_distrusted(const io::Distrusted& caller);

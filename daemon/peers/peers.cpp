@@ -643,6 +643,7 @@ void Peers::refuse_old_member(Conn& conn, const HelloInfo& remote) {
 void Peers::refuse_foreign_key(const io::Opened& opened) {
     const Principal& caller = *opened.principal;
     const bool is_old_member = context_.dir.genesis.replaces(caller.cluster);
+    // authenticate() always refuses here, because the cluster differs.
     const HandshakeError refusal =
         is_old_member ? describe_replaced(caller.cluster) : *authenticate(context_, caller.member, caller);
     if (is_old_member && old_members_.on_call_from(opened.peer))

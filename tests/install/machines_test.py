@@ -276,7 +276,7 @@ def check_recovery(machines, hosts):
         status = ("systemctl", "show", "-P", "ExecMainStatus", f"raftd@demo-{name}")
         until(lambda: machines.all[name].run(*status).stdout == "23\n", f"{name} has stopped")
         assert "a recovery has replaced" in machines.raftctl(name, "append", "fork", "--timeout", "2s", check=False)
-        assert f"old_member peer={hosts.address[name]}\n" in machines.raftctl("n1", "status") + "\n"
+        assert f"old_member peer={hosts.address[name]}" in machines.raftctl("n1", "status")
 
     machines.all["n2"].run("systemctl", "disable", "--now", "raftd-saver@demo")
     machines.follow("Undo a recovery", blocks=slice(0, 1))

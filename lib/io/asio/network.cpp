@@ -164,7 +164,8 @@ void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
         bool closing = std::holds_alternative<Closed>(notice);
         const bool has_ended = conn == nullptr || conn->state == Connection::State::draining ||
                                conn->state == Connection::State::half_closed;
-        if (has_ended && !std::holds_alternative<Distrusted>(notice)) continue;  // the node has closed the connection
+        // The node wants no notice after it has closed a connection. Distrusted is about one that it never had.
+        if (has_ended && !std::holds_alternative<Distrusted>(notice)) continue;
         const bool needs_open = std::holds_alternative<Writable>(notice) || std::holds_alternative<Receiving>(notice);
         if (needs_open && conn->state != Connection::State::open) continue;
         if (closing) destroy(*conn);

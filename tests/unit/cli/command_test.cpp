@@ -88,7 +88,6 @@ TEST(Text, QuotesShellWords) {
     EXPECT_EQ(shell_quote("it's\\ \x1b[2J"), "$'it\\'s\\\\ \\x1b[2J'");
 }
 
-// `start` and `why` show the daemon's exit reason and hint, but never those of an earlier run.
 // Otherwise, a pasted hint would act on the cluster in the working directory.
 TEST(Hints, RepeatTheClusterFlag) {
     Context context;
@@ -102,6 +101,7 @@ TEST(Hints, RepeatTheClusterFlag) {
     for (const auto& [hint, expected] : cases) EXPECT_EQ(add_cluster_flag(context, hint), expected);
 }
 
+// `start` and `why` show the daemon's exit reason and hint, but never those of an earlier run.
 TEST(ExitReason, UsesOnlyTheLastRun) {
     ExitReason reason = find_exit_reason(
         {"T info recovered member=n1", "T error start_failed message=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});

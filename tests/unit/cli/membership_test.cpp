@@ -158,7 +158,6 @@ TEST(ClusterFile, NeverRevertsToOlderMembership) {
     EXPECT_TRUE(remove_tree(dir));
 }
 
-// A new member must be able to follow the others, but must not accept plaintext from the network without need.
 TEST(MemberAddresses, MustBeUsableFromOtherMachines) {
     const conf::MemberSpec remote{.name = "n2", .peer = "240.0.0.1:7101", .client = "240.0.0.1:7201", .data = ""};
     const std::pair<std::string, std::string> cases[] = {
@@ -176,6 +175,7 @@ TEST(MemberAddresses, MustBeUsableFromOtherMachines) {
     }
 }
 
+// A new member must be able to follow the others, but must not accept plaintext from the network without need.
 TEST(SharedSettings, AreInheritedByANewMember) {
     const struct {
         const char *peer, *tls_dir, *exposure;
