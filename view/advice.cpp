@@ -136,10 +136,12 @@ std::string recovery_hint(const ClusterView& view, const std::map<std::string, L
     std::string source = is_local ? process->second.data_dir : survivor->name;
     if (newer != nullptr) source = "s3://BUCKET/PREFIX";
 
-    return fmt::format("{}. {}{}To recover from {}, run{}: raftctl stop && raftctl recover --force-new-cluster {}",
-                       hint, describe_newer_logs(view, *survivor, lost), compare_with_backup(*survivor, newer),
-                       newer != nullptr ? "the backup" : survivor->name,
-                       is_local ? "" : " on the machine of " + survivor->name, source);
+    return fmt::format(
+        "{}. {}{}With systemd, follow recovery.md. To recover from {}, run{}: raftctl stop && raftctl recover "
+        "--force-new-cluster {}",
+        hint, describe_newer_logs(view, *survivor, lost), compare_with_backup(*survivor, newer),
+        newer != nullptr ? "the backup" : survivor->name, is_local ? "" : " on the machine of " + survivor->name,
+        source);
 }
 
 Finding with_restart_hint(Finding finding, std::vector<std::string> members) {

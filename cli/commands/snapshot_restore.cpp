@@ -430,16 +430,21 @@ std::optional<Result<Report>> confirm_recovery(const Context& context, const Res
     const std::string comparison =
         "compare your backup and each survivor by running raftctl recover --force-new-cluster BACKUP_OR_DATA_DIR "
         "--dry-run, and choose the highest term; if the terms are equal, choose the highest last entry";
-    if (options.dry_run)
-        return Report(add_retention_json(survivor_to_json(source).add_null("dir"), retention))
-            .text(format_survivor(source))
+    if (options.dry_run) {
+        Report report(add_retention_json(survivor_to_json(source).add_null("dir"), retention));
+        report.text(format_survivor(source));
+        if (!options.recover) return report;
+        return report
+            .note(
+                "the result of a recovery stops the original's members; for a rehearsal, use raftctl snapshot restore")
             .hint(comparison);
+    }
 
     // Without --yes, the user decides based on this text, so -q must not hide it.
     Context prompting = context;
     prompting.quiet = context.quiet && options.yes;
     print_step(prompting, format_survivor(source));
-    print_hint(prompting, comparison);
+    if (options.recover) print_hint(prompting, comparison);
     return confirm(context, LocatedCluster{}, {options.yes},
                    fmt::format("create a new cluster in {} from this {}, losing any records that exist only elsewhere",
                                dir, source.is_member() ? "member" : "backup"));

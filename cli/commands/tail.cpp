@@ -394,7 +394,8 @@ private:
 
     /// Returns true if a trimmed start is an error. `first` means whatever is left, and so does -n without a topic.
     bool is_strict() const {
-        return options_.strict && options_.from != "first" && (range_.scope.is_topic() || !options_.from.empty());
+        const bool cannot_warn = options_.strict || DataOutputGuard::is_discarding();
+        return cannot_warn && options_.from != "first" && (range_.scope.is_topic() || !options_.from.empty());
     }
 
     /// Warns once, or fails with --strict, if the range may start before the oldest available record. A log with a

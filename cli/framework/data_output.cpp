@@ -20,6 +20,8 @@ DataOutputGuard::DataOutputGuard(bool writes_data) {
     ::close(discard);
 }
 
+bool DataOutputGuard::is_discarding() { return saved_stderr >= 0; }
+
 void DataOutputGuard::end() {
     if (saved_stderr < 0) return;
     ::dup2(saved_stderr, STDERR_FILENO);

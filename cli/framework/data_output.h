@@ -14,6 +14,8 @@ public:
     DataOutputGuard(const DataOutputGuard&) = delete;
     DataOutputGuard& operator=(const DataOutputGuard&) = delete;
 
+    /// Returns true if a warning would be discarded, so that one that matters has to become an error.
+    static bool is_discarding();
     /// Stops discarding messages, if a guard is doing so.
     static void end();
 };

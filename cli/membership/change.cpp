@@ -288,8 +288,8 @@ private:
         // An existing directory is updated too, because the addresses may have changed.
         TRY_VOID(create_remote_member_dir(context_, cluster_, list_, member, dir));
         if (!exists) {
-            print_note(context_, fmt::format("created {} and {}: move both into one directory on {}",
-                                             (dir / member.name).string(), (dir / "cluster.toml").string(), host));
+            print_note(context_, fmt::format("created {} and {}: move all of {} to {}", (dir / member.name).string(),
+                                             (dir / "cluster.toml").string(), dir.string(), host));
             if (cluster_.spec && !is_requested && conf::is_loopback(member.peer))
                 print_note(
                     context_,

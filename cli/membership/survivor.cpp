@@ -10,6 +10,7 @@
 #include "cli/files/owner.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
+#include "conf/config_index.h"
 #include "conf/load.h"
 #include "io/asio/tls.h"
 #include "snapshot/leveldb_store.h"
@@ -81,6 +82,9 @@ void copy_member_keys(const fs::path& from, const fs::path& to, RestoredCluster&
 /// Gives the keys of the old member in `member_dir` to the local member of `cluster` that takes its peer address. Only
 /// there do the other old members accept them.
 void inherit_keys(const RestoreSource& source, const std::string& member_dir, RestoredCluster& cluster) {
+    // The copies will belong to the owner of the new directory, who must not get another user's key from root.
+    if (!can_redirect_to(fs::path(cluster.dir).parent_path(), member_dir)) return;
+
     const ScopedImpersonation as_owner(member_dir);
     const ClusterId old_cluster = source.dir.genesis.cluster_id;
     const auto settings = conf::load_node_settings(member_dir + "/raftd.toml");
@@ -113,9 +117,33 @@ std::string describe_effect_on_old_members(const RestoreSource& source, const Re
 
     if (std::ranges::none_of(source.config.infos, is_taken_over)) return cannot_stop("none of their peer addresses");
     if (gets_new_ca && cluster.member_files.empty())
-        return cannot_stop("a new CA, and no old member's key is on this machine");
-    return "the new cluster takes the original's addresses. Whenever it runs, it permanently stops the original's "
-           "members, even if they have newer records";
+        return cannot_stop("a new CA, and none of its local members gets the address and the key of an old one");
+    return fmt::format(
+        "the new cluster takes the original's addresses. Whenever it runs, it permanently stops the original's "
+        "members{}, even if they have newer records",
+        gets_new_ca ? " of version 0.5.0 or later" : "");
+}
+
+/// Updates the members of a backup from `spec`, if that is newer. Old members dial the addresses that they know last.
+void adopt_newer_members(const conf::ClusterSpec& spec, RestoreSource& source) {
+    if (conf::has_config_index(spec) && Index{spec.config_index} <= source.config.index) return;
+
+    snapshot::MemberInfos& infos = source.config.infos;
+    for (const conf::MemberSpec& listed : spec.members) {
+        const auto namesake =
+            std::ranges::find(infos, listed.name, [](const auto& entry) { return entry.second.name; });
+        NodeId id = listed.id;
+        if (namesake != infos.end()) {
+            if (id == NodeId{}) id = namesake->first;
+            infos.erase(namesake);
+        }
+        if (id == NodeId{}) continue;  // the member may never have joined
+
+        snapshot::MemberInfo& info = infos[id];
+        info.name = listed.name;
+        info.peer = listed.peer;
+        info.client = listed.client;
+    }
 }
 
 }  // namespace
@@ -134,6 +162,7 @@ void locate_survivor(const Context& context, RestoreSource& source) {
     const auto cluster = load_cluster_file(context);
     if (!cluster || cluster->spec->id != source.dir.genesis.cluster_id) return;
     source.cluster_dir = cluster->dir;
+    adopt_newer_members(*cluster->spec, source);
 
     // A member that has lost its data still has its settings and its key, but one that has data is preferred.
     std::vector<LocalMember> candidates = scan_member_dirs(*cluster);
@@ -166,7 +195,9 @@ Result<void> check_cluster_is_lost(const Context& context, io::Files& files, Res
                                        shell_quote(source.member_name))
                          : "to create a copy next to it, use raftctl snapshot restore BACKUP DIR");
 
-    if (std::ranges::any_of(view.members, &MemberView::is_denied))
+    // A member that knows its successor is only being copied, and that successor must keep running.
+    const bool is_replaced = source.is_member() && !snapshot::check_not_replaced(files, source.dir.path);
+    if (!is_replaced && std::ranges::any_of(view.members, &MemberView::is_denied))
         source.warnings.push_back(
             "cannot check that the original cluster is lost, because a member at one of its addresses refuses this "
             "command's certificate; if that member belongs to an earlier recovery, stop all members of that recovery");
@@ -181,7 +212,8 @@ void prepare_for_old_members(RestoreSource& source, RestoredCluster& cluster) {
         for (const LocalMember& local : scan_survivors(locate_original_cluster(source)))
             inherit_keys(source, local.dir, cluster);
     }
-    if (source.config.infos.size() < 2) return;  // no other member can return
+    // A sole member has no others that could return, but a backup may predate them.
+    if (source.is_member() && source.config.infos.size() < 2) return;
 
     source.warnings.push_back(describe_effect_on_old_members(source, cluster, gets_new_ca) +
                               ". For a rehearsal, use raftctl snapshot restore instead, which never stops a member");

@@ -660,6 +660,8 @@ bool Peers::proves_replacement(const Conn& conn, const HandshakeError& refusal) 
     const bool is_response_to_dial = !conn.accepted && !conn.ready && !conn.bulk;
     const auto dialed = context_.members.find(conn.peer);
     if (!is_response_to_dial || dialed == context_.members.end()) return false;
+    // A member that is joining passes through old configurations, whose members may have been removed for a reason.
+    if (!context_.members.contains(context_.dir.identity.id)) return false;
     // An outdated DNS record or a forwarded port can lead to a recovered copy that has other addresses.
     if (refusal.address != dialed->second.peer) return false;
     if (!conn.principal) return true;

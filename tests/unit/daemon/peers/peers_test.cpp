@@ -173,6 +173,16 @@ TEST_F(ReplacedCluster, StopsForTheOldKeyOfTheDialedMember) {
     EXPECT_EQ(harness.exit_status()->code, ExitCode::directory_in_use);
 }
 
+// A joining member replays configurations without itself, and dials members whose keys may be in other hands by now.
+TEST_F(ReplacedCluster, NeverStopsOutsideItsConfiguration) {
+    harness.send_request(harness.change_members_request({2, 3}, {}));
+    ASSERT_TRUE(harness.run_until([&] { return !harness.node().config_history().active().infos.contains(NodeId{1}); }));
+    for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = harness.peer(id).match;
+
+    answer_dial(replacement_at("n2:7001"));
+    EXPECT_TRUE(harness.storage.durable_bytes("/data/replaced").empty());
+}
+
 /// n1 leads a cluster that has replaced kOldCluster.
 struct RecoveredCluster : PlainPeers {
     static constexpr ClusterId kOldCluster{0, 7};
