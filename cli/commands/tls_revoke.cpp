@@ -30,20 +30,19 @@ struct ClientKeys {
     std::string name;
     std::vector<uint64_t> ids;
     std::vector<std::string> hosts = {};  // of a certificate from another CA
-    bool is_complete = true;              // false if the name may have further keys
+    std::optional<Error> doubt = {};      // set if the name may have further keys
 };
 
-Error unknown_keys_error(const LocatedCluster& cluster, const std::string& name) {
-    const std::string tls = cluster.dir + "/tls";
+Error unknown_keys_error(const LocatedCluster& cluster, const std::string& name, const IssuedKeys& issued) {
+    const std::string dir = cluster.dir + "/tls/authority";
     return error(Errc::conflict,
-                 fmt::format("{} may have valid keys that were not revoked: {}/authority is a copy, and lacks any key "
-                             "that was issued after the copy was made",
-                             escape_unprintable(name), tls),
+                 fmt::format("{} may have valid keys that were not revoked: {} is a copy, and lacks any key that was "
+                             "issued after the copy was made",
+                             escape_unprintable(name), dir),
                  fmt::format("revoke each newer certificate by its file, or replace the client CA, as described under "
-                             "\"Replace a compromised key\" in certificates.md. If you have the original "
-                             "tls/authority/issued-keys, or know that this one is current, copy that file into {} "
-                             "and repeat the command",
-                             shell_quote(tls)));
+                             "\"Replace a compromised key\" in certificates.md. If the copy is current, for example "
+                             "because it was only moved to another disk, run: echo {} >> {}",
+                             shell_quote(issued.stamp), shell_quote(dir + "/issued-keys")));
 }
 
 Error not_a_client_error(const std::string& target) {
@@ -90,11 +89,13 @@ Result<ClientKeys> find_client_keys(const LocatedCluster& cluster, const std::st
         issued = std::move(found);
     }
 
-    if (!issued.ids.empty()) return ClientKeys{.name = target, .ids = issued.ids, .is_complete = issued.is_complete};
+    std::optional<Error> doubt;
+    if (has_list && !issued.is_complete) doubt = unknown_keys_error(cluster, target, issued);
+    if (!issued.ids.empty()) return ClientKeys{.name = target, .ids = issued.ids, .doubt = doubt};
     if (cluster.spec && conf::find_member(*cluster.spec, target) != nullptr) return not_a_client_error(target);
     if (std::error_code ec; !may_be_name || std::filesystem::exists(target, ec))
         return read_client_key(cluster, target);
-    if (has_list && !issued.is_complete) return unknown_keys_error(cluster, target);
+    if (doubt) return *doubt;
     if (has_list)
         return error(Errc::not_found, "no client certificate was issued to " + target,
                      "tls/authority/issued-keys has the names; for a token, use raftctl token revoke; a gateway's "
@@ -191,11 +192,11 @@ Result<Report> tls_revoke(const Context& context, const RevokeOptions& options) 
     std::vector<std::string> ids;
     for (const uint64_t id : keys.ids) ids.push_back(to_hex(id));
     Json json = Json::object().add("name", keys.name).add("keys", Json::string_array(ids));
-    Report report(json.add("unconfirmed", Json::string_array(unconfirmed)).add("complete", keys.is_complete));
+    Report report(json.add("unconfirmed", Json::string_array(unconfirmed)).add("complete", !keys.doubt));
     report.note(fmt::format("revoked {} of {}: {}", format_count(ids.size(), "key"), escape_unprintable(keys.name),
                             fmt::join(ids, " ")),
                 Formats::all);
-    if (!keys.is_complete) report.fail(unknown_keys_error(cluster, keys.name), Formats::all);
+    if (keys.doubt) report.fail(*keys.doubt, Formats::all);
     if (!is_own_key) return report;
 
     report.note(

@@ -2,6 +2,7 @@
 
 #include "snapshot/datadir/identity.h"
 
+#include <fcntl.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -31,8 +32,8 @@ constexpr const char *kMembersCaStem = "members-ca", *kClientsCaStem = "clients-
                      *kClientStem = "client", *kGatewayStem = "gate";
 constexpr const char* kGatewayCopiesDir = "gateways";
 constexpr const char* kIssuedKeysFile = "issued-keys";  // has the line `KEY_ID NAME` for each key of a client
-// This line of kIssuedKeysFile says that tls/ has a mirror of the file. Version 0.4.0 reads it as an unknown client.
-constexpr std::string_view kMirroredLine = "0000000000000000 mirror=tls/issued-keys\n";
+// This starts a stamp, which is a line of kIssuedKeysFile. Version 0.4.0 reads such a line as an unknown client.
+constexpr std::string_view kStampPrefix = "0000000000000000 original=";
 constexpr const char* kAdminName = "admin";  // the client name in raftctl's own certificate
 
 std::string read_text_or_empty(const fs::path& file) {
@@ -179,43 +180,72 @@ CertificateFile describe_external(const std::string& dir,
     return result;
 }
 
-Result<std::optional<std::string>> read_issued_keys(const fs::path& dir) {
-    std::error_code ec;
-    if (!fs::exists(dir / kIssuedKeysFile, ec) && !ec) return std::optional<std::string>();
-    TRY(text, conf::read_text_file((dir / kIssuedKeysFile).string()));
-    return std::optional(std::move(text));
+/// Returns the inode number and the times of `file`. A value that is unavailable is zero.
+struct statx stat_origin(const fs::path& file) {
+    struct statx info {};
+    if (::statx(AT_FDCWD, file.c_str(), 0, STATX_INO | STATX_BTIME | STATX_MTIME, &info) != 0) return {};
+    if ((info.stx_mask & STATX_BTIME) == 0) info.stx_btime = {};
+    return info;
 }
 
-/// The lines of kIssuedKeysFile, and whether they have every key that the client CA has certified.
+/// Returns true if `file` was created after its last modification, as happens with tar, `cp -a` and `rsync -a`.
+bool is_restored_file(const fs::path& file) {
+    const struct statx info = stat_origin(file);
+    return std::pair(info.stx_btime.tv_sec, info.stx_btime.tv_nsec) >
+           std::pair(info.stx_mtime.tv_sec, info.stx_mtime.tv_nsec);
+}
+
+fs::path clients_ca_file(const fs::path& ca_dir) { return ca_dir / (std::string(kClientsCaStem) + ".pem"); }
+
+/// Returns the line that identifies the file of the client CA in `ca_dir`. Copying the file changes the result, but
+/// renaming it or changing its owner does not.
+std::string format_stamp(const fs::path& ca_dir) {
+    const struct statx info = stat_origin(clients_ca_file(ca_dir));
+    return fmt::format("{}{}-{}.{}-{}.{}", kStampPrefix, info.stx_ino, info.stx_btime.tv_sec, info.stx_btime.tv_nsec,
+                       info.stx_mtime.tv_sec, info.stx_mtime.tv_nsec);
+}
+
+/// The lines of kIssuedKeysFile without the stamps, and whether they have every key that the client CA has certified.
 struct KeyList {
     std::string text;
     bool is_complete = false;
 };
 
-/// A backup of tls/authority lacks the keys that were issued later, and looks like the original. The list is therefore
-/// mirrored in tls/, which such a backup does not include. A mirror supplies the later keys, and its absence reveals a
-/// copy. For a list of version 0.4.0, the only evidence of a copy is that the list lacks raftctl's own key.
+/// A copy of tls/authority lacks the keys that were issued later, so only the original list is complete.
 Result<KeyList> load_key_list(const fs::path& cluster_dir, const fs::path& ca_dir) {
-    TRY(listed, read_issued_keys(ca_dir));
-    TRY(mirror, read_issued_keys(cluster_dir / kTlsDir));
-    std::string text = listed.value_or("");
-    if (!mirror) {
-        const auto own = parse_certificate_info(read_key_pair(cluster_dir / kTlsDir, kClientStem).certificate);
-        const bool lacks_own_key = own && text.find(to_hex(own->key_id)) == text.npos;
-        const bool expects_mirror = text.find(kMirroredLine) != text.npos;
-        return KeyList{text, !lacks_own_key && !expects_mirror};
+    const fs::path file = ca_dir / kIssuedKeysFile;
+    std::error_code ec;
+    const bool is_missing = !fs::exists(file, ec) && !ec;
+    TRY(content, is_missing ? Result<std::string>(std::string()) : conf::read_text_file(file.string()));
+
+    KeyList list;
+    std::vector<std::string> stamps;
+    std::istringstream lines(content);
+    for (std::string line; std::getline(lines, line);) {
+        if (line.starts_with(kStampPrefix))
+            stamps.push_back(line);
+        else
+            list.text += line + "\n";
     }
 
-    if (text.starts_with(*mirror)) return KeyList{text, true};
-    std::istringstream lines(*mirror);
-    for (std::string line; std::getline(lines, line);) {
-        // Another user may own tls/, and must not obtain the lines of another file by means of a link.
-        constexpr size_t kKeyIdDigits = 16;
-        const size_t digits = line.find_first_not_of("0123456789abcdef");
-        const bool is_key = digits == kKeyIdDigits && line[digits] == ' ';
-        if (is_key && text.find(line + "\n") == text.npos) text += line + "\n";
+    // A restore over the original may replace only the list, which leaves the stamp valid.
+    if (is_restored_file(file)) return list;
+    if (!stamps.empty()) {
+        list.is_complete = stamps.back() == format_stamp(ca_dir);
+        return list;
     }
-    return KeyList{text, true};
+
+    // Version 0.4.0 wrote no stamp.
+    const auto own = parse_certificate_info(read_key_pair(cluster_dir / kTlsDir, kClientStem).certificate);
+    const bool lacks_own_key = own && list.text.find(to_hex(own->key_id)) == std::string::npos;
+    list.is_complete = !lacks_own_key && !is_restored_file(clients_ca_file(ca_dir));
+    return list;
+}
+
+/// An incomplete list gets a stamp that matches no file, because writing the list destroys the other evidence.
+Result<void> store_key_list(DirectoryBuilder& builder, const fs::path& ca_dir, const KeyList& list) {
+    const std::string stamp = list.is_complete ? format_stamp(ca_dir) : std::string(kStampPrefix) + "elsewhere";
+    return builder.write_file(ca_dir, kIssuedKeysFile, stamp + "\n" + list.text);
 }
 
 /// Records the key in a client's `certificate`, so that the key can be revoked after the certificate is lost.
@@ -224,12 +254,9 @@ Result<void> record_issued_key(DirectoryBuilder& builder, const ClusterCas& cas,
     TRY(info, parse_certificate_info(certificate));
     TRY(ca_dir, builder.create_pinned_dir(cas.cluster_dir / kTlsDir, kCaDir));
     TRY(list, load_key_list(cas.cluster_dir, ca_dir));
-    for (const std::string& line : {std::string(kMirroredLine), to_hex(info.key_id) + " " + name + "\n"})
-        if (list.text.find(line) == std::string::npos) list.text += line;
-
-    // The mirror goes first, so that a crash cannot make the original look like a copy.
-    if (list.is_complete) TRY_VOID(builder.write_file(cas.cluster_dir / kTlsDir, kIssuedKeysFile, list.text));
-    return builder.write_file(ca_dir, kIssuedKeysFile, list.text);
+    const std::string line = to_hex(info.key_id) + " " + name + "\n";
+    if (list.text.find(line) == std::string::npos) list.text += line;
+    return store_key_list(builder, ca_dir, list);
 }
 
 fs::path gateway_copy_dir(const fs::path& cluster_dir, const std::string& member) {
@@ -385,7 +412,7 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
 Result<IssuedKeys> find_issued_keys(const fs::path& cluster_dir, const std::string& name) {
     TRY(pinned, PinnedDirectory::open(cluster_dir / kTlsDir, kCaDir, false));
     TRY(list, load_key_list(cluster_dir, pinned.path()));
-    IssuedKeys keys{{}, list.is_complete};
+    IssuedKeys keys{{}, list.is_complete, format_stamp(pinned.path())};
     std::istringstream lines(list.text);
     for (std::string line; std::getline(lines, line);) {
         std::istringstream fields(line);
@@ -441,10 +468,9 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
     for (const auto& [name, role] : {std::pair{kMembersCaStem, "members"}, std::pair{kClientsCaStem, "clients"}})
         TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir), setup.written));
     // A new client CA has certified no key, so the list is complete again, even in a copy of tls/authority.
-    const fs::path clients_ca = ca_dir.path / (std::string(kClientsCaStem) + ".pem");
-    if (std::ranges::count(setup.written, clients_ca.string()) != 0) {
+    if (std::ranges::count(setup.written, clients_ca_file(ca_dir.path).string()) != 0) {
         TRY(list, load_key_list(cluster_dir, pinned));
-        TRY_VOID(builder.write_file(tls, kIssuedKeysFile, list.text));
+        TRY_VOID(store_key_list(builder, pinned, {list.text, true}));
     }
     TRY(cas, load_cas(cluster_dir, spec.name));
     for (const auto& [member, member_dir] : members) TRY_VOID(check_ca_not_replaced(cas, member_dir));

@@ -1,6 +1,6 @@
 // Manages the certificate files of a cluster. The paths are relative to the directory of cluster.toml:
 //
-//   tls/            raftctl's own client certificate, the gateway tokens, and a mirror of the IDs of issued keys
+//   tls/            raftctl's own client certificate, and the gateway tokens
 //   tls/authority/  the two certificate authorities (CAs) and the IDs of issued keys; belongs on one machine only
 //   MEMBER/tls/     the certificates of a member and its gateway
 //
@@ -85,6 +85,7 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
 struct IssuedKeys {
     std::vector<uint64_t> ids;
     bool is_complete = false;  // false if tls/authority is a copy, whose original may have issued more certificates
+    std::string stamp = {};    // appending this line to tls/authority/issued-keys declares that list complete
 };
 /// Returns the keys that the CA in `cluster_dir` has recorded for the client `name`. Errors: not_found, denied or
 /// damaged if tls/authority cannot be read.

@@ -99,12 +99,10 @@ class OwnCa(unittest.TestCase):
         with Cluster(1, flags=["--tls"], gateways=0) as cluster:
             tls, original = cluster.dir / "tls", cluster.work / "original"
             issue(cluster, "older")
-            shutil.copytree(tls / "authority", cluster.work / "backup")
+            shutil.copytree(tls, cluster.work / "backup")
             issue(cluster, "newer")
-            # Another machine gets only the backup.
-            (tls / "authority").rename(original)
-            (tls / "issued-keys").unlink()
-            shutil.copytree(cluster.work / "backup", tls / "authority")
+            tls.rename(original)
+            shutil.copytree(cluster.work / "backup", tls)
 
             refused = cluster.run("tls", "revoke", "app", "-o", "json", check=7)
             self.assertFalse(json.loads(refused.stdout)["complete"])
@@ -113,7 +111,8 @@ class OwnCa(unittest.TestCase):
             cluster.run("--credentials", "older", "append", "x", check=9)
             cluster.run("--credentials", "newer", "append", "x")
 
-            shutil.copy(original / "issued-keys", tls)
+            shutil.copy(original / "authority/issued-keys", tls / "authority")
+            subprocess.run(refused.stderr.split("run: ")[-1], shell=True, check=True, cwd=cluster.dir)
             self.assertTrue(revoke(cluster, "app")["complete"])
             cluster.run("--credentials", "newer", "append", "x", check=9)
 

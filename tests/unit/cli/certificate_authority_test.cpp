@@ -239,11 +239,10 @@ TEST_F(TlsFiles, NewClientCaKeepsMemberCertificates) {
     EXPECT_EQ(untrusted, "ingest-tls/client.pem");
 }
 
-/// A CA that has issued raftctl's certificate, was backed up, and has then issued a second one to the same name.
+/// A CA that has issued raftctl's certificate twice.
 struct IssuedKeyList : TlsFiles {
     void SetUp() override {
         secure();
-        backup = file_text("tls/authority/issued-keys");
         issue();
     }
     void issue() {
@@ -254,46 +253,69 @@ struct IssuedKeyList : TlsFiles {
         ASSERT_TRUE(ensure_certificate(builder, *load_cas(dir_, "demo"), holder, {}, written));
         builder.commit();
     }
-    void write_list(const std::string& text) { std::ofstream(dir_ / "tls/authority/issued-keys") << text; }
+    void run(const std::string& command) {
+        ASSERT_EQ(std::system(("cd '" + dir_.string() + "' && " + command).c_str()), 0) << command;
+    }
+    void remove_stamp() { run("sed -i /original=/d tls/authority/issued-keys"); }
     /// Returns the number of known keys, and whether they are all.
     std::pair<size_t, bool> find() {
         const IssuedKeys keys = find_issued_keys(dir_, "admin").value();
         return {keys.ids.size(), keys.is_complete};
     }
-    std::string backup;
 };
 
-TEST_F(IssuedKeyList, IsCompletedIfItIsRestoredOnTheOriginalMachine) {
-    write_list(backup);
-    EXPECT_EQ(find(), std::pair(size_t{2}, true));
-    issue();
-    EXPECT_EQ(find(), std::pair(size_t{3}, true));
+TEST_F(IssuedKeyList, OriginalIsCompleteAfterARenameOrAChangeOfPermissions) {
+    for (const bool has_stamp : {true, false}) {
+        if (!has_stamp) remove_stamp();
+        run("mv tls moved && chown -R $(id -u) moved && chmod -R go= moved && mv moved tls");
+        EXPECT_TRUE(find().second);
+        issue();
+        EXPECT_TRUE(find().second);
+    }
 }
 
-TEST_F(IssuedKeyList, IsIncompleteOnAnotherMachineUntilTheClientCaIsReplaced) {
-    fs::remove(dir_ / "tls/issued-keys");
-    EXPECT_EQ(find(), std::pair(size_t{2}, false));
-    issue();
-    secure();
-    EXPECT_EQ(find(), std::pair(size_t{3}, false));
-    for (const char* file : {"tls/authority/clients-ca.pem", "tls/authority/clients-ca.key"}) fs::remove(dir_ / file);
-    secure();
-    EXPECT_TRUE(find().second);
+TEST_F(IssuedKeyList, CopyStaysIncompleteUntilItIsDeclaredCurrent) {
+    // The explicit times stand for the time that passes before a restore. The first value is false for version 0.4.0.
+    const std::string tar = "tar -cf backup.tar --mtime=@1 ";
+    const std::vector<std::pair<bool, std::string>> copies{
+        {true, tar + "tls && tar -xf backup.tar"},
+        {true, tar + "tls/authority && tar -xf backup.tar"},
+        {true, tar + "tls/authority/issued-keys && tar -xf backup.tar"},
+        {true, "mv tls old && cp -a old tls && rm -r old"},
+        {true, "mv tls old && cp -r old tls && rm -r old"},
+        {true, "cp -r tls old && cp -r old/. tls && rm -r old && touch -d tomorrow tls/authority/*"},
+        {false, tar + "tls/authority && tar -xf backup.tar"},
+        {false, tar + "tls/authority && tar -xf backup.tar && touch tls/authority/issued-keys"}};
+    for (const auto& [has_stamp, command] : copies) {
+        SCOPED_TRACE(command);
+        if (!has_stamp) remove_stamp();
+        run(command);
+        EXPECT_FALSE(find().second);
+        issue();
+        secure();
+        EXPECT_FALSE(find().second);
+
+        run("echo " + find_issued_keys(dir_, "admin").value().stamp + " >> tls/authority/issued-keys");
+        EXPECT_TRUE(find().second);
+        run("rm tls/authority/clients-ca.*");
+        secure();
+        issue();
+        EXPECT_TRUE(find().second);
+    }
 }
 
-TEST_F(IssuedKeyList, WithoutAMirrorLineIsACopyIfItLacksTheOwnKey) {
-    const auto without_first_line = [](const std::string& text) { return text.substr(text.find('\n') + 1); };
-    fs::remove(dir_ / "tls/issued-keys");
-    write_list(without_first_line(file_text("tls/authority/issued-keys")));
-    EXPECT_EQ(find(), std::pair(size_t{2}, true));
-    write_list(without_first_line(backup));
+TEST_F(IssuedKeyList, WithoutAStampIsACopyIfItLacksTheOwnKey) {
+    remove_stamp();
+    run("sed -i '$d' tls/authority/issued-keys");
     EXPECT_EQ(find(), std::pair(size_t{1}, false));
 }
 
-TEST_F(IssuedKeyList, GetsOnlyKeysFromTheMirror) {
-    std::ofstream(dir_ / "tls/issued-keys") << "daemon:secret\n0123456789abcdef0secret\n";
-    issue();
-    EXPECT_EQ(file_text("tls/issued-keys").find("secret"), std::string::npos);
+TEST_F(IssuedKeyList, CopyIsCompleteAfterTheClientCaIsReplaced) {
+    run("mv tls old && cp -a old tls");
+    EXPECT_EQ(find(), std::pair(size_t{2}, false));
+    run("rm tls/authority/clients-ca.*");
+    secure();
+    EXPECT_TRUE(find().second);
 }
 
 TEST_F(TlsFiles, MissingCaKeyDoesNotCreateNewCa) {
