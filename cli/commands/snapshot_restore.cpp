@@ -639,7 +639,9 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
         std::string loss = upto ? "omit " + format_count(source_end - source.last.lsn_next, "record") : "";
         if (upto && (bucket == nullptr || source.truncation)) loss += " and all of the backup's producers and cursors";
         const Json json = add_retention_json(Json::object().add("lsn", raw(source.last.lsn_next) - 1), retention);
-        return *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y", json);
+        TRY(report, *confirm(context, LocatedCluster{}, {.dry_run = true}, loss, "y", json));
+        return report.line("the new cluster would end at LSN {}, and lack any later records of the original",
+                           raw(source.last.lsn_next) - 1);
     }
     if (!continues_lost_cluster && !retention.topic_losses.empty())
         if (auto end = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above")) return *end;
