@@ -7,6 +7,20 @@
 #include "snapshot/archive.h"
 
 namespace raftd::backup {
+namespace {
+
+/// Removes and returns as many of the first `objects` as one call to the bucket may download.
+std::span<const BackupObject* const> pop_batch(std::span<const BackupObject* const>& objects) {
+    size_t count = 0;
+    const size_t count_max = std::min<size_t>(objects.size(), kTransferObjects);
+    for (uint64_t bytes = 0; count < count_max && bytes + kPartBytes <= kTransferBytes; ++count)
+        bytes += objects[count]->info.bytes;
+    const std::span<const BackupObject* const> batch = objects.first(count);
+    objects = objects.subspan(count);
+    return batch;
+}
+
+}  // namespace
 
 Result<BucketCatalog> BucketChecker::load(uint64_t history) {
     history_ = history;
@@ -92,7 +106,7 @@ Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed)
         else
             others.push_back(&object);
     }
-    order_for_rotation(others);
+    order_for_rotation(others, rotation_name_);
     others.resize(std::min<size_t>(others.size(), kRotationObjects));
     rotation_credit_ = std::min<int64_t>(rotation_credit_, 0) + kRotationBytes;
     std::string last_name = rotation_name_;
@@ -108,49 +122,126 @@ Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed)
 }
 
 /// Puts `objects`, which must be ordered by name, into the order in which the rotation reaches them.
-void BucketChecker::order_for_rotation(std::vector<const BackupObject*>& objects) {
+void BucketChecker::order_for_rotation(std::vector<const BackupObject*>& objects, std::string& position) {
     if (objects.empty()) return;
     // With a fixed start, processes that end early would all read the same objects.
-    if (rotation_name_.empty()) rotation_name_ = objects[Random(raw(clock_.wall())).below(objects.size())]->info.name;
+    if (position.empty()) position = objects[Random(raw(clock_.wall())).below(objects.size())]->info.name;
 
     // The rotation runs backward, because it would never reach the end of a log that grows faster than it is read.
     std::ranges::reverse(objects);
-    const auto was_read = [&](const BackupObject* object) { return object->info.name >= rotation_name_; };
+    const auto was_read = [&](const BackupObject* object) { return object->info.name >= position; };
     std::rotate(objects.begin(), std::ranges::partition_point(objects, was_read), objects.end());
 }
 
-Result<ContentEvidence> BucketChecker::read_share(uint64_t bytes_max) {
-    const std::vector<BackupObject>& needed = point_.value().needed;
-    std::vector<const BackupObject*> unread;
-    for (const BackupObject& object : needed)
-        if (!intact_.contains(object.info.name)) unread.push_back(&object);
-    order_for_rotation(unread);
-
+/// Reduces `objects`, which must be ordered by name, to about `bytes_max` from `position` on, and advances `position`.
+void BucketChecker::select_share(std::vector<const BackupObject*>& objects, std::string& position, uint64_t bytes_max) {
+    order_for_rotation(objects, position);
     size_t count = 0;
-    for (uint64_t bytes = 0; count < unread.size() && bytes < bytes_max; ++count) bytes += unread[count]->info.bytes;
-    TRY_VOID(read_in_batches(std::span(unread).first(count)));
-    if (count != 0) rotation_name_ = unread[count - 1]->info.name;
+    for (uint64_t bytes = 0; count < objects.size() && bytes < bytes_max; ++count) bytes += objects[count]->info.bytes;
+    objects.resize(count);
+    if (count != 0) position = objects.back()->info.name;
+}
+
+void BucketChecker::set_position(std::string_view position) {
+    const size_t end = position.find('\n');
+    rotation_name_ = position.substr(0, end);
+    older_rotation_name_ = end == position.npos ? "" : position.substr(end + 1);
+}
+
+Result<void> BucketChecker::read_share(uint64_t bytes_max) {
+    std::vector<const BackupObject*> unread;
+    for (const BackupObject& object : point_.value().needed)
+        if (!intact_.contains(object.info.name)) unread.push_back(&object);
+    select_share(unread, rotation_name_, bytes_max);
+    return read_in_batches(unread);
+}
+
+Result<ContentEvidence> BucketChecker::read_older_share(uint64_t bytes_max) {
+    Findings findings;
+    BucketCatalog catalog(bucket_, history_);
+    TRY(listed, list_backup(catalog, findings));
+
+    // A manifest is read even if it is known to be intact, because only its content reveals a missing object.
+    std::vector<const BackupObject*> unread;
+    for (const BackupObject& object : listed) {
+        const bool is_covered = intact_.contains(object.info.name) || is_listed(point_.value().needed, object);
+        if (object.is_cold())
+            findings.emplace(lost_object_error(bucket_, object).message, object);
+        else if (!is_covered || object.kind == BackupObject::Kind::manifest)
+            unread.push_back(&object);
+    }
+    select_share(unread, older_rotation_name_, bytes_max);
+    for (std::span<const BackupObject* const> rest = unread; !rest.empty();)
+        TRY_VOID(read_older(catalog, pop_batch(rest), findings));
 
     ContentEvidence evidence;
-    for (const BackupObject& object : needed) {
-        evidence.needed_bytes_ += object.info.bytes;
-        if (intact_.contains(object.info.name)) evidence.checked_bytes_ += object.info.bytes;
+    for (const BackupObject& object : listed) {
+        evidence.total_bytes_ += object.info.bytes;
+        if (intact_.contains(object.info.name) || lost_.contains(object.info.name))
+            evidence.checked_bytes_ += object.info.bytes;
     }
+    if (findings.empty()) return evidence;
+
+    // An object that another saver has expired in the meantime is no damage.
+    TRY(remaining, list_backup(catalog, findings));
+    for (const auto& [description, object] : findings)
+        if (find_listed(remaining, object) != nullptr) evidence.damage_.push_back(description);
     return evidence;
+}
+
+/// Loads `catalog`, and returns all objects of the backup, ordered by name. Adds a gap in the log to `findings`.
+Result<std::vector<BackupObject>> BucketChecker::list_backup(BucketCatalog& catalog, Findings& findings) {
+    TRY(loaded, BucketCatalog::load(bucket_, history_));
+    catalog = std::move(loaded);
+    if (catalog.manifests().empty())
+        return error(Errc::unavailable, bucket_.location() + " no longer lists the snapshot that was just saved");
+
+    const BackupObject& oldest = catalog.manifests().front();
+    TRY(objects, catalog.list_log(oldest.after));
+    if (const std::string gap = catalog.find_log_gap(objects, oldest.after); !gap.empty())
+        findings.emplace(gap, oldest);
+    objects.insert(objects.end(), catalog.manifests().begin(), catalog.manifests().end());
+    objects.insert(objects.end(), catalog.parts().begin(), catalog.parts().end());
+    std::ranges::sort(objects, NameOrder());
+    return objects;
+}
+
+/// Downloads `objects` at once. Adds to `findings` those that are lost, and what the manifests among them lack.
+Result<void> BucketChecker::read_older(const BucketCatalog& catalog, std::span<const BackupObject* const> objects,
+                                       Findings& findings) {
+    const auto contents = fetch_objects(bucket_, objects);
+    if (!contents && contents.error().code != Errc::denied) return contents.error();
+    if (!contents) {  // An old object in an archive tier that no listing shows must not fail every save.
+        findings.emplace(contents.error().message, *objects.front());
+        return {};
+    }
+
+    for (size_t i = 0; i < objects.size(); ++i) {
+        const BackupObject& object = *objects[i];
+        if (!(*contents)[i]) {
+            lost_.insert(object.info.name);
+            findings.emplace(lost_object_error(bucket_, object).message, object);
+            continue;
+        }
+        intact_.insert(object.info.name);
+        if (object.kind != BackupObject::Kind::manifest) continue;
+
+        const BucketManifest manifest = parse_bucket_manifest(*(*contents)[i]).value_or(BucketManifest{});
+        if (const BackupObject* part = catalog.find_missing(manifest.parts))
+            findings.emplace(lost_object_error(bucket_, *part, catalog.parts()).message, object);
+        if (const std::string missing = catalog.find_missing_predecessor(manifest); !missing.empty())
+            findings.emplace(missing, object);
+    }
+    return {};
 }
 
 /// Continues after a lost object, so that one repair can replace all of them.
 Result<void> BucketChecker::read_in_batches(std::span<const BackupObject* const> objects) {
     Result<void> result;
     while (!objects.empty()) {
-        size_t count = 0;
-        const size_t count_max = std::min<size_t>(objects.size(), kTransferObjects);
-        for (uint64_t bytes = 0; count < count_max && bytes + kPartBytes <= kTransferBytes; ++count)
-            bytes += objects[count]->info.bytes;
-        const Result<void> batch = read(objects.first(count));
+        const Result<void> batch = read(pop_batch(objects));
         if (!batch && batch.error().code != Errc::damaged) return batch;
         if (!batch) result = batch;
-        objects = objects.subspan(count);
         TRY_VOID(keep_up_());
     }
     return result;

@@ -27,17 +27,20 @@ private:
     Instant checked_at_{};
 };
 
-/// Evidence that this process has downloaded and verified checked_bytes() of the needed_bytes() of the newest point.
+/// Evidence that this process has downloaded and checked checked_bytes() of the total_bytes() of the whole backup.
 class ContentEvidence {
 public:
     uint64_t checked_bytes() const { return checked_bytes_; }
-    uint64_t needed_bytes() const { return needed_bytes_; }
-    bool is_complete() const { return checked_bytes_ == needed_bytes_; }
+    uint64_t total_bytes() const { return total_bytes_; }
+    bool is_complete() const { return checked_bytes_ == total_bytes_; }
+    /// Describes each problem that the check has found outside the newest point.
+    const std::vector<std::string>& damage() const { return damage_; }
 
 private:
     friend class BucketChecker;
     ContentEvidence() = default;
-    uint64_t checked_bytes_ = 0, needed_bytes_ = 0;
+    uint64_t checked_bytes_ = 0, total_bytes_ = 0;
+    std::vector<std::string> damage_;
 };
 
 /// Evidence that no earlier snapshot restores a later point than the snapshot at index() does.
@@ -76,10 +79,14 @@ public:
     Result<void> check();
     /// Continues the rotation for about `bytes_max`, and skips the objects that this process has read. Requires
     /// evidence(). Errors: damaged, after all lost objects of that share have been found.
-    Result<ContentEvidence> read_share(uint64_t bytes_max);
-    /// Returns the name of the object before which the rotation continues, or an empty string before its random start.
-    const std::string& rotation_name() const { return rotation_name_; }
-    void set_rotation_name(std::string name) { rotation_name_ = std::move(name); }
+    Result<void> read_share(uint64_t bytes_max);
+    /// Continues a second rotation, over the objects that the newest point does not need, for about `bytes_max`.
+    /// Requires evidence(). A lost object is not an error, and becomes part of the result.
+    Result<ContentEvidence> read_older_share(uint64_t bytes_max);
+    /// Returns the names of the objects before which the two rotations continue, as two lines.
+    std::string position() const { return rotation_name_ + "\n" + older_rotation_name_; }
+    /// Continues the rotations at `position`, which can be any text. Otherwise they start at random objects.
+    void set_position(std::string_view position);
     void discard_evidence() { point_.reset(); }
     std::optional<PointEvidence> evidence() const { return point_ ? std::optional(point_->evidence) : std::nullopt; }
 
@@ -108,21 +115,28 @@ private:
         Index log_start;
     };
 
+    /// Maps the description of a problem to the listed object that has revealed the problem.
+    using Findings = std::map<std::string, BackupObject>;
+
     Result<void> check(Point& point);
     Result<void> check_listing(BackupObject::Kind kind, Index after, std::span<const BackupObject> needed);
     Result<void> read_sample(const std::vector<BackupObject>& needed);
-    void order_for_rotation(std::vector<const BackupObject*>& objects);
+    void order_for_rotation(std::vector<const BackupObject*>& objects, std::string& position);
+    void select_share(std::vector<const BackupObject*>& objects, std::string& position, uint64_t bytes_max);
     Result<void> read_in_batches(std::span<const BackupObject* const> objects);
+    Result<void> read_older(const BucketCatalog& catalog, std::span<const BackupObject* const> objects,
+                            Findings& findings);
+    Result<std::vector<BackupObject>> list_backup(BucketCatalog& catalog, Findings& findings);
 
     Bucket& bucket_;
     io::Clock& clock_;
     const KeepUp keep_up_;
     uint64_t history_ = 0;
     std::optional<Point> point_;
-    std::set<std::string> lost_;  // Manifests are not remembered, because each use reads them.
+    std::set<std::string> lost_;  // read() does not add manifests, because each use reads them.
     uint64_t losses_ = 0;
     std::set<std::string> intact_;  // These objects have passed a read since the last call of check().
-    std::string rotation_name_;
+    std::string rotation_name_, older_rotation_name_;
     int64_t rotation_credit_ = 0;  // The rotation may read this many bytes. A large object makes the value negative.
 };
 

@@ -54,22 +54,6 @@ uint64_t pop_number(std::string_view& text, char separator = '-', int base = 10)
     return number;
 }
 
-std::optional<BucketManifest> parse_bucket_manifest(const std::string_view content) {
-    std::string_view text = content;
-    BucketManifest manifest;
-    pop_field(text, '\n');
-    pop_field(text, ' ');
-    manifest.predecessor = pop_field(text, '\n');
-    manifest.has_tls = pop_field(text, '\n').ends_with("on");
-    while (!text.empty()) {
-        std::optional<BackupObject> part = parse_object({std::string(pop_field(text, ' ')), pop_number(text, '\n')});
-        if (!part || part->kind != ObjectKind::part) return std::nullopt;
-        manifest.parts.push_back(std::move(*part));
-    }
-    if (manifest.parts.empty() || manifest.encode() != content) return std::nullopt;
-    return manifest;
-}
-
 }  // namespace
 
 void BackupObject::set_content(std::string_view content, std::string_view file) {
@@ -215,6 +199,22 @@ std::string BucketManifest::encode() const {
     return text;
 }
 
+std::optional<BucketManifest> parse_bucket_manifest(const std::string_view content) {
+    std::string_view text = content;
+    BucketManifest manifest;
+    pop_field(text, '\n');
+    pop_field(text, ' ');
+    manifest.predecessor = pop_field(text, '\n');
+    manifest.has_tls = pop_field(text, '\n').ends_with("on");
+    while (!text.empty()) {
+        std::optional<BackupObject> part = parse_object({std::string(pop_field(text, ' ')), pop_number(text, '\n')});
+        if (!part || part->kind != ObjectKind::part) return std::nullopt;
+        manifest.parts.push_back(std::move(*part));
+    }
+    if (manifest.parts.empty() || manifest.encode() != content) return std::nullopt;
+    return manifest;
+}
+
 std::map<std::string_view, std::span<const BackupObject>> BucketManifest::files() const {
     std::map<std::string_view, std::span<const BackupObject>> files;
     for (size_t begin = 0, end = 0; begin < parts.size(); begin = end) {
@@ -292,6 +292,28 @@ const BackupObject* BucketCatalog::find_missing(std::span<const BackupObject> pa
     for (const BackupObject& part : parts)
         if (!is_listed(parts_, part)) return &part;
     return nullptr;
+}
+
+// Expiry deletes the oldest manifests, so only a predecessor after the first listed manifest must exist.
+std::string BucketCatalog::find_missing_predecessor(const BucketManifest& manifest) const {
+    const BackupObject predecessor{.info = {manifest.predecessor}};
+    if (!NameOrder()(manifests_.front(), predecessor) || find_listed(manifests_, predecessor) != nullptr) return {};
+    return fmt::format("{}/{} is missing", bucket_->location(), manifest.predecessor);
+}
+
+std::string BucketCatalog::find_log_gap(const std::vector<BackupObject>& log, Index from) const {
+    auto manifest = manifests_.begin();
+    for (const BackupObject& object : log) {
+        // Only an object that was written before its manifest can begin before that snapshot.
+        const Index end = object.is_based ? object.after + 1 : object.last;
+        for (; manifest != manifests_.end() && manifest->after < end; ++manifest)
+            if (manifest->after >= object.after) from = std::max(from, manifest->after);
+        if (object.after <= from)
+            from = std::max(from, object.last);
+        else if (object.is_based)
+            return fmt::format("{} lacks the log entries {} to {}", bucket_->location(), from + 1, object.after);
+    }
+    return {};
 }
 
 Result<std::string> BucketCatalog::read_parts(std::span<const BackupObject> parts) {

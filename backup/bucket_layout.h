@@ -4,7 +4,7 @@
 //     snapshots/AFTER-LAST-LSN-TIME-HISTORY-HASH       a manifest, which lists the parts of one snapshot
 //     log/LAST-AFTER-LSN-TIME-BASED-HISTORY-HASH       compressed log entries
 //     unverified-gap                                   a marker that suspends expiry until an operator deletes it
-//     check-position                                   the object before which the next single save continues its check
+//     check-position                                   the objects before which the next single save continues checking
 //
 // HASH covers the stored bytes, so an object never changes, and a repeated or late write is harmless. A listing alone
 // tells which points can be restored. All calls block. Read next: backup/bucket_saver.h.
@@ -92,6 +92,8 @@ struct BucketManifest {
     /// Returns the consecutive parts of each file, by the file's name. The result refers to `parts`.
     std::map<std::string_view, std::span<const BackupObject>> files() const;
 };
+/// Returns the manifest that `content` encodes, or std::nullopt if `content` is invalid.
+std::optional<BucketManifest> parse_bucket_manifest(std::string_view content);
 /// A manifest together with the snapshot manifest and the genesis among its files.
 struct SavedSnapshot {
     BackupObject object;
@@ -122,6 +124,11 @@ public:
     const BackupObject* find_copy(const BackupObject& part, Index since) const;
     /// Returns the first of `parts` for which is_listed() is false, or nullptr if there is none.
     const BackupObject* find_missing(std::span<const BackupObject> parts) const;
+    /// Describes the predecessor of the listed `manifest` if that is missing. Otherwise returns an empty string.
+    std::string find_missing_predecessor(const BucketManifest& manifest) const;
+    /// Describes the first gap after the entry `from` in `log`, a result of list_log(), that did not exist when the
+    /// next object was written. Returns an empty string if there is none.
+    std::string find_log_gap(const std::vector<BackupObject>& log, Index from) const;
 
     /// Lists at most `count_max` objects of `kind`, and orders them by name. Of the log, lists only the objects that
     /// have an entry in (after, last]. Fails with conflict if there are manifests or parts of several clusters, or of

@@ -225,18 +225,7 @@ std::string BucketReader::find_log_gap(const std::optional<RestoreTarget>& targe
 /// Describes the first log object after the entry `from` that was restorable when it was written, but no longer is.
 std::string BucketReader::find_log_gap(Index from) const {
     if (std::optional<std::string> cold = find_cold_log(from)) return std::move(*cold);
-    auto manifest = catalog_.manifests().begin();
-    for (const BackupObject& object : log_) {
-        // Only an object that was written before its manifest can begin before that snapshot.
-        const Index end = object.is_based ? object.after + 1 : object.last;
-        for (; manifest != catalog_.manifests().end() && manifest->after < end; ++manifest)
-            if (manifest->after >= object.after) from = std::max(from, manifest->after);
-        if (object.after <= from)
-            from = std::max(from, object.last);
-        else if (object.is_based)
-            return fmt::format("{} lacks the log entries {} to {}", bucket_.location(), from + 1, object.after);
-    }
-    return {};
+    return catalog_.find_log_gap(log_, from);
 }
 
 /// Describes the first cold log object after the entry `from` whose entries no other objects have.
@@ -311,11 +300,8 @@ Result<void> BucketReader::read_log(LogPoint point, Index last, const EntryVisit
 Result<void> BucketReader::verify_snapshot(const BackupObject& manifest, std::set<std::string>& verified) {
     TRY(is_usable, mount(manifest));
     if (!is_usable) return error(Errc::damaged, damage_);
-    const std::vector<BackupObject>& manifests = catalog_.manifests();
-    const std::string& predecessor = mounted_->manifest.predecessor;
-    if (predecessor > manifests.front().info.name &&
-        std::ranges::none_of(manifests, [&](const auto& each) { return each.info.name == predecessor; }))
-        return error(Errc::damaged, fmt::format("{}/{} is missing", bucket_.location(), predecessor));
+    const std::string missing = catalog_.find_missing_predecessor(mounted_->manifest);
+    if (!missing.empty()) return error(Errc::damaged, missing);
     const BackupReader backup = mounted_backup();
     TRY_VOID(backup.open_state());
     for (size_t i = 0; i < backup.snapshot().file_count(); ++i) {

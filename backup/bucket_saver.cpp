@@ -139,9 +139,11 @@ private:
         files_[name_].push_back(part);
         queued_bytes_ += part_.size();
         // A listed part may be corrupt, for example if the save that uploaded it was killed before reading it back.
-        const bool is_in_bucket =
-            is_listed(contents_.catalog.parts(), part) && saver_.checker_.read(std::array{&std::as_const(part)});
-        if (!is_in_bucket) queued_.push_back({part.info.name, std::move(part_)});
+        const bool is_in_listing = is_listed(contents_.catalog.parts(), part);
+        const Result<void> read =
+            is_in_listing ? saver_.checker_.read(std::array{&std::as_const(part)}) : Result<void>();
+        if (!read && read.error().code == Errc::damaged) saver_.warn_of_repair(read.error());
+        if (!is_in_listing || !read) queued_.push_back({part.info.name, std::move(part_)});
         part_.clear();
         return queued_bytes_ + kPartBytes > kTransferBytes || queued_.size() >= kTransferObjects ? upload_parts()
                                                                                                  : Result<void>();
@@ -173,35 +175,38 @@ Result<BucketSaver::Summary> BucketSaver::save() {
 
     for (int repairs = 0;; ++repairs) {
         const uint64_t losses = checker_.losses();
-        const Result<Summary> summary = save_and_check(contents, index);
-        if (summary) {
+        const Result<pb::BackupStarted> info = save_and_check(contents, index);
+        if (info) {
             TRY_VOID(delete_expired());
-            return summary;
+            TRY(content, finish_check());
+            return Summary{*info, checker_.evidence().value(), content};
         }
 
         // Only the loss of an object can be repaired by saving again.
-        if (checker_.losses() == losses || repairs == kRepairsMax) return summary;
-        warn_of_repair(summary.error());
+        if (checker_.losses() == losses || repairs == kRepairsMax) return info.error();
+        warn_of_repair(info.error());
         TRY(reloaded, load());
         contents = std::move(reloaded);
     }
 }
 
-Result<BucketSaver::Summary> BucketSaver::save_and_check(const Contents& contents, Index index_min) {
+/// Saves a snapshot, and continues the previous save's check of the newest point. Any position is valid, so a missing
+/// or corrupt one does no harm.
+Result<pb::BackupStarted> BucketSaver::save_and_check(const Contents& contents, Index index_min) {
     TRY(info, save_snapshot(contents, index_min));
-    TRY(content, check_next_share());
-    return Summary{info, checker_.evidence().value(), content};
+    const auto stored = bucket_.get(std::array{ObjectInfo{kCheckPositionName, 2 * kObjectNameBytesMax}});
+    if (stored && stored->front()) checker_.set_position(*stored->front());
+    TRY_VOID(checker_.read_share(options_.check_bytes));
+    return info;
 }
 
-/// Continues the check of the previous save. The position moves only after a success, so damage that a save cannot
-/// repair also fails the next save. Any position is valid, so a missing or corrupt one does no harm.
-Result<ContentEvidence> BucketSaver::check_next_share() {
-    const auto stored = bucket_.get(std::array{ObjectInfo{kCheckPositionName, kObjectNameBytesMax}});
-    if (stored && stored->front()) checker_.set_rotation_name(*stored->front());
-    TRY(content, checker_.read_share(options_.check_bytes));
+/// Checks a share of the older points, and stores the position. The position thus moves only after a success, so damage
+/// to the newest point that a save cannot repair also fails the next save.
+Result<ContentEvidence> BucketSaver::finish_check() {
+    TRY(content, checker_.read_older_share(options_.check_bytes));
     if (content.is_complete()) return content;
 
-    const Bucket::Upload position{kCheckPositionName, checker_.rotation_name()};
+    const Bucket::Upload position{kCheckPositionName, checker_.position()};
     if (const Result<void> result = bucket_.put({&position, 1}); !result)
         origin_.warn(result.error().message + "; the next save may check the same objects again");
     return content;
@@ -358,8 +363,13 @@ Result<void> BucketSaver::find_newest(Contents& contents) {
         if (newest && (object.after != newest->object.after || object.last != newest->object.last)) break;
         Result<SavedSnapshot> saved = catalog.read_snapshot(object);
         if (!saved && saved.error().code != Errc::damaged) return saved.error();
+        if (!saved && !contents.damage) contents.damage = saved.error();
         if (saved && (!newest || rank_of(*saved) > rank_of(*newest))) newest = std::move(*saved);
     }
+    if (!newest) return {};
+
+    if (const BackupObject* part = catalog.find_missing(newest->manifest.parts))
+        contents.damage = lost_object_error(bucket_, *part, catalog.parts());
     return {};
 }
 
@@ -516,6 +526,7 @@ Result<void> BucketSaver::update_snapshot() {
 Result<pb::BackupStarted> BucketSaver::save_snapshot(const Contents& contents, Index index_min, uint64_t finished_min) {
     if (contents.newest) finished_min = std::max(finished_min, contents.newest->current.snapshot->cleaning.finished);
     TRY(info, origin_.begin_backup(index_min, finished_min));
+    if (contents.damage) warn_of_repair(*contents.damage);
     SnapshotUpload upload(*this, contents, info);
     client::BackupFetcher fetcher(info, upload);
     TRY_VOID(origin_.download(fetcher));

@@ -66,7 +66,7 @@ struct SaverOptions {
     std::optional<Duration> keep;  // Points stay restorable for this long, or forever if this is unset.
     Duration log_interval = seconds(5);
     Duration check_interval = seconds(60);  // Members withdraw a point whose evidence is twice as old.
-    uint64_t check_bytes = 64u << 20;       // A single save reads this much of what earlier saves have stored.
+    uint64_t check_bytes = 64u << 20;       // A single save checks this much of the newest point, and of the rest.
     /// A new snapshot of the cluster is saved after this time or this much log. `keep` can shorten the time.
     Duration snapshot_interval = seconds(3600);
     uint64_t snapshot_log_bytes = 256u << 20;
@@ -95,7 +95,8 @@ public:
         ContentEvidence content;
     };
     /// Saves a snapshot of all committed entries, checks the next share of that snapshot's objects, replaces those that
-    /// are lost, and deletes expired objects. Fails with not_found if the log is empty.
+    /// are lost, deletes expired objects, and checks the next share of the older points. Damage to those points is not
+    /// an error, because no save can repair it. Fails with not_found if the log is empty.
     Result<Summary> save();
     /// Uploads the new entries, does the other work that is due, and reports. A task that fails does not stop the
     /// others: its error is reported until a later attempt succeeds. Returns how long to wait before the next call.
@@ -114,6 +115,7 @@ private:
     struct Contents {
         BucketCatalog catalog;
         std::optional<SavedSnapshot> newest{};
+        std::optional<Error> damage{};  // This is what the last snapshot in the bucket lacks.
     };
     /// What may be deleted. See find_expiry().
     struct Expiry {
@@ -122,8 +124,8 @@ private:
     /// The parts of follow() that can fail independently, with the most important one first.
     enum class Task : uint8_t { check, log, snapshot, expiry, report };
 
-    Result<Summary> save_and_check(const Contents& contents, Index index_min);
-    Result<ContentEvidence> check_next_share();
+    Result<pb::BackupStarted> save_and_check(const Contents& contents, Index index_min);
+    Result<ContentEvidence> finish_check();
     void warn_of_repair(const Error& damage);
     void warn_of_cold_objects(const BucketCatalog& catalog);
 

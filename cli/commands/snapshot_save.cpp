@@ -164,10 +164,18 @@ Result<void> follow_log_into(backup::BucketSaver& saver, ClusterOrigin& origin) 
 }
 
 std::string format_check(const backup::ContentEvidence& content) {
-    const std::string needed = format_bytes(content.needed_bytes());
-    if (content.is_complete()) return fmt::format("checked all {} that the newest point needs", needed);
-    return fmt::format("checked {} of the {} that the newest point needs; the next save continues the check",
-                       format_bytes(content.checked_bytes()), needed);
+    const std::string total = format_bytes(content.total_bytes());
+    if (content.is_complete()) return fmt::format("checked all {} of the backup", total);
+    return fmt::format("checked {} of the backup's {}; the next save continues the check",
+                       format_bytes(content.checked_bytes()), total);
+}
+
+void warn_of_older_damage(const std::vector<std::string>& damage, const std::string& location) {
+    if (damage.empty()) return;
+    const std::string others = damage.size() > 1 ? ", and " + format_count(damage.size() - 1, "other problem") : "";
+    print_important_warning(fmt::format(
+        "older points may be lost: {}{}. The point that was just saved is not affected. Run raftctl snapshot verify {}",
+        damage.front(), others, shell_quote(location)));
 }
 
 Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
@@ -186,7 +194,9 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
     Json json = backup_to_json(bucket->location(), saved.info, saved.info.bytes());
     json.add("fetched_archives", saver.fetched_archives()).add("written_bytes", saver.written_bytes());
     json.add("deleted_objects", saver.deleted_objects());
-    json.add("checked_bytes", saved.content.checked_bytes()).add("needed_bytes", saved.content.needed_bytes());
+    json.add("checked_bytes", saved.content.checked_bytes()).add("total_bytes", saved.content.total_bytes());
+    json.add("damage", Json::string_array(saved.content.damage()));
+    warn_of_older_damage(saved.content.damage(), bucket->location());
     return Report(json).summary(fmt::format(
         "{}\nfetched {}, wrote {}, deleted {}\n{}\n", format_backup(bucket->location(), saved.info, saved.info.bytes()),
         format_count(saver.fetched_archives(), "archive"), format_bytes(saver.written_bytes()),

@@ -59,9 +59,11 @@ class Commands(unittest.TestCase):
                 append(cluster, record)
                 saved = document(cluster, "snapshot", "save", "--into", LOCATION)
                 self.assertEqual((saved["archives"], saved["fetched_archives"]), (archives, 1))
-                self.assertEqual(saved["checked_bytes"], saved["needed_bytes"])
+                self.assertEqual((saved["checked_bytes"], saved["damage"]), (saved["total_bytes"], []))
             self.assertRegex(cluster.run("snapshot", "verify", LOCATION).stdout,
                              r"(?s)demo  good\n.*2 snapshots.*restorable  LSN 1 to 2, ")
+            planned = cluster.run("snapshot", "restore", LOCATION, "../new", "--dry-run")
+            self.assertIn("would end at LSN 2,", planned.stdout)
             self.assertEqual(start_restored(cluster), {1: "a", 2: "b"})
 
             before = dict(self.server.objects)
@@ -202,11 +204,35 @@ class Commands(unittest.TestCase):
             for _ in range(5):
                 cluster.run("append", stdin="".join(os.urandom(100_000).hex() + "\n" for _ in range(200)))
                 save(cluster)
-            self.assertRegex(save(cluster).stdout, "checked .* of the .*; the next save continues the check")
+            self.assertRegex(save(cluster).stdout, "checked .* of the backup's .*; the next save continues the check")
             parts = sorted(key for key, size in self.server.list("demo/files/").items() if size > 2**20)
             for key in parts[0], parts[len(parts) // 2], parts[-1]:
                 self.server.corrupt(key)
                 self.assertIn(f"{key} is missing or corrupt", save(cluster).stderr + save(cluster).stderr)
+            cluster.run("snapshot", "verify", LOCATION)
+
+    @long_tier
+    def test_single_save_warns_of_an_older_point_that_it_cannot_repair(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            save(cluster)
+            [key] = self.server.list("demo/files/state-")
+            append(cluster, "b")
+            save(cluster)
+            self.server.corrupt(key)
+            self.assertRegex(save(cluster).stderr, f"older points may be lost: .*{key} is missing or corrupt")
+            saved = document(cluster, "snapshot", "save", "--into", LOCATION)
+            self.assertEqual(len(saved["damage"]), 1)
+            self.assertEqual(saved["checked_bytes"], sum(self.server.list("demo/").values()))
+
+    @long_tier
+    def test_single_save_warns_of_a_deleted_object_that_it_uploads_again(self):
+        with Cluster(1, gateways=0) as cluster:
+            append(cluster, "a")
+            save(cluster)
+            [key] = self.server.list("demo/files/1-")
+            self.server.delete(key)
+            self.assertIn(f"{key} is missing or corrupt; saving again", save(cluster).stderr)
             cluster.run("snapshot", "verify", LOCATION)
 
     @long_tier

@@ -20,6 +20,18 @@ struct BucketCheck : BucketCluster, testing::Test {
         EXPECT_GT(parts.size(), 4u * backup::BucketChecker::kRotationObjects);
         return parts;
     }
+    /// Saves three snapshots, and the log between them.
+    void save_three_points() {
+        options.snapshot_interval = seconds(360'000);
+        for (int i = 0; i < 3; ++i) {
+            for (int j = 0; i != 0 && j < 2; ++j) {
+                append(1);
+                follow().value();
+            }
+            if (i == 0) append(5);
+            save().value();
+        }
+    }
     void corrupt(const std::string& name) { objects.at(name)[0] ^= 1; }
     void deny_uploads(const std::string& prefix) {
         bucket.denies = [prefix](const std::string& name, bool) { return name.starts_with(prefix); };
@@ -48,13 +60,68 @@ TEST_F(BucketCheck, SingleSaveRepairsAnyPartOfASmallBackupOrFails) {
     EXPECT_FALSE(objects.contains(backup::kCheckPositionName));
 }
 
+TEST_F(BucketCheck, SingleSaveOfASmallBackupReportsWhatVerifyFinds) {
+    save_three_points();
+    const backup::ContentEvidence content = save().value().content;
+    uint64_t bytes = 0;
+    for (const auto& [name, object] : objects) bytes += object.size();
+    EXPECT_EQ(content.checked_bytes(), bytes);
+    EXPECT_EQ(content.total_bytes(), bytes);
+    EXPECT_TRUE(content.damage().empty());
+
+    const SimBucket::Objects intact = objects;
+    for (const auto& [name, object] : intact)
+        for (const bool is_deleted : {false, true}) {
+            SCOPED_TRACE(name + (is_deleted ? " is deleted" : " is corrupt"));
+            objects = intact;
+            corrupt(name);
+            if (is_deleted) objects.erase(name);
+            const bool was_damaged = !open_reader()->verify();
+
+            SaverProcess other(*this, options, 1);
+            const bool has_damage = !other.saver.save().value().content.damage().empty();
+            EXPECT_EQ(has_damage, !open_reader()->verify());
+            EXPECT_EQ(has_damage || !other.origin.warnings.empty(), was_damaged);
+        }
+}
+
+TEST_F(BucketCheck, SingleSavesOfALargeBackupReachEveryOlderObject) {
+    save_three_points();
+    options.check_bytes = 1;
+    const SimBucket::Objects intact = objects;
+    const std::string oldest = stored(StoredKind::manifest).front().info.name;
+    for (const std::string& name : {oldest, stored(StoredKind::log).front().info.name}) {
+        objects = intact;
+        corrupt(name);
+        for (size_t saves = 0; save().value().content.damage().empty(); ++saves) ASSERT_LT(saves, 2 * intact.size());
+    }
+}
+
+TEST_F(BucketCheck, ObjectsThatExpireDuringTheCheckAreNoDamage) {
+    save_three_points();
+    const std::string oldest = stored(StoredKind::manifest).front().info.name;
+    const SimBucket::Objects intact = objects;
+    bucket.counts = {};
+    save().value();
+
+    // The check of the older points makes the last reads of a save.
+    const uint64_t gets = bucket.counts.gets;
+    objects = intact;
+    bucket.counts = {};
+    bucket.interfere = [&] {
+        if (bucket.counts.gets == gets) objects.erase(oldest);
+    };
+    EXPECT_TRUE(save().value().content.damage().empty());
+    EXPECT_FALSE(objects.contains(oldest));
+}
+
 TEST_F(BucketCheck, SingleSavesOfALargeBackupContinueEachOthersCheck) {
     const std::vector<BackupObject> parts = save_many_parts();
     constexpr uint64_t kSaves = 8;
     options.check_bytes = (parts.size() / kSaves + 1) * options.part_bytes;
     const backup::ContentEvidence first = save().value().content;
     EXPECT_GE(first.checked_bytes(), options.check_bytes);
-    EXPECT_LT(first.checked_bytes(), first.needed_bytes());
+    EXPECT_LT(first.checked_bytes(), first.total_bytes());
 
     for (size_t i = 0; i < parts.size(); i += parts.size() / 6) {
         SCOPED_TRACE(i);
