@@ -293,7 +293,7 @@ class Backup(unittest.TestCase):
             cluster.run("stop")
             self.assertIn("nothing would be lost", restore(cluster, file, cluster.work / "unasked", "--dry-run").stdout)
             done = restore(cluster, "n1/data", cluster.work / "unasked", check=2)
-            self.assertIn("losing any records that exist only on other members; nothing was done", done.stderr)
+            self.assertIn("losing any records that exist only elsewhere; nothing was done", done.stderr)
             self.assertFalse((cluster.work / "unasked").exists())
             for source, last in ((file, 100), (cluster.dir / "n1" / "data", 101)):
                 directory = cluster.work / f"of-{source.name}"

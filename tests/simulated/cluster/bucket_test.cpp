@@ -672,7 +672,7 @@ TEST_F(BucketBackup, StatusShowsTheLagAndTheGapAlarmClears) {
     pb::Request request;
     request.mutable_end_backup()->set_saver(1);
     pb::BackupPoint& followed = *request.mutable_end_backup()->mutable_followed();
-    followed.set_index(UINT64_MAX), followed.set_lsn(UINT64_MAX), followed.set_time_ms(UINT64_MAX);
+    followed.set_index(UINT64_MAX), followed.set_lsn(3), followed.set_time_ms(UINT64_MAX);
     request.mutable_end_backup()->set_has_gap(true);
     admin.call(request).value();
     const auto reported_ms = raw(wall());
