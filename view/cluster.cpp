@@ -316,6 +316,12 @@ const MemberView* ClusterView::find(std::string_view member_name) const {
     return nullptr;
 }
 
+uint64_t count_records(const pb::Status& status) {
+    if (status.has_records_max()) return status.records_max();
+    const uint64_t next = status.commit_lsn() + 1;
+    return next - std::clamp<uint64_t>(status.first_lsn(), 1, next);
+}
+
 const char* member_state_name(const MemberView& member) {
     if (member.status) return "up";
     return member.is_denied ? "denied" : "down";
@@ -471,10 +477,9 @@ std::string format_summary_details(const ClusterView& view) {
     const pb::Status& leader = *view.leader->status;
     std::string text = fmt::format("leader {} (term {}), {}", view.leader->name, leader.term(), up);
     if (leader.has_committed_in_term()) {
-        const uint64_t next = leader.commit_lsn() + 1, first = std::max<uint64_t>(leader.first_lsn(), 1);
-        const bool may_have_gaps = leader.finished_round() != 0;
-        text += (may_have_gaps ? ", up to " : ", ") + format_count(next - std::min(next, first), "record");
-        if (leader.kept_files() != 0) text += " and " + format_count(leader.kept_files(), "kept file");
+        const uint64_t records = count_records(leader);
+        const bool may_have_gaps = records != 0 && (leader.has_records_max() || leader.finished_round() != 0);
+        text += (may_have_gaps ? ", up to " : ", ") + format_count(records, "record");
     }
     if (!view.refusal_name.empty()) return text + "; appends are refused: " + describe_refusal(view);
     return text + problems;
@@ -507,6 +512,11 @@ Json to_json(const pb::InstallStatus& install) {
 
 /// Returns the size of the member's records, or std::nullopt if the size is unknown. A restarted member knows the
 /// size only after it has learned the commit index.
+std::optional<uint64_t> known_records(const pb::Status* status) {
+    if (status == nullptr || !has_known_commit(*status)) return std::nullopt;
+    return count_records(*status);
+}
+
 std::optional<uint64_t> known_data_bytes(const pb::Status* status) {
     if (status == nullptr || !status->has_data_bytes() || !has_known_commit(*status)) return std::nullopt;
     return status->data_bytes();
@@ -620,6 +630,7 @@ Json to_json(const ClusterView& view) {
                     .add("commit_lsn", committed(&pb::Status::commit_lsn))
                     .add("last_lsn", get(&pb::Status::last_lsn))
                     .add("commit_index", committed(&pb::Status::commit_index))
+                    .add("records_max", known_records(leader))
                     .add("data_bytes", known_data_bytes(leader))
                     .add("config", config_json(view))
                     .add("members", members);

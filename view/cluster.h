@@ -135,6 +135,8 @@ std::string describe_refusal(const ClusterView& view);
 inline std::pair<uint64_t, uint64_t> log_position(const MemberView& member) {
     return {member.status->last_term(), member.status->last_index()};
 }
+/// Returns an upper bound on the number of records that the member with `status` has available.
+uint64_t count_records(const pb::Status& status);
 /// Returns "up", "denied" or "down".
 const char* member_state_name(const MemberView& member);
 /// Returns true if the connection to the member was refused, which means that its machine is reachable but no

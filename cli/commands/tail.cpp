@@ -231,6 +231,25 @@ Result<void> count_back_over_gaps(Client& client, TailRange& range, uint64_t cou
     return {};
 }
 
+/// Says so if a read of the entire log reaches back to its start, but topics may have kept earlier records. Leaves
+/// errors other than outages to the tail.
+Result<void> note_earlier_topics(const Context& context, Client& client, const TailRange& range) {
+    const std::optional<uint64_t> last_count = range.from.count();
+    if (!range.scope.is_log() || (!last_count && range.from != From::first())) return {};
+    const Result<RetentionInfo> log = client.retention();
+    if (!log) return is_outage(log.error()) ? log.error() : Result<void>();
+
+    const bool reaches_start = !last_count || *last_count > log->next_lsn - log->first_lsn;
+    const bool has_kept_topics = log->settings_bytes != 0 ||
+                                 std::ranges::any_of(log->rules, [](const auto& rule) { return rule.data_bytes != 0; });
+    if (reaches_start && has_kept_topics && log->first_lsn > Lsn{1})
+        print_note(context,
+                   fmt::format("the log starts at LSN {}, but topics with their own retention may have earlier "
+                               "records; to read those too, add --topic '*'",
+                               log->first_lsn));
+    return {};
+}
+
 /// Returns the cursor `name`. Fails with `not_found` and a hint if there is no such cursor.
 Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string& name) {
     const auto cursor = client.cursor(name, scope);
@@ -257,6 +276,7 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
         TRY_VOID(resolve_range_end(client, range, options.stale));
     // Only the leader reports where the log has gaps, so a read of it that need not reach the leader counts LSNs.
     const bool can_find_gaps = (!options.stale && options.node.empty()) || !range.scope.is_log();
+    if (can_find_gaps && options.cursor.empty()) TRY_VOID(note_earlier_topics(context, client, range));
     if (last_count && can_find_gaps) TRY_VOID(count_back_over_gaps(client, range, *last_count));
     if (!options.exec.empty()) {
         TRY(cursor, prepare_cursor(context, client, range.scope, options.cursor));

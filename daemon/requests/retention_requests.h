@@ -143,6 +143,13 @@ private:
 /// Returns the approximate encoded size of the records that have been applied, and neither trimmed nor removed by
 /// cleaning. Records in the kept files of `reader` count with their uncompressed size, like all others.
 uint64_t retained_record_bytes(const state::State& state, const LogReader& reader);
+/// The live records before the trim point, which belong to topics with their own age.
+struct EarlierRecords {
+    uint64_t count_max = 0;
+    uint64_t bytes = 0;  // approximate, and without those that retained_record_bytes() counts
+};
+/// Estimates the EarlierRecords. Takes time for each topic.
+EarlierRecords estimate_earlier_records(const state::State& state, const LogReader& reader);
 /// Returns the approximate encoded size of the records that cannot be cleaned because of a hold or a checkpoint.
 uint64_t held_record_bytes(const state::State& state);
 

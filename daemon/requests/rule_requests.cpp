@@ -43,6 +43,35 @@ Lsn find_compacted_end(const state::State& state, const state::NamedTopic& topic
 
 }  // namespace
 
+EarlierRecords estimate_earlier_records(const state::State& state, const LogReader& reader) {
+    const Lsn trim_point = state.trim_point();
+    if (!state.has_plan() || trim_point <= Lsn{1}) return {};
+
+    const Lsn cleaned_end = std::min(state.cleaning().plan()->upto.lsn, trim_point);
+    EarlierRecords earlier;
+    uint64_t cleaned_bytes = 0;
+    Lsn oldest = trim_point;
+    state.topics().visit({}, [&](const state::NamedTopic& topic) {
+        const state::LsnRange live = state::live_range_of(topic.details, trim_point);
+        if (live.empty() || live.begin >= trim_point) return;
+
+        const uint64_t positions = topic.record.next_position - state::floor_of(topic, trim_point).position;
+        earlier.count_max += std::min(positions, std::min(live.end, trim_point) - live.begin);
+        earlier.bytes += estimate_bytes_before(state, topic, trim_point);
+        cleaned_bytes += estimate_bytes_before(state, topic, cleaned_end);
+        oldest = std::min(oldest, live.begin);
+    });
+    earlier.count_max = std::min(earlier.count_max, trim_point - oldest);
+
+    // The state does not record what compaction has removed, so the size of the files limits their part.
+    uint64_t file_bytes = 0;
+    for (const auto* files : {&reader.kept_files(), &reader.archives()})
+        for (const snapshot::ArchiveInfo& file : *files)
+            if (file.end.lsn_next <= cleaned_end) file_bytes += file.content_bytes;
+    earlier.bytes -= cleaned_bytes - std::min(cleaned_bytes, file_bytes);
+    return earlier;
+}
+
 /// Adds each rule to `info`, with the number and size of its topics, and the same for the topics whose policy comes
 /// from their settings. Takes time for each topic.
 void RetentionRequests::add_rule_infos(pb::RetentionInfo& info) const {

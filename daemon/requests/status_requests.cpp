@@ -221,6 +221,7 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
     pb::Response response;
     pb::Status& status = *response.mutable_status();
     fill_status(status);
+    fill_records(status);
     backups_.fill_status(status);
     if (from.permissions().is_limited()) status = reduce_for_limited_client(status);
     if (request.status().with_metrics()) {
@@ -268,6 +269,22 @@ void StatusRequests::handle_dump(const Requester& from, const pb::Request&) {
     send_response(clients_, from, response);
 }
 
+/// Adds the number and the size of all available records. Requires the result of fill_status().
+void StatusRequests::fill_records(pb::Status& status) {
+    // Any client can ask for the status, so a large table of topics is visited at most once per second.
+    constexpr size_t kSmallTableTopics = 1024;
+    const state::State& state = applier_.state();
+    if (state.topics().size() <= kSmallTableTopics || context_.now >= earlier_records_expire_at_) {
+        earlier_records_ = estimate_earlier_records(state, reader_);
+        earlier_records_expire_at_ = context_.now + seconds(1);
+    }
+
+    status.set_data_bytes(retained_record_bytes(state, reader_) + earlier_records_.bytes);
+    if (!state.has_plan()) return;
+    const uint64_t next_lsn = status.commit_lsn() + 1;
+    status.set_records_max(next_lsn - std::min(next_lsn, status.first_lsn()) + earlier_records_.count_max);
+}
+
 void StatusRequests::fill_status(pb::Status& status) const {
     const auto& identity = context_.dir.identity;
     raft::Status view = replica_.core().status();
@@ -292,7 +309,6 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_cursors(state.retention().cursor_count());
     status.set_topics(state.topics().size());
     status.set_has_paused_limits(state.keeping().is_paused() && state.keeping().can_remove_records(state.topics()));
-    status.set_data_bytes(retained_record_bytes(state, reader_));
     status.set_clients(clients_.count());
     status.set_tails(clients_.tail_count());
     status.set_applied_index(raw(applier_.state().applied()));

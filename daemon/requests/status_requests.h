@@ -12,6 +12,7 @@
 #include "daemon/requests/cursor_lag.h"
 #include "daemon/requests/gateway_service.h"
 #include "daemon/requests/responses.h"
+#include "daemon/requests/retention_requests.h"
 #include "daemon/retention/eraser.h"
 #include "daemon/tails/tail_service.h"
 
@@ -50,6 +51,7 @@ public:
 
 private:
     void fill_status(pb::Status& status) const;
+    void fill_records(pb::Status& status);
     void fill_disk(pb::Status& status) const;
     void fill_files(pb::Status& status) const;
     void fill_install(pb::Status& status) const;
@@ -73,6 +75,8 @@ private:
     const Eraser& eraser_;
     const TailService& tails_;
     DiskForecast forecast_;
+    EarlierRecords earlier_records_;
+    Instant earlier_records_expire_at_{};
     Instant next_sample_at_ = kDistantPast;
 };
 

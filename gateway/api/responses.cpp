@@ -239,6 +239,7 @@ const ObjectSchema kRuleSchema{
 const ObjectSchema kRuleListSchema{
     "RuleList",
     {{"rules", kObjects, "", "All rules, in order of pattern.", kAlways, &kRuleSchema},
+     {"settings_topics", kInteger, "0", "The number of topics whose policy comes from their own settings."},
      {"expiry_paused", kBoolean, "false", "True if the cluster was restored, and its rules delete nothing yet."},
      {"kept_file_bytes", kInteger, "0", "The size per member of the files from which dead records were removed."}}};
 
@@ -370,10 +371,11 @@ const ObjectSchema kStatusSchema{
      {"details", kString, R"("leader n1 (term 1), 1 of 1 members up, 3 records")", "The second part of `summary`."},
      {"leader", kString, R"("n1")", "The leader's name. Without a leader, the positions are null too.", kNullable},
      {"term", kInteger, "1", "The leader's term.", kNullable},
-     {"first_lsn", kInteger, "1", "The oldest available LSN.", kNullable},
+     {"first_lsn", kInteger, "1", "The start of the log. Topics can have earlier records.", kNullable},
      {"commit_lsn", kInteger, "3", "The newest committed LSN.", kNullable},
      {"last_lsn", kInteger, "3", "The newest LSN in the leader's log, committed or not.", kNullable},
      {"commit_index", kInteger, "5", "The newest committed log index.", kNullable},
+     {"records_max", kInteger, "3", "An upper bound on the number of available records.", kNullable},
      {"data_bytes", kInteger, "315", "The approximate encoded size of the available records.", kNullable},
      {"config", kObject, "", "The membership.", kAlways, &kMembershipSchema},
      {"members", kObjects, "", "All members.", kAlways, &kMemberSchema},

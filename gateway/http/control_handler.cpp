@@ -469,6 +469,7 @@ private:
     bool respond_rules(const pb::RetentionInfo& state) {
         return respond_with_cluster(view::Json::object()
                                         .add("rules", rules_to_json(state))
+                                        .add("settings_topics", state.with_settings().topics())
                                         .add("expiry_paused", state.is_expiry_paused())
                                         .add("kept_file_bytes", state.kept_file_bytes()));
     }

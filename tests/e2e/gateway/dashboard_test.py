@@ -164,6 +164,10 @@ class Dashboard(PageTest):
         self.wait_for_rows("topics", [0, 1],
                            [["clicks (1,024\xa0partitions)", "3 in total"], ["clicks-old", "–"], ["gap", "–"]])
         self.assertEqual(browser.run("document.querySelector('#topics h2').textContent"), "Topics (4)")
+        self.wait_for_rows("topics", [3], [["forever, compacted"], ["default"], ["default"]])
+        self.assertRegex(browser.run("document.querySelector('#topics td:nth-child(3)').textContent"), r"[1-9]\d* B$")
+        browser.wait("document.body.textContent.includes('unlimited by default; own policy for 1,024 topics')",
+                     "the summary of the rules")
         browser.run("document.querySelector('#topics a').click()")
         browser.wait("!$('partition').hidden && $('partition').length === 1024", "the menu of partitions")
         browser.run("$('partition').selectedIndex = 999; $('partition').dispatchEvent(new Event('change'))")

@@ -47,6 +47,24 @@ class TopicRetention(unittest.TestCase):
         self.assertEqual(self.run_("tail", "--topic", "t").stdout, "a\nb\n")
         self.assertEqual(self.run_("retention", "show").stdout, "bytes    off\nage      off\nrecords  off\n")
 
+    def test_summaries_count_the_records_that_outlive_the_default(self):
+        self.start(1)
+        self.rule("audit", "--forever")
+        self.run_("append", "--topic", "audit", stdin=("x" * 99 + "\n") * 1000)
+        self.run_("append", stdin=("y" * 99 + "\n") * 5000)
+        self.run_("trim", "--before", "end", "--yes")
+        for stage in ("in the log", "after cleaning"):
+            status = self.document("status")
+            self.assertIn("up to 1000 records", status["summary"], stage)
+            self.assertIn(status["data_bytes"], range(90_000, 120_000), stage)
+            self.assertIn('raftd_records{cluster="demo",member="n1"} 1000\n', self.run_("debug", "metrics").stdout)
+            for flags in ([], ["-n", "all"]):
+                self.assertIn("add --topic '*'", self.run_("tail", *flags).stderr)
+            self.run_("trim", "--erase", "--yes")
+        self.assertEqual(len(self.run_("tail", "--topic", "*", "-n", "all").stdout.split()), 1000)
+        self.run_("append", "new")
+        self.assertEqual(self.run_("tail", "-n", 1).stderr, "")
+
     def test_only_changes_that_delete_sooner_need_confirmation(self):
         self.start(1)
         self.run_("topic", "create", "audit/a", "audit/test/b", "k", "k:1", "k2")
