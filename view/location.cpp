@@ -249,15 +249,22 @@ Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
     if (dash && (!ago || text == "-0"))
         return error(Errc::bad_input, message + ": a relative time must be in the form -30s, -2h or -7d",
                      kLocationHint);
-    if (ago && !is_all_digits(text))
-        return ParsedLocation{
-            Location::unix_ms(static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0))), false, true};
+    if (ago && !is_all_digits(text)) {
+        const auto time_ms = static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0));
+        return ParsedLocation{Location::unix_ms(time_ms), false, true, static_cast<uint64_t>(now_ms)};
+    }
     if (is_all_digits(text) && text.size() < 19 && text.find_first_not_of('0') != std::string_view::npos)
         return ParsedLocation{Location::position(std::stoull(std::string(text)))};
     // Users often forget the @ before a time.
     if (!is_all_digits(text) && parse_time_ms(text))
         return error(Errc::bad_input, message, fmt::format("prefix a time with @: @{}", text));
     return error(Errc::bad_input, message, kLocationHint);
+}
+
+Location limit_by_log_time(const ParsedLocation& given, uint64_t log_time_ms) {
+    if (!given.is_relative || given.now_ms <= log_time_ms) return given;
+    const uint64_t ahead_ms = given.now_ms - log_time_ms;
+    return Location::unix_ms(*given.time_ms() - std::min(*given.time_ms(), ahead_ms));
 }
 
 }  // namespace raftd::view

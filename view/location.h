@@ -12,10 +12,14 @@ namespace raftd::view {
 struct ParsedLocation : Location {
     bool is_local_time = false;  // the time had no zone, so its meaning depends on the local time zone
     bool is_relative = false;    // the time was given relative to now
+    uint64_t now_ms = 0;         // the time from which a relative time counts back
 };
 /// Parses a location such as `17`, `first`, `end`, `@TIME` or `-2h` (two hours before `now_ms`; the minus sign is
 /// optional). A number is a Position. Fails with Errc::bad_input and a hint that lists the valid forms.
 Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms);
+/// Returns `given`, except that a relative time counts back from `log_time_ms` if that is earlier than the caller's
+/// clock. A trim uses this, so that a fast clock does not delete records that are too young.
+Location limit_by_log_time(const ParsedLocation& given, uint64_t log_time_ms);
 
 /// The result of parse_timestamp().
 struct ParsedTime {

@@ -41,6 +41,16 @@ TEST(Location, ParsesAllForms) {
         EXPECT_FALSE(parse_location(bad, 0)) << bad;
 }
 
+TEST(Location, RelativeTimeCountsBackFromTheEarlierClock) {
+    const auto limit = [](const char* text, uint64_t log_time_ms) {
+        return limit_by_log_time(parse_location(text, 10'000).value(), log_time_ms).time_ms();
+    };
+    EXPECT_EQ(limit("-3s", 20'000), 7000u);
+    EXPECT_EQ(limit("-3s", 5000), 2000u);
+    EXPECT_EQ(limit("-3s", 1000), 0u);
+    EXPECT_EQ(limit("@7", 5000), 7000u);
+}
+
 TEST(Location, ErrorsExplainTheProblem) {
     auto error_message = [](const char* text) { return parse_location(text, 0).error().message; };
     EXPECT_NE(error_message("@2026-02-30").find("invalid date 2026-02-30"), std::string::npos);
