@@ -97,12 +97,11 @@ Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const s
     TRY(response, impl.call_leader(request.SerializeAsString()));
     std::vector<TopicInfo> topics = decode_topics(response.message->topics());
     const auto scope = impl.use_check.enter();
-    const bool may_have_created = may_create && impl.session.leader_call().take_lost_attempts() != 0;
     for (size_t i = 0; i < names.size(); ++i) {
         if (i == topics.size() || topics[i].name != names[i])
             return no_topic_error(names[i], response.message->topics().closest());
         impl.session.topics().remember(names[i], topics[i].id);
-        topics[i].may_be_new = may_have_created && !topics[i].is_new;
+        topics[i].may_be_new = response.may_have_created && !topics[i].is_new;
     }
     return topics;
 }
@@ -152,24 +151,16 @@ Result<void> compare_stored(Client& client, const Checkpoint& upload,
 Result<LeaderResponse> Client::Impl::call_leader(std::string request, bool accept_any) {
     const auto scope = use_check.enter();
     client::LeaderCall& call = session.leader_call();
-    call.take_lost_attempts();
     call.start(std::move(request), accept_any);
     wait_for_leader([&] { return call.has_response(); });
     std::optional<LeaderResponse> response = call.take_response();
-    const bool has_cursor_moved = response && response->error && response->error->reason == Reason::cursor_moved;
-    if (has_cursor_moved && call.is_in_doubt())
-        return error(Errc::unknown, Reason::cursor_moved,
-                     "the change may have taken effect before another client's change: " + response->error->message);
     if (response && response->error && !accept_any) return *response->error;
     if (response) return std::move(*response);
-    std::shared_ptr<const Error> cause = call.last_error();
-    call.cancel();
-    if (call.is_in_doubt())
-        return error(Errc::unknown, "the change may have taken effect: " +
-                                        (cause ? cause->message : std::string("the leader did not respond")));
+    const Error cause = call.give_up();
+    if (cause.code == Errc::unknown) return cause;
     if (auto fatal = session.pool().fatal_error()) return *fatal;
     if (!session.pool().has_ready()) return session.pool().make_connect_error(Errc::unreachable);
-    return cause ? *cause : error(Errc::unavailable, "no leader responded");
+    return cause;
 }
 
 Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(const pb::Request& request) {
@@ -256,12 +247,7 @@ Result<void> Client::delete_cursor(std::string_view name, const Scope& topic) {
     TRY_VOID(check_cursor_name(name));
     TRY(owner, resolve_scope(*this, topic));
     if (owner.is_pattern()) TRY_VOID(impl_->read_cursor(owner, name));  // fails if the cursor has another pattern
-    auto result = change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, owner, name, {}), {});
-    const auto scope = impl_->use_check.enter();
-    // An attempt whose response was lost may have deleted the cursor.
-    const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
-    if (!result && result.error().code == Errc::not_found && lost) return {};
-    return result;
+    return change_cursor(*impl_, make_cursor_change(pb::CursorChange::REMOVE, owner, name, {}), {});
 }
 
 // Topics.
@@ -293,14 +279,8 @@ Result<std::vector<TopicInfo>> client::create_partitioned_topic(Client& client, 
     pb::Request request;
     add_partition_names(request, name, static_cast<uint64_t>(count));
     request.mutable_create_topics()->set_is_exclusive(true);
-    Client::Impl& impl = *Internals::of(client);
-    const auto response = impl.call_leader(request.SerializeAsString());
-    if (response) return decode_topics(response->message->topics());
-    const auto scope = impl.use_check.enter();
-    const Error& cause = response.error();
-    if (cause.reason == Reason::topic_exists && impl.session.leader_call().take_lost_attempts() != 0)
-        return error(Errc::unknown, Reason::topic_exists, cause.message);
-    return cause;
+    TRY(response, Internals::of(client)->call_leader(request.SerializeAsString()));
+    return decode_topics(response.message->topics());
 }
 
 Result<std::vector<TopicInfo>> client::find_partitions(Client& client, const std::string& name) {
@@ -320,14 +300,10 @@ Result<std::vector<TopicInfo>> client::delete_topics(Client& client, std::vector
     if (topics.empty()) return topics;
     pb::Request request;
     for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(raw(topic.id));
-    const auto response = impl.call_leader(request.SerializeAsString());
+    TRY(response, impl.call_leader(request.SerializeAsString()));
     const auto scope = impl.use_check.enter();
-    if (!response && impl.session.leader_call().take_lost_attempts() != 0)
-        return error(Errc::unknown, "the topics may have been deleted: " + response.error().message,
-                     "raftctl topic list");
-    if (!response) return response.error();
     // The response omits the topics that an earlier attempt or another client has deleted.
-    const pb::Topics& deleted = response->message->topics();
+    const pb::Topics& deleted = response.message->topics();
     std::map<TopicId, Lsn> ends;
     for (const pb::TopicInfo& topic : deleted.topics()) ends[TopicId{topic.id()}] = Lsn{topic.end_lsn()};
     for (TopicInfo& topic : topics) {
@@ -468,13 +444,8 @@ Result<void> Client::delete_checkpoint(const Checkpoint& checkpoint) {
     pb::Request request;
     request.mutable_delete_checkpoint()->set_id(checkpoint.id);
     request.mutable_delete_checkpoint()->set_only_if_incomplete(!checkpoint.is_complete);
-    const auto deleted = impl_->call_retention(request);
-    if (deleted) return {};
-    const auto scope = impl_->use_check.enter();
-    // An attempt whose response was lost may have deleted the checkpoint.
-    const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
-    if (deleted.error().code == Errc::not_found && lost) return {};
-    return deleted.error();
+    TRY_VOID(impl_->call_retention(request));
+    return {};
 }
 
 }  // namespace raftd

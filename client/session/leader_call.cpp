@@ -14,9 +14,6 @@ BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
             batch.timestamp_ms(),   batch.body_checksum(), Position{batch.position()}};
 }
 
-/// Larger requests upload checkpoints or change the membership, and are safe to repeat.
-constexpr size_t kInspectedBytesMax = 8192;
-
 /// Returns true if only the leader sends a response of this kind.
 bool is_from_leader(const pb::Response& response) {
     return response.has_producer() || response.has_retained() || response.has_topics() ||
@@ -103,11 +100,12 @@ void LeaderCall::start(std::string request, bool accept_any) {
     cancel();
     request_ = std::move(request);
     pb::Request parsed;
-    if (request_.size() <= kInspectedBytesMax) parsed.ParseFromString(request_);
+    parsed.ParseFromString(request_);
     properties_ = proto::properties_of(parsed);
     precondition_.clear();
     if (properties_.needs_precondition && !parsed.has_precondition()) precondition_ = encode_precondition({});
-    has_precondition_ = is_in_doubt_ = false;
+    awaits_precondition_ = properties_.needs_precondition && parsed.precondition().term() == 0;
+    is_in_doubt_ = false;
     accept_any_ = accept_any;
     may_retry_ = true;
     last_error_ = nullptr;
@@ -118,21 +116,33 @@ void LeaderCall::start(std::string request, bool accept_any) {
 
 void LeaderCall::record_lost_attempt() {
     ++lost_attempts_;
-    is_in_doubt_ |= has_precondition_ || properties_.is_unknown_if_lost;
+    is_in_doubt_ |= properties_.is_command && !properties_.is_read_only && !awaits_precondition_;
 }
 
-/// Prepares the next attempt with the leader's new precondition. Fails instead if a lost attempt may have
-/// taken effect and another client has overwritten it, because the next attempt would then undo that change.
-void LeaderCall::renew_precondition(const pb::Error& refusal) {
+/// Prepares the next attempt with the leader's new precondition. Returns false if the caller has supplied the
+/// precondition, or if another client may have overwritten a lost attempt, whose change the next attempt would undo.
+bool LeaderCall::renew_precondition(const pb::Error& refusal) {
+    if (precondition_.empty()) return false;
+    if (is_in_doubt_ && properties_.is_overwrite && refusal.superseded()) return false;
     precondition_ = encode_precondition(refusal.precondition());
-    has_precondition_ = true;
-    if (!is_in_doubt_ || !properties_.is_overwrite || !refusal.superseded()) return;
-    const Error cause = error(Errc::unknown, "the response was lost, and another client has since made a newer change",
-                              "check the current value before repeating the change");
-    auto parsed_response = std::make_shared<pb::Response>();
-    encode_error(cause, *parsed_response->mutable_error());
-    response_.emplace().error = cause;
-    response_->message = std::move(parsed_response);
+    awaits_precondition_ = false;
+    return true;
+}
+
+/// Turns the leader's response to the last attempt into the outcome of all attempts.
+void LeaderCall::account_for_lost_attempt(pb::Response& response) const {
+    // A lost attempt to open a producer may have raised the epoch that fences this attempt.
+    if (response.producer().fenced())
+        encode_error(error(Errc::conflict, "the producer has another epoch"), *response.mutable_error());
+    if (!response.has_error()) return;
+
+    Error refusal = decode_error(response.error());
+    if (properties_.is_removal && refusal.code == Errc::not_found) {
+        response.mutable_retained();  // replaces the error
+        return;
+    }
+    if (response.error().superseded()) refusal.message = "another client has since made a newer change";
+    encode_error(proto::unknown_outcome(refusal), *response.mutable_error());
 }
 
 void LeaderCall::cancel() {
@@ -140,6 +150,12 @@ void LeaderCall::cancel() {
     conn_ = io::kNoConn;
     request_.clear();
     response_.reset();
+}
+
+Error LeaderCall::give_up() {
+    cancel();
+    const Error cause = last_error_ ? *last_error_ : error(Errc::unavailable, "no leader responded");
+    return is_in_doubt_ ? proto::unknown_outcome(cause) : cause;
 }
 
 std::optional<LeaderResponse> LeaderCall::take_response() {
@@ -156,7 +172,10 @@ bool LeaderCall::on_frame(const io::Frame& frame, Instant now) {
     if (frame.conn != conn_ || frame.stream != stream_) return false;
     ConnectionPool::Link* link = pool_.find_ready(conn_);
     conn_ = io::kNoConn;
-    if (link != nullptr) on_response(*link, frame.bytes.view(), now);
+    if (link != nullptr)
+        on_response(*link, frame.bytes.view(), now);
+    else
+        record_lost_attempt();
     return true;
 }
 
@@ -172,17 +191,16 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
         pool_.fail(link, now, Errc::failed, "sent a malformed response");
         return back_off(now);
     }
-    if (response.error().has_precondition() && !precondition_.empty()) return renew_precondition(response.error());
-    std::optional<Error> failure;
+    if (response.error().has_precondition() && renew_precondition(response.error())) return;
     if (response.has_error()) {
         const pb::Error& wire_error = response.error();
-        failure = raftd::decode_error(wire_error);
+        Error failure = decode_error(wire_error);
         // The leader stepped down with the request in its log, so the request may still take effect.
-        if (failure->code == Errc::unknown) record_lost_attempt();
+        if (failure.code == Errc::unknown) record_lost_attempt();
         // Waiting does not free a cursor slot, but a lost attempt may still create the cursor.
-        const bool is_final = failure->reason == Reason::cursor_limit && !is_in_doubt_;
-        if ((failure->code == Errc::unavailable && !is_final) || failure->code == Errc::unknown)
-            return redirect(link, NodeId{wire_error.leader()}, std::move(*failure), now);
+        const bool is_final = failure.reason == Reason::cursor_limit && !is_in_doubt_;
+        if ((failure.code == Errc::unavailable && !is_final) || failure.code == Errc::unknown)
+            return redirect(link, NodeId{wire_error.leader()}, std::move(failure), now);
     }
     // Every member can list the membership, but only the leader's list is authoritative.
     if (response.has_member_list() && NodeId{response.member_list().leader()} != link.id)
@@ -190,8 +208,11 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
                         now);
     // The other members may be unable to name the leader, for example after a removal.
     if (is_from_leader(response)) pool_.suggest_leader(link.id);
-    response_.emplace().error = std::move(failure);
-    response_->message = parsed_response;
+    if (is_in_doubt_) account_for_lost_attempt(*parsed_response);
+
+    response_.emplace().message = parsed_response;
+    if (response.has_error()) response_->error = decode_error(response.error());
+    response_->may_have_created = is_in_doubt_ && properties_.is_creation;
     response_->responder = link.id;
     if (response.has_retained()) response_->retention = {parsed_response, &response.retained()};
     if (!response.has_producer()) return;

@@ -1,6 +1,10 @@
 // Sends a control request to the leader and retries until there is a response, following redirects and
 // switching members when a connection is lost. A change that would be harmful if it arrived late is sent with
 // a precondition (lib/proto/control.proto), which the call obtains and renews.
+//
+// This class alone decides what a lost attempt means (docs/decisions/0066). After an attempt that may have taken
+// effect, a removal that finds its target gone succeeds, and every other failure has the code `unknown`. Any other
+// error therefore proves that no attempt ever takes effect.
 #pragma once
 
 #include <memory>
@@ -27,6 +31,7 @@ struct LeaderResponse {
     std::optional<BatchInfo> batch;                      // the queried batch, if the cluster remembers it
     std::vector<BatchInfo> earlier_batches;              // preceding batches, if requested; newest first
     bool fenced = false;                                 // the producer was not opened because its epoch differs
+    bool may_have_created = false;                       // a lost attempt may have created the topics that exist
     std::shared_ptr<const pb::RetentionInfo> retention;  // for retention, cursor and checkpoint requests
     std::shared_ptr<const pb::Response> message;         // the complete response
     NodeId responder{};                                  // the member that responded
@@ -62,6 +67,9 @@ public:
     void start(std::string request, bool accept_any = false);
     /// Abandons the current request. An attempt that is in flight counts as lost.
     void cancel();
+    /// Cancels a request that has no response, and returns the error to report. Its code is `unknown` if an attempt may
+    /// have taken effect.
+    Error give_up();
     /// Sends no further attempt of the current request. An attempt that is in flight can still get its response.
     void stop_retrying() { may_retry_ = false; }
     bool is_active() const { return !request_.empty(); }
@@ -70,14 +78,11 @@ public:
     bool has_response() const { return response_.has_value(); }
     /// Returns the response and ends the request, or returns std::nullopt if no response has arrived.
     std::optional<LeaderResponse> take_response();
-    /// Returns and resets the number of attempts that were sent without a definite response. Each of them may
-    /// have taken effect or may still do so.
+    /// Returns and resets the number of attempts that were sent without a definite response. Only a producer
+    /// needs this number, because each attempt to open it may have raised its epoch.
     uint32_t take_lost_attempts() { return std::exchange(lost_attempts_, 0); }
     /// Returns when the latest attempt was sent.
     Instant sent_at() const { return sent_at_; }
-    /// Returns true if an attempt may have taken effect that had a precondition which this call obtained, or that
-    /// requested a trim of a topic or an erasure.
-    bool is_in_doubt() const { return is_in_doubt_; }
     /// Returns the error of the latest failed attempt, or nullptr if no attempt has failed.
     const std::shared_ptr<const Error>& last_error() const { return last_error_; }
 
@@ -94,7 +99,8 @@ private:
     void redirect(const ConnectionPool::Link& link, NodeId leader, Error cause, Instant now);
     void back_off(Instant now);
     void record_lost_attempt();
-    void renew_precondition(const pb::Error& refusal);
+    bool renew_precondition(const pb::Error& refusal);
+    void account_for_lost_attempt(pb::Response& response) const;
 
     io::Network& network_;
     ConnectionPool& pool_;
@@ -103,9 +109,9 @@ private:
     const std::string account_;  // a serialized Request with only `charged_to`; empty if the call names no caller
     std::string request_;
     std::string precondition_;             // a serialized Request with only that field; empty if the call adds none
-    bool has_precondition_ = false;        // the leader issued precondition_
+    bool awaits_precondition_ = false;     // the leader will refuse the attempt, and issue a precondition
     proto::RequestProperties properties_;  // the properties of `request_`
-    bool is_in_doubt_ = false;
+    bool is_in_doubt_ = false;             // an attempt without a response may have taken effect, or may still do so
     bool accept_any_ = false;
     bool may_retry_ = true;
     std::optional<LeaderResponse> response_;

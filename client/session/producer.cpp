@@ -66,6 +66,11 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
         unacknowledged_opens_ += lost;
         unacknowledged_until_ = now + options_.timeout;
     }
+    // The appends need a definite answer, which another request gets.
+    if (response.error && response.error->code == Errc::unknown) {
+        state_ = State::unopened;
+        return;
+    }
     if (response.error) {
         state_ = is_reopen && response.error->code == Errc::not_found ? State::not_found : State::refused;
         terminal_error_ = std::make_shared<const Error>(*response.error);

@@ -144,6 +144,8 @@ bool TopicResolver::on_frame(const io::Frame& frame, Instant now) {
 
 void TopicResolver::on_response(const LeaderResponse& response) {
     const auto sent = std::exchange(sent_, {});
+    // The appends need a definite answer, which another request gets.
+    if (response.error && response.error->code == Errc::unknown) return put_back(sent);
     const bool may_concern_one_topic =
         response.error && (response.error->reason == Reason::topic_limit || response.error->code == Errc::bad_input ||
                            response.error->code == Errc::denied);

@@ -462,6 +462,7 @@ const ObjectSchema kErrorDetailsSchema{
      {"committed", kInteger, "", "The number of records of the body that were committed.", kOptional},
      {"unknown", kInteger, "", "The number of further records that may have been committed.", kOptional},
      {"cause", kString, "", "The error code with which the rest of the body failed.", kOptional},
+     {"location", kString, "", "The absolute time to use in place of a relative `located_from`.", kOptional},
      {"precondition", kString, "", "A new value for the parameter `precondition`.", kOptional},
      {"resolve", kString, "", "The method and path of a request that resolves the outcome.", kOptional}}};
 

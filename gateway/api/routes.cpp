@@ -258,9 +258,9 @@ const std::vector<Route> kRoutes{
      Operation::delete_checkpoint,
      Permission::admin,
      "Deletes the checkpoint and the incomplete uploads for the LSN UPTO. The newest checkpoint keeps the records "
-     "after "
-     "it on disk, even if their topics no longer need them.",
-     {},
+     "after it on disk, even if their topics no longer need them.",
+     {{"id", ParamType::number, "delete only the entry with this `id`, so that a retry spares a later checkpoint"},
+      {"incomplete", ParamType::flag, "respond with 409 instead of deleting a complete checkpoint"}},
      "-X DELETE URL/v1/checkpoints/1"},
     {"GET",
      "/v1/retention",
@@ -325,7 +325,7 @@ const std::vector<Route> kRoutes{
       {"topic", ParamType::topic, "trim only this topic, regardless of rules and holds; `before` is then a position"},
       {"located_from", ParamType::location,
        "the location that the client has converted to the number in `before`; like `before`, a time is refused with "
-       "409 if the members' clocks make it unreliable"},
+       "409 if the members' clocks make it unreliable, and so is a relative time if the gateway's clock is ahead"},
       kTopicId,
       kPrecondition},
      "-X POST 'URL/v1/trim?before=2'"},

@@ -39,6 +39,11 @@ public:
         unsent_.reset();
         if (call_ != nullptr) call_->cancel();
     }
+    Error give_up() {
+        const bool was_sent = call_ != nullptr && !unsent_;
+        cancel();
+        return was_sent ? call_->give_up() : error(Errc::unavailable, "the request timed out in the gateway's queue");
+    }
     void stop_retrying() {
         unsent_.reset();
         if (call_ != nullptr) call_->stop_retrying();
@@ -46,7 +51,6 @@ public:
     bool is_in_flight() const { return call_ != nullptr && call_->is_in_flight(); }
     bool is_active() const { return call_ != nullptr && call_->is_active(); }
     bool has_response() const { return call_ != nullptr && call_->has_response(); }
-    uint32_t take_lost_attempts() { return call_ != nullptr ? call_->take_lost_attempts() : 0; }
     std::shared_ptr<const Error> last_error() const { return call_ != nullptr ? call_->last_error() : nullptr; }
 
 private:

@@ -11,6 +11,7 @@
 #include "client/checkpoint_parts.h"
 #include "gateway/backend/caller_requests.h"
 #include "gateway/http/request_handler.h"
+#include "proto/requests.h"
 
 namespace raftd::gateway {
 namespace {
@@ -197,11 +198,7 @@ private:
         const auto response = leader_call_.take_response();
         if (!response && !timeout_.has_expired(now)) return false;
         if (is_detached_) return true;
-        if (!response) {
-            const auto cause = leader_call_.last_error();
-            return fail(cause ? wrap_error(*cause, Errc::unavailable, cause->message, cause->hint)
-                              : error(Errc::unavailable, "no leader responded"));
-        }
+        if (!response) return fail(leader_call_.give_up());
         if (response->error) {
             // An error fails the request, unless a part was refused because the list has changed since it was checked.
             // Checking the list again yields the exact status, or resumes an upload that the cluster has discarded.
@@ -351,8 +348,8 @@ private:
             return true;
         }
         if (!has_sent_part_ || http_error.status == 403) return respond_error(http_error);
-        return respond_error(error(Errc::unknown, "the checkpoint may have been stored: " + http_error.error.message,
-                                   "repeat the request"));
+        return respond_error(
+            error(Errc::unknown, proto::unknown_outcome(http_error.error).message, "repeat the request"));
     }
     bool fail(const Error& cause) { return fail(to_http_error(cause)); }
 

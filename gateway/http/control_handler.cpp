@@ -204,10 +204,9 @@ private:
     }
 
     bool respond_success(LeaderResponse response, Instant now) override {
-        const pb::Topics& topics = response.message->topics();
-        if (request_.route->operation == Operation::list_topics) return respond_topics(topics);
-        if (request_.route->operation == Operation::delete_topic) return respond_deletion(topics, now);
-        return respond_topic(topics, now);
+        if (request_.route->operation == Operation::list_topics) return respond_topics(response.message->topics());
+        if (request_.route->operation == Operation::delete_topic) return respond_deletion();
+        return respond_topic(response, now);
     }
 
     bool respond_unknown(const Error& cause) override {
@@ -229,21 +228,20 @@ private:
     }
 
     /// Also updates the cache, so that the caller's next request by name uses the ID in this response.
-    bool respond_topic(const pb::Topics& found, Instant now) {
+    bool respond_topic(const LeaderResponse& response, Instant now) {
+        const pb::Topics& found = response.message->topics();
         if (found.topics().empty()) return respond_error(no_topic_error(request_.path_param, found.closest()));
         const pb::TopicInfo& topic = found.topics(0);
         if (request_.flag("first") && TopicId{topic.id()} != topic_.id()) return handle_deleted_topic(now);
         context_.session.topics().remember(topic.name(), TopicId{topic.id()});
         if (request_.flag("first")) return respond_with_cluster(to_json(topic).add("first_position", position_));
         if (request_.route->operation == Operation::get_topic) return respond_with_cluster(to_json(topic));
-        const bool may_be_new = !topic.is_new() && is_in_doubt();
+        const bool may_be_new = !topic.is_new() && response.may_have_created;
         if (may_be_new) return respond_with_cluster(to_json(topic).add("created", std::optional<bool>()));
         return respond_with_cluster(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
     }
 
-    /// The leader ignores an unknown ID. That ID was stale, unless a lost attempt of this request deleted the topic.
-    bool respond_deletion(const pb::Topics& deleted, Instant now) {
-        if (deleted.topics().empty() && !is_in_doubt()) return handle_deleted_topic(now);
+    bool respond_deletion() {
         topic_.invalidate();
         return respond_no_content();
     }
@@ -382,7 +380,7 @@ private:
 };
 
 /// Deletes the checkpoint and the uploads for one LSN. The leader deletes by ID, so that a delayed request cannot
-/// remove a later upload.
+/// remove a later upload, and spares an upload that has become a checkpoint in the meantime.
 class CheckpointDeletionHandler final : public ControlHandler {
 public:
     using ControlHandler::ControlHandler;
@@ -398,37 +396,41 @@ private:
         return std::nullopt;
     }
 
+    /// Receives the list, because handle_response() handles the responses to the deletions.
     bool respond_success(LeaderResponse response, Instant /*now*/) override {
-        if (remaining_.empty()) {
-            for (const pb::CheckpointInfo& info : response.message->retained().checkpoints())
-                if (info.upto() == parse_id(request_.path_param)) remaining_.push_back(info.id());
-            if (remaining_.empty())
-                return respond_error(error(Errc::not_found, "there is no checkpoint for LSN " + request_.path_param,
-                                           "GET /v1/checkpoints lists all checkpoints"));
-            return delete_next();
+        for (const pb::CheckpointInfo& info : response.message->retained().checkpoints()) {
+            if (info.upto() != parse_id(request_.path_param)) continue;
+            if (request_.has("id") && info.id() != request_.number("id")) continue;
+            pb::DeleteCheckpoint& deletion = *remaining_.emplace_back().mutable_delete_checkpoint();
+            deletion.set_id(info.id());
+            deletion.set_only_if_incomplete(request_.flag("incomplete") ||
+                                            !client::decode_checkpoint(info).is_complete);
         }
-        remaining_.pop_back();
-        return delete_next();
+        if (!remaining_.empty()) return delete_next();
+        return respond_error(error(Errc::not_found, "there is no such checkpoint for LSN " + request_.path_param,
+                                   "GET /v1/checkpoints lists all checkpoints"));
     }
 
     bool handle_response(std::optional<LeaderResponse> response, Instant now) override {
-        // An earlier attempt or another client has deleted this ID. The others still have to be deleted.
-        const bool is_gone =
-            !remaining_.empty() && response && response->error && response->error->code == Errc::not_found;
+        if (remaining_.empty()) return ControlHandler::handle_response(std::move(response), now);
+
+        // Another client may have deleted this ID. The others still have to be deleted.
+        const bool is_gone = response && (!response->error || response->error->code == Errc::not_found);
+        if (!is_gone && has_deleted_) return respond_unknown(response ? *response->error : leader_call_.give_up());
         if (!is_gone) return ControlHandler::handle_response(std::move(response), now);
+        has_deleted_ = true;
         remaining_.pop_back();
         return delete_next();
     }
 
     bool delete_next() {
         if (remaining_.empty()) return respond_no_content();
-        pb::Request request;
-        request.mutable_delete_checkpoint()->set_id(remaining_.back());
-        send(request.SerializeAsString());
+        send(remaining_.back().SerializeAsString());
         return false;
     }
 
-    std::vector<uint64_t> remaining_;  // the IDs to delete, last first; empty until the list has arrived
+    std::vector<pb::Request> remaining_;  // the deletions, last first; empty until the list has arrived
+    bool has_deleted_ = false;            // a refusal would now claim falsely that nothing has changed
 };
 
 /// Shows and changes the retention policy and the rules, and erases dead records.
@@ -482,16 +484,19 @@ public:
 
 private:
     std::optional<Result<Position>> locate() override {
-        if (!lookup_) {
-            const std::optional<Result<void>> clock = check_own_clock();
-            if (!clock) return std::nullopt;
-            if (!*clock) return clock->error();
-        }
-        return look_up(request_.text("before"));
+        if (!location_) location_ = resolve_time();
+        if (!location_) return std::nullopt;
+        if (!*location_) return location_->error();
+        return request_.has("located_from") ? look_up(request_.text("before")) : look_up(**location_);
     }
 
     std::optional<HttpError> start() override {
-        return start_change(trim_request(topic_.scope(), position_, trim_location().time_ms()));
+        constexpr uint64_t kAheadMsMax = 10'000;  // the default of clock_skew_max
+        const std::optional<uint64_t> time_ms = (*location_)->time_ms();
+        // The client has derived its number from this gateway's clock, so the trim would delete too much.
+        if (request_.has("located_from") && time_ms && *time_ms + kAheadMsMax < *given_.time_ms())
+            return fast_clock_error(*time_ms);
+        return start_change(trim_request(topic_.scope(), position_, time_ms));
     }
 
     bool respond_success(LeaderResponse response, Instant /*now*/) override {
@@ -515,34 +520,28 @@ private:
         return respond_error(http_error);
     }
 
-    /// Returns the location that the position of a trim stands for.
-    view::ParsedLocation trim_location() const {
-        const std::string text = request_.text(request_.has("located_from") ? "located_from" : "before");
-        return *view::parse_location(text, unix_ms(context_.clock.wall()));
-    }
-
-    /// Fails if a trim counts back from this gateway's clock although that clock is ahead of log time, because the trim
-    /// would delete records that are too young. Returns std::nullopt while the leader has not responded.
-    std::optional<Result<void>> check_own_clock() {
-        constexpr uint64_t kAheadMsMax = 10'000;  // the default of clock_skew_max
-        if (!trim_location().is_relative) return Result<void>();
-        if (!time_query_) {
-            time_query_.emplace(context_.session, usage_);
-            time_queried_at_ = log_time_if_in_sync(context_.clock.wall());
-            pb::Request request;
-            request.mutable_retention();
-            time_query_->start(request.SerializeAsString());
-        }
-        const std::optional<client::LeaderResponse> response = time_query_->take_response();
+    /// Returns view::limit_by_log_time() of `given_`, or std::nullopt while the leader has not responded.
+    std::optional<Result<Location>> resolve_time() {
+        if (!given_.is_relative) return Location(given_);
+        if (!leader_call_.is_active()) leader_call_.start(retention_request());
+        const std::optional<LeaderResponse> response = leader_call_.take_response();
         if (!response) return std::nullopt;
-        if (response->error) return Result<void>(*response->error);
-        if (time_queried_at_ <= LogTime{response->message->retained().time_ms()} + kAheadMsMax) return Result<void>();
-        return Result<void>(error(Errc::conflict, "cannot rely on a relative time: the gateway's clock is ahead",
-                                  "correct the gateway's clock, or give an absolute time or a number"));
+        if (response->error) return *response->error;
+        return view::limit_by_log_time(given_, response->message->retained().time_ms());
     }
 
-    std::optional<CallerCall> time_query_;  // for check_own_clock()
-    LogTime time_queried_at_{};             // by the gateway's clock
+    static HttpError fast_clock_error(uint64_t corrected_ms) {
+        HttpError http_error{409, error(Errc::conflict, "cannot rely on a relative time: the gateway's clock is ahead",
+                                        "correct the gateway's clock, or convert the time in `location` instead")};
+        http_error.string_fields.emplace_back("location",
+                                              "@" + view::format_time_ms(static_cast<int64_t>(corrected_ms)));
+        return http_error;
+    }
+
+    /// The location that the position of the trim stands for, by the gateway's clock when the request arrived.
+    const view::ParsedLocation given_ = *view::parse_location(
+        request_.text(request_.has("located_from") ? "located_from" : "before"), unix_ms(context_.clock.wall()));
+    std::optional<Result<Location>> location_;  // the result of resolve_time()
 };
 
 }  // namespace
@@ -554,7 +553,7 @@ uint64_t parse_id(const std::string& text) {
 }
 
 HttpError unknown_outcome_error(const Error& cause) {
-    return to_http_error(error(Errc::unknown, "the change may have taken effect: " + cause.message));
+    return to_http_error(error(Errc::unknown, proto::unknown_outcome(cause).message));
 }
 
 bool ControlHandler::run(Instant now) {
@@ -574,10 +573,8 @@ bool ControlHandler::detach() {
 
 bool ControlHandler::handle_response(std::optional<LeaderResponse> response, Instant now) {
     if (!response) {
-        const auto last_error = leader_call_.last_error();
-        leader_call_.cancel();
-        const Error cause = last_error ? *last_error : error(Errc::unavailable, "no leader responded");
-        if (is_in_doubt()) return respond_unknown(cause);
+        const Error cause = leader_call_.give_up();
+        if (cause.code == Errc::unknown) return respond_unknown(cause);
         return respond_error(wrap_error(cause, Errc::unavailable, cause.message, cause.hint));
     }
     if (!response->error) return respond_success(std::move(*response), now);
@@ -592,8 +589,11 @@ bool ControlHandler::handle_refusal(const Error& cause) {
 
 std::optional<Result<Position>> ControlHandler::look_up(const std::string& text) {
     if (text.empty()) return Position{};
+    return look_up(*view::parse_location(text, unix_ms(context_.clock.wall())));
+}
+
+std::optional<Result<Position>> ControlHandler::look_up(const Location& location) {
     if (!lookup_) {
-        const Location location = *view::parse_location(text, unix_ms(context_.clock.wall()));
         const bool needs_check = topic_.scope().is_pattern() && request_.number("expect_lsn") == 0;
         if (location.number() && !needs_check) return *location.number();
         const bool is_first_hold = sets_hold(request_) && location == Location::first();
@@ -659,12 +659,10 @@ bool ControlHandler::prepare(Instant now) {
 
 bool ControlHandler::handle_error(const LeaderResponse& response) {
     const Error& cause = *response.error;
-    // A retry would overwrite the newer change that the call detected, so the status is not 504.
-    if (cause.code == Errc::unknown) return respond_error({424, cause});
-    if (is_in_doubt())
-        return request_.route->method == "DELETE" && cause.code == Errc::not_found ? respond_no_content()
-                                                                                   : respond_unknown(cause);
     const pb::Error& refusal = response.message->error();
+    // A retry without the same precondition would overwrite the newer change, so the status is not 504.
+    if (refusal.superseded() && request_.text("precondition").empty()) return respond_error({424, cause});
+    if (cause.code == Errc::unknown) return respond_unknown(cause);
     if (!refusal.has_precondition()) return handle_refusal(cause);
     const std::string message = request_.text("precondition") == "new"
                                     ? "nothing was changed; this response contains a new precondition"

@@ -65,6 +65,9 @@ protected:
     /// Implements locate() for the location `text`. Returns 0 if `text` is empty.
     std::optional<Result<Position>> look_up(const std::string& text);
 
+    /// Like the above, for a location that is already parsed.
+    std::optional<Result<Position>> look_up(const Location& location);
+
     /// Sends an encoded request on behalf of the caller. Concatenating protobuf messages merges their fields.
     void send(const std::string& request);
 
@@ -73,9 +76,6 @@ protected:
     std::optional<HttpError> start_change(pb::Request request);
 
     bool respond_no_content();
-
-    /// Returns true if the request is a change and an attempt without a response may have taken effect.
-    bool is_in_doubt() { return request_.route->method != "GET" && leader_call_.take_lost_attempts() != 0; }
 
     /// Starts the request again with a new lookup, unless it requires the deleted topic or may have trimmed it.
     bool handle_deleted_topic(Instant now);

@@ -73,8 +73,11 @@ private:
     }
 
     bool handle_response(std::optional<LeaderResponse> response, Instant now) override {
-        if (response && receipt_) return resolve_receipt(*response);
-        return ControlHandler::handle_response(std::move(response), now);
+        if (!receipt_) return ControlHandler::handle_response(std::move(response), now);
+        if (response && (!response->error || response->error->code != Errc::unknown)) return resolve_receipt(*response);
+        // The caller has asked a question, so it does not matter whether the producer was reopened.
+        const Error cause = response ? *response->error : leader_call_.give_up();
+        return respond_error(error(Errc::unavailable, "cannot resolve the receipt: " + cause.message));
     }
 
     bool respond_success(LeaderResponse response, Instant /*now*/) override {
@@ -114,12 +117,10 @@ private:
                                 .add("last_lsn", view::null_if_empty(last_lsn)));
     }
 
-    /// Reports that the producer was fenced. If a lost attempt of this same request may have raised the
-    /// epoch, reports an unknown outcome instead, as if the response to the client had been lost.
+    /// Reports that the producer was fenced.
     bool respond_fenced(const ProducerInfo& info) {
         HttpError http_error = to_http_error(
             error(Errc::conflict, fmt::format("producer {} was reopened and now has epoch {}", info.id, info.epoch)));
-        if (is_in_doubt()) return respond_unknown(http_error.error);
         http_error.error.reason = Reason::fenced;
         http_error.number_fields = {{"epoch", info.epoch}, {"last_sequence", info.last_sequence}};
         return respond_error(http_error);

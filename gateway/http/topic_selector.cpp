@@ -13,6 +13,12 @@ std::string selected_name(const ParsedRequest& parsed) {
     return is_in_path ? parsed.path_param : parsed.text("topic");
 }
 
+/// After a lost attempt, a deletion or a trim could not tell a stale ID from a target that it has changed.
+bool may_use_cached_id(Operation operation) {
+    return operation != Operation::delete_topic && operation != Operation::delete_cursor &&
+           operation != Operation::trim;
+}
+
 }  // namespace
 
 TopicSelector::TopicSelector(client::Session& session, const ParsedRequest& parsed, std::string charged_to)
@@ -24,9 +30,7 @@ TopicSelector::TopicSelector(client::Session& session, const ParsedRequest& pars
       can_read_(has_permission(parsed.permissions(), Permission::read) || parsed.permissions().is_limited()),
       caller_(parsed.caller),
       required_id_{parsed.number("topic_id")},
-      // After a lost attempt, a deletion or a trim could not tell a stale ID from a topic that it has changed.
-      may_use_cache_(parsed.route->operation != Operation::delete_topic && parsed.route->operation != Operation::trim) {
-}
+      may_use_cache_(may_use_cached_id(parsed.route->operation)) {}
 
 void TopicSelector::select(std::string name) {
     CHECK(required_id_ == kNoTopic && !lookup_);

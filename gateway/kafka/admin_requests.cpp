@@ -406,6 +406,7 @@ void trim_partitions(Exchange& exchange, const PerTopic<DeleteRecordsRequest::Pa
 
 Failure admin_failure(const Error& cause) {
     const std::string message = cause.hint.empty() ? cause.message : cause.message + "; hint: " + cause.hint;
+    if (cause.code == Errc::unknown) return {ErrorCode::request_timed_out, message};
     if (cause.code == Errc::denied) return {ErrorCode::topic_authorization_failed, message};
     switch (cause.reason) {
         case Reason::topic_exists: return {ErrorCode::topic_already_exists, message};

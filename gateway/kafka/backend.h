@@ -53,12 +53,10 @@ public:
             return response->error ? QueryResult(*response->error) : QueryResult(response->message);
         const std::shared_ptr<const Error> cause = call_.last_error();
         // A full or failed disk lasts long, and retries would occupy the quota that the caller's consumers need.
-        if (cause && is_disk_refusal(cause->reason)) return *cause;
-        if (!timeout_.has_expired(now)) return std::nullopt;
-        return error(Errc::unavailable, cause ? cause->message : "no leader responded in time");
+        const bool is_hopeless = cause && is_disk_refusal(cause->reason);
+        if (is_hopeless || timeout_.has_expired(now)) return call_.give_up();
+        return std::nullopt;
     }
-    /// Returns true if the leader may have executed an attempt whose response was lost. Call this once, after poll().
-    bool take_lost_attempt() { return call_.take_lost_attempts() != 0; }
     /// Makes the first poll() send the request without waiting for the caller's other queries.
     void skip_queue() { usage_.set(resource_, 1); }
     Instant deadline() const { return timeout_.deadline(); }

@@ -201,13 +201,8 @@ void Exchange::query(const pb::Request& message, std::function<void(const QueryR
     await([this, message, then = std::move(then), pending = std::shared_ptr<Query>()](Instant now) mutable {
         if (!pending) pending = std::make_shared<Query>(backend, caller(), message);
         if (usage_.held(Resource::lists) != 0) pending->skip_queue();  // other callers may be waiting to list
-        std::optional<QueryResult> result = pending->poll(now);
+        const std::optional<QueryResult> result = pending->poll(now);
         wake_at(pending->deadline());
-        const bool has_failed = result && !*result;
-        // The repetition of an exclusive creation is refused if the first attempt has succeeded.
-        const bool is_creation = message.has_create_topics() && !message.create_topics().only_validates();
-        if (has_failed && is_creation && pending->take_lost_attempt())
-            result = error(Errc::unknown, "the topic may have been created: " + result->error().message);
         if (result && message.has_change_settings()) services.configs.clear();  // the lease may lag by a second
         if (result) then(*result);
         return result.has_value();

@@ -20,6 +20,11 @@ constexpr RequestProperties large(RequestProperties properties) {
     return properties;
 }
 
+constexpr RequestProperties removal(RequestProperties properties) {
+    properties.is_removal = true;
+    return properties;
+}
+
 bool acquires_name(const pb::OpenProducer& open) { return open.id() == 0 && !open.name().empty(); }
 
 bool is_printable_ascii(char c) { return c >= ' ' && c <= '~'; }
@@ -29,14 +34,22 @@ bool only_removes(const pb::CommitOffsets& commit) {
 }
 
 RequestProperties properties_of_creation(const pb::CreateTopics& creation) {
-    return large({.is_command = true, .disk_use = growth, .is_unknown_if_lost = creation.has_settings()});
+    const bool is_read_only = creation.only_validates();
+    return large({.is_command = true, .disk_use = growth, .is_creation = true, .is_read_only = is_read_only});
+}
+
+RequestProperties properties_of_settings_change(const pb::ChangeSettings& change) {
+    RequestProperties properties = large(overwrite(recovery));
+    properties.is_read_only = change.only_validates();
+    return properties;
 }
 
 RequestProperties properties_of_cursor_change(const pb::CursorChange& change) {
     return {.is_command = true,
             .disk_use = change.op() == pb::CursorChange::REMOVE ? recovery : progress,
             .needs_precondition = true,
-            .is_overwrite = change.op() != pb::CursorChange::ADVANCE || change.has_expected_lsn()};
+            .is_overwrite = change.op() != pb::CursorChange::ADVANCE || change.has_expected_lsn(),
+            .is_removal = change.op() == pb::CursorChange::REMOVE};
 }
 
 }  // namespace
@@ -51,14 +64,14 @@ RequestProperties properties_of(const pb::Request& request) {
             return {
                 .is_command = true, .disk_use = growth, .needs_precondition = acquires_name(request.open_producer())};
         case Kind::kCreateTopics: return properties_of_creation(request.create_topics());
-        case Kind::kDeleteTopics: return {.is_command = true, .may_be_large = true, .disk_use = recovery};
+        case Kind::kDeleteTopics: return large(removal({.is_command = true, .disk_use = recovery}));
         case Kind::kTrim: return {.is_command = true, .disk_use = recovery, .needs_precondition = true};
-        case Kind::kDeleteCheckpoint:
+        case Kind::kDeleteCheckpoint: return removal({.is_command = true, .disk_use = recovery});
+        case Kind::kTakeSnapshot: return {.is_command = true, .disk_use = recovery, .is_read_only = true};
         case Kind::kTrimTopic:
-        case Kind::kErase: return {.is_command = true, .disk_use = recovery, .is_unknown_if_lost = true};
+        case Kind::kErase:
         case Kind::kNoteClock:
         case Kind::kChangeGateway:
-        case Kind::kTakeSnapshot:
         case Kind::kKeep: return {.is_command = true, .disk_use = recovery};
         case Kind::kChangeRetention: return overwrite(recovery);
         case Kind::kCommitOffsets:  // the metadata of one offset can take 4 KiB
@@ -66,10 +79,10 @@ RequestProperties properties_of(const pb::Request& request) {
         case Kind::kChangeCursor: return properties_of_cursor_change(request.change_cursor());
         case Kind::kPutCheckpoint: return {.is_command = true, .may_be_large = true, .disk_use = growth};
         case Kind::kStoreGroups: return {.is_command = true, .may_be_large = true, .disk_use = progress};
-        case Kind::kChangeSettings:
+        case Kind::kChangeSettings: return properties_of_settings_change(request.change_settings());
         case Kind::kChangeRule: return large(overwrite(recovery));  // the leader adds all rules' floors
         case Kind::kChangeTokens: return large(overwrite(request.change_tokens().put().empty() ? recovery : progress));
-        case Kind::kCloseProducer:
+        case Kind::kCloseProducer: return removal({.is_command = true, .disk_use = growth});
         case Kind::kRaiseFeature: return {.is_command = true, .disk_use = growth};
 
         case Kind::kStatus:
@@ -103,6 +116,13 @@ RequestProperties properties_of(const pb::Request& request) {
     return {};
 }
 #pragma GCC diagnostic pop
+
+Error unknown_outcome(const Error& cause) {
+    if (cause.code == Errc::unknown) return cause;
+    const bool can_be_settled = cause.reason == Reason::cursor_moved || cause.reason == Reason::topic_exists;
+    return error(Errc::unknown, can_be_settled ? cause.reason : Reason::none,
+                 "the change may have taken effect: " + cause.message);
+}
 
 void set_caller(pb::Request& request, const Principal& caller) {
     request.set_caller(caller.name);

@@ -5,6 +5,7 @@
 #pragma once
 
 #include "base/principal.h"
+#include "base/result.h"
 
 namespace raftd::pb {
 class Request;
@@ -32,12 +33,21 @@ struct RequestProperties {
     bool needs_precondition = false;
     /// The request replaces a value, so a retry could undo the change of another client.
     bool is_overwrite = false;
-    /// The request has no precondition, so if even its first attempt is lost, the client reports an unknown outcome.
-    bool is_unknown_if_lost = false;
+    /// The request creates topics, and succeeds for those that exist unless it is exclusive.
+    bool is_creation = false;
+    /// The request has reached its goal if its target does not exist.
+    bool is_removal = false;
+    /// The command changes nothing that a client can read, so a lost attempt leaves no doubt.
+    bool is_read_only = false;
 };
 
 /// Returns the properties of `request`. All of them are false if the request is empty or unknown to this version.
 RequestProperties properties_of(const pb::Request& request);
+
+/// Returns the `unknown` error for a change that may have taken effect although it has failed with `cause`. Callers
+/// take a reason for proof of a refusal, so only the reasons remain that a lookup can settle: `cursor_moved` and
+/// `topic_exists`.
+Error unknown_outcome(const Error& cause);
 
 /// Makes the member handle `request` on behalf of a gateway's client `caller`.
 void set_caller(pb::Request& request, const Principal& caller);

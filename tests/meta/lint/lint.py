@@ -217,6 +217,12 @@ word_rule("callers", "a handler charges its caller for what it asks of a member 
           r"(\.|->)(open_leader_call|leader_call|open_member_call|open_tail)\(",
           inside=["gateway/http/*", "gateway/kafka/*"])
 
+word_rule("attempts", "only LeaderCall decides what a lost attempt means (docs/decisions/0066)",
+          {"gateway/http/a.cpp": "// A.\nbool f() { return call.take_lost_attempts() != 0; }\n"},
+          r"\b(take_lost_attempts|is_in_doubt)\(\)",
+          # A producer counts the epochs that its own attempts may have raised.
+          outside=["client/session/leader_call.*", "client/session/producer.cpp"])
+
 word_rule("clock", "time and randomness are inputs, so that a seed reproduces a simulation",
           {"wal/a.cpp": "// A.\nauto t = std::chrono::steady_clock::now();\n"},
           r"\b(steady_clock|system_clock|high_resolution_clock)::now|\bclock_gettime\s*\("

@@ -1,5 +1,9 @@
 // Tests control requests to the leader, to one member and to all members of an in-memory cluster.
+#include <google/protobuf/text_format.h>
 #include <gtest/gtest.h>
+
+#include <fstream>
+#include <sstream>
 
 #include "client/admin.h"
 #include "client/backup_fetcher.h"
@@ -136,53 +140,66 @@ TEST_F(ClientControlRequest, ReturnsStraightToTheLeaderWithANewCertificate) {
     }
 }
 
-/// Replaces the leader's responses with `responses`. The last one is repeated.
-struct ClientLostChange : ClientControlRequest {
-    ClientLostChange() {
-        cluster.edit_frame = [this](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
-            if (static_cast<proto::FrameType>(type) != proto::FrameType::response) return;
-            const std::string message = responses[std::min(attempts++, responses.size() - 1)].SerializeAsString();
-            const Slice frame = proto::make_message_frame(proto::FrameType::response, 0, as_bytes(message));
-            payload.assign(frame.view().begin() + proto::kFrameHeaderBytes, frame.view().end());
-        };
-    }
-    pb::Error& add_error(Errc code) {
-        pb::Error& added = *responses.emplace_back().mutable_error();
-        added.set_code(static_cast<uint32_t>(code));
-        return added;
-    }
-    std::vector<pb::Response> responses;
-    size_t attempts = 0;
-};
+/// Returns a leader's response for a word in tests/support/lost_attempts.txt, or bytes that count as a lost response.
+std::string encode_answer(const std::string& word) {
+    if (word == "lost") return "\xff";
+    pb::Response response;
+    response.mutable_retained();
+    if (word == "success") return response.SerializeAsString();
 
-// Another attempt would undo the other client's newer change.
-TEST_F(ClientLostChange, IsNotRepeatedAfterANewerChange) {
-    add_error(Errc::conflict).mutable_precondition();
-    add_error(Errc::unknown);
-    pb::Error& superseded = add_error(Errc::conflict);
-    superseded.mutable_precondition();
-    superseded.set_superseded(true);
-    responses.emplace_back().mutable_retained();
-    const auto changed = open(cluster, options).set_retention({.records = 5});
-    ASSERT_FALSE(changed);
-    EXPECT_EQ(changed.error().code, Errc::unknown);
-    EXPECT_EQ(attempts, 3u);
+    const std::map<std::string, Errc> codes{{"not_found", Errc::not_found},
+                                            {"no_topic", Errc::not_found},
+                                            {"denied", Errc::denied},
+                                            {"unavailable", Errc::unavailable}};
+    pb::Error& refusal = *response.mutable_error();
+    refusal.set_code(static_cast<uint32_t>(codes.contains(word) ? codes.at(word) : Errc::conflict));
+    if (word == "no_topic") refusal.set_reason(static_cast<uint32_t>(Reason::no_topic));
+    if (word == "precondition" || word == "superseded") refusal.mutable_precondition()->set_term(1);
+    refusal.set_superseded(word == "superseded");
+    return response.SerializeAsString();
 }
 
-// `unavailable` would promise that nothing was changed.
-TEST_F(ClientLostChange, IsUnknownIfNoLaterAttemptSucceeds) {
-    add_error(Errc::conflict).mutable_precondition();
-    add_error(Errc::unknown);
-    add_error(Errc::unavailable);
-    EXPECT_EQ(open(cluster, options).set_retention({.records = 5}).error().code, Errc::unknown);
+TEST_F(ClientControlRequest, LostAttemptsHaveTheSharedOutcomes) {
+    const std::map<std::string, std::string> requests{{"set_cursor", "change_cursor { op: SET }"},
+                                                      {"advance_cursor", "change_cursor { op: ADVANCE }"},
+                                                      {"swap_cursor", "change_cursor { op: ADVANCE expected_lsn: 1 }"},
+                                                      {"delete_cursor", "change_cursor { op: REMOVE }"},
+                                                      {"set_retention", "change_retention {}"},
+                                                      {"create_topic", "create_topics {}"},
+                                                      {"delete_topic", "delete_topics {}"},
+                                                      {"delete_checkpoint", "delete_checkpoint {}"},
+                                                      {"trim", "trim {}"},
+                                                      {"trim_topic", "trim_topic {}"}};
+    const std::map<std::string, Errc> outcomes{{"success", Errc::ok},
+                                               {"unknown", Errc::unknown},
+                                               {"not_found", Errc::not_found},
+                                               {"denied", Errc::denied},
+                                               {"unavailable", Errc::unavailable}};
+    std::vector<std::string> words;
+    size_t attempts = 0;
+    cluster.edit_frame = [&](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
+        if (static_cast<proto::FrameType>(type) != proto::FrameType::response) return;
+        attempts = std::min(attempts + 1, words.size() - 3);  // repeats the last answer
+        const std::string answer = encode_answer(words[attempts]);
+        const Slice frame = proto::make_message_frame(proto::FrameType::response, 0, as_bytes(answer));
+        payload.assign(frame.view().begin() + proto::kFrameHeaderBytes, frame.view().end());
+    };
 
-    attempts = 0;
-    responses[0].mutable_topics()->add_topics()->set_name("t");
-    EXPECT_EQ(open(cluster, options).delete_topics({"t"}).error().code, Errc::unknown);
-    attempts = 0;
-    EXPECT_EQ(open(cluster, options).trim(From::position(1), "t").error().code, Errc::unknown);
-    attempts = 1;
-    EXPECT_EQ(open(cluster, options).erase().error().code, Errc::unknown);
+    std::ifstream cases(RAFTD_SOURCE_DIR "/tests/support/lost_attempts.txt");
+    ASSERT_TRUE(cases);
+    for (std::string line; std::getline(cases, line);) {
+        if (line.empty() || line.starts_with('#')) continue;
+        std::istringstream stream(line);
+        words.assign(std::istream_iterator<std::string>(stream), {});
+        attempts = 0;
+        pb::Request request;
+        ASSERT_TRUE(google::protobuf::TextFormat::ParseFromString(requests.at(words.front()), &request));
+
+        const Result<pb::Response> response = Admin(open(cluster, options)).call_leader(request);
+        const Errc outcome = response ? static_cast<Errc>(response->error().code()) : response.error().code;
+        EXPECT_EQ(outcome, outcomes.at(words.back())) << line;
+        EXPECT_EQ(attempts, words.size() - 3) << line;
+    }
 }
 
 // Without the totals, reporting a batch as aborted could make the application append it twice.
