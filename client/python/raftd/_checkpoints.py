@@ -6,7 +6,7 @@ from typing import Any
 
 from ._arguments import check_number
 from ._deadline import Deadline
-from ._http import change_error, read_bytes
+from ._http import read_bytes, settle
 from ._producer import to_bytes
 from ._types import Checkpoint, CheckpointData, Data, Error, Refused
 
@@ -46,10 +46,8 @@ class CheckpointMethods:
         """
         check_number("upto", upto)
         data = to_bytes(data)
-        status, document, lost = self._get_producer().gateways.call(
+        document = self._get_producer().gateways.change(
             "PUT", f"/v1/checkpoints/{upto}", None, Deadline(self._timeout), data)
-        if status >= 300:
-            raise change_error(document, lost)
         _verify_checkpoint(upto, data, document["sha256"])
         return _checkpoint(document)
 
@@ -77,14 +75,24 @@ class CheckpointMethods:
         """Deletes the checkpoint and the incomplete uploads for the LSN `upto`.
 
         Raises:
-            Refused: Nothing was deleted. The code is `not_found` if there is no such checkpoint.
+            Refused: Nothing was deleted. The code is `not_found` if there is no such checkpoint, or `conflict` if an
+                upload was completed during the call.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
         check_number("upto", upto)
-        status, document, lost = self._get_producer().gateways.call(
-            "DELETE", f"/v1/checkpoints/{upto}", None, Deadline(self._timeout))
-        if status >= 300 and not (lost and document["error"]["code"] == "not_found"):
-            raise change_error(document, lost)
+        # With the IDs, a retry cannot delete a checkpoint that was stored or completed later.
+        selected = [found for found in self._get("/v1/checkpoints")["checkpoints"] if found["upto"] == upto]
+        if not selected:
+            raise Refused("not_found", f"there is no checkpoint for LSN {upto}")
+
+        gateways, path = self._get_producer().gateways, f"/v1/checkpoints/{upto}"
+        for deleted, found in enumerate(selected):
+            query = {"id": found["id"]} if found["complete"] else {"id": found["id"], "incomplete": "true"}
+            status, document, lost = gateways.call("DELETE", path, query, Deadline(self._timeout))
+            if status == 400 and not lost:  # A gateway of version 0.4.0 refuses these parameters.
+                status, document, lost = gateways.call("DELETE", path, None, Deadline(self._timeout))
+            if document.get("error", {}).get("code") != "not_found":  # Another client may have been faster.
+                settle("DELETE", status, document, lost + deleted)
 
 
 def _verify_checkpoint(upto, data, expected):

@@ -182,10 +182,19 @@ def refusal_from(document) -> Refused:
     return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
 
 
-def change_error(document, lost):
-    """Returns the exception for a failed change, of which `lost` attempts got no response."""
+def settle(method, status, document, lost):
+    """Returns the document of a change that has succeeded, or raises its error. `lost` attempts may have taken effect
+    without a response. The rule is that of the C++ client (docs/decisions/0066)."""
+    if status < 300:
+        return document
     refusal = refusal_from(document)
-    return Error("unknown_outcome", f"the change may have taken effect: {refusal}") if lost else refusal
+    if refusal.code == "unknown_outcome":
+        raise Error(refusal.code, str(refusal))
+    if not lost:
+        raise refusal
+    if method == "DELETE" and refusal.code in ("not_found", "no_topic"):
+        return {}
+    raise Error("unknown_outcome", f"the change may have taken effect: {refusal}")
 
 
 def _is_ready(sock, event=selectors.EVENT_READ, wait=0):
@@ -494,7 +503,11 @@ class Gateways:
             raise refusal_from(document)
         return document
 
-    def change(self, method, path, query, deadline, is_overwrite):
+    def change(self, method, path, query, deadline, body=None):
+        """Returns settle() of a change that needs no precondition."""
+        return settle(method, *self.call(method, path, query, deadline, body))
+
+    def call_with_precondition(self, method, path, query, deadline, is_overwrite):
         """Like call(), but with a precondition, so that a delayed attempt cannot overwrite a newer change. With
         `is_overwrite`, gives up if another client has made a change after a lost attempt."""
         precondition, lost = "new", 0

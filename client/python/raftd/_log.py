@@ -22,8 +22,8 @@ from ._arguments import (check_location, check_number, check_seconds, check_text
 from ._checkpoints import CheckpointMethods
 from ._consumer import Consumer
 from ._deadline import Deadline
-from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, change_error, parse_record,
-                    parse_url, read_bytes, refusal_from, stream)
+from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, parse_record, parse_url,
+                    read_bytes, refusal_from, settle, stream)
 from ._producer import Producer, encode_records
 from ._retention import RetentionMethods
 from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
@@ -624,10 +624,7 @@ class Log(CheckpointMethods, RetentionMethods):
             Error: With the code `unknown_outcome` if the topic may have been created.
         """
         check_topic_name(name)
-        status, document, lost = self._get_producer().gateways.call(
-            "PUT", topic_path(name), None, Deadline(self._timeout))
-        if status >= 300:
-            raise change_error(document, lost)
+        document = self._get_producer().gateways.change("PUT", topic_path(name), None, Deadline(self._timeout))
         return self._topic_ids.parse(document)
 
     def delete_topic(self, topic: str | Topic) -> None:
@@ -642,10 +639,8 @@ class Log(CheckpointMethods, RetentionMethods):
         if not isinstance(topic, Topic):  # With the ID, a retry cannot delete a newer topic of the same name.
             check_topic_name(topic)
             topic = self._find_last(topic)[0]
-        status, document, lost = self._get_producer().gateways.call(
+        self._get_producer().gateways.change(
             "DELETE", topic_path(topic.name), {"topic_id": topic.id}, Deadline(self._timeout))
-        if status >= 300 and not (lost and document["error"]["code"] == "no_topic"):
-            raise change_error(document, lost)
 
     # Consumers and their cursors
 
@@ -776,6 +771,8 @@ class Log(CheckpointMethods, RetentionMethods):
             at = self._get("/v1/retention")["gapless_lsn"] if hold and at == "first" else number or newest + 1
             if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
                 topic = Pattern(topic.name, topic.accepted_loss)
+        elif is_name(topic):
+            topic = self._find_last(topic)[0]
         self._change_cursor(self._get_producer().gateways, "PUT", name,
                             {key_of(topic): at, **query, **topic_query(topic)})
 
@@ -786,11 +783,12 @@ class Log(CheckpointMethods, RetentionMethods):
             Refused: The cursor was not deleted. The code is `not_found` if the cursor does not exist.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
+        if is_name(topic):  # With the ID, a retry cannot delete the cursor of a newer topic.
+            topic = self._find_last(topic)[0]
         self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(topic))
 
     def _change_cursor(self, gateways, method, name, query):
         check_text("the cursor name", name)
-        status, document, lost = gateways.change(
-            method, _cursor_path(name), query, Deadline(self._timeout), is_overwrite="advance" not in query)
-        if status >= 300 and not (lost and method == "DELETE" and document["error"]["code"] == "not_found"):
-            raise change_error(document, lost)
+        is_overwrite = "advance" not in query or "expect_lsn" in query or "expect_position" in query
+        deadline = Deadline(self._timeout)
+        settle(method, *gateways.call_with_precondition(method, _cursor_path(name), query, deadline, is_overwrite))

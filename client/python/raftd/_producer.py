@@ -205,7 +205,8 @@ class Producer:
             query = {name: self._state[name] for name in ("id", "key", "epoch")}
             status, document, lost = self.gateways.call("POST", "/v1/producers", query, deadline)
         elif self._name:
-            status, document, _ = self.gateways.change("POST", "/v1/producers", {"name": self._name}, deadline, False)
+            status, document, _ = self.gateways.call_with_precondition(
+                "POST", "/v1/producers", {"name": self._name}, deadline, is_overwrite=False)
         else:
             status, document, _ = self.gateways.call("POST", "/v1/producers", {}, deadline)
         if status == 200:

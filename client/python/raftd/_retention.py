@@ -6,9 +6,9 @@ from typing import Any
 
 from ._arguments import check_location, check_number, check_text
 from ._deadline import Deadline
-from ._http import change_error
+from ._http import settle
 from ._topics import is_pattern, parse_rule, topic_query
-from ._types import Retention, Topic, Trimmed
+from ._types import Refused, Retention, Topic, Trimmed
 
 
 def _format_age(age):
@@ -109,7 +109,12 @@ class RetentionMethods:
         query = {"before": number or newest + 1, **topic_query(topic)}
         if isinstance(before, str):
             query["located_from"] = before
-        found = self._change_retention("POST", "/v1/trim", query, has_precondition=topic is None)
+        try:
+            found = self._change_retention("POST", "/v1/trim", query, has_precondition=topic is None)
+        except Refused as refusal:
+            if "location" not in refusal.details:
+                raise
+            return self.trim(refusal.details["location"], topic=topic)  # The gateway's clock is ahead of log time.
         return Trimmed(found["first_lsn"], found["held_by"], found["erasable_before_lsn"],
                        tuple(map(parse_rule, found["rules"])))
 
@@ -122,10 +127,6 @@ class RetentionMethods:
 
     def _change_retention(self, method, path, query, has_precondition=True):
         gateways, deadline = self._get_producer().gateways, Deadline(self._timeout)
-        if has_precondition:
-            status, document, lost = gateways.change(method, path, query, deadline, is_overwrite="before" not in query)
-        else:
-            status, document, lost = gateways.call(method, path, query, deadline)
-        if status >= 300:
-            raise change_error(document, lost)
-        return document
+        if not has_precondition:
+            return gateways.change(method, path, query, deadline)
+        return settle(method, *gateways.call_with_precondition(method, path, query, deadline, "before" not in query))

@@ -85,7 +85,7 @@ class Clocks(unittest.TestCase):
             self.run_with("fast", "trim", "--before", "-1h", "--yes", *scope)
             self.assertEqual(self.records("--topic", "orders"), ["young"])
 
-    def test_gateway_with_a_fast_clock_refuses_a_relative_trim(self):
+    def test_gateway_with_a_fast_clock_trims_nothing_early(self):
         cluster = self.cluster
         cluster.run("start")
         cluster.run("append", "young")
@@ -95,13 +95,15 @@ class Clocks(unittest.TestCase):
                                                      env=ENVIRONMENT | self.variables("fast"),
                                                      stderr=subprocess.DEVNULL))
         self.addCleanup(gateway.kill)
-        with raftd.Log(f"http://{address}") as log, self.assertRaisesRegex(raftd.Refused, "clock is ahead"):
-            log.trim("-1h")
-        response = subprocess.run(["curl", "-s", "-X", "POST", f"http://{address}/v1/trim?before=-1h"],
-                                  capture_output=True, text=True, check=True)
-        self.assertIn("clock is ahead", response.stdout)
-        with raftd.Log(cluster.url()) as log:
+
+        def post(query):
+            return subprocess.run(["curl", "-s", "-X", "POST", f"http://{address}/v1/trim?{query}"],
+                                  capture_output=True, text=True, check=True).stdout
+
+        with raftd.Log(f"http://{address}") as log:
             self.assertEqual(log.trim("-1h").first_lsn, 1)
+        self.assertEqual(json.loads(post("before=-1h"))["first_lsn"], 1)
+        self.assertIn("clock is ahead", post("before=2&located_from=-1h"))
         self.assertEqual(self.records(), ["young"])
 
     def test_jump_expires_no_backup(self):
