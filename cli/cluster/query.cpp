@@ -13,6 +13,7 @@
 #include "io/asio/resolver.h"
 #include "io/network.h"
 #include "proto/errors.h"
+#include "proto/requests.h"
 #include "view/diagnosis.h"
 
 namespace raftd::cli {
@@ -193,26 +194,38 @@ Result<pb::Response> query_leader(const Context& context, const LocatedCluster& 
         [&] { return observe(cluster, kChangeQueryTimeout); });
 }
 
-Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
-                                  const std::function<ClusterView()>& observe_cluster) {
-    auto response = query(endpoints);
-    if (response) return response;
+/// Repeats a query that has failed with `cause` at the leader that `observe_cluster` finds, if there is one.
+static Result<pb::Response> query_again(const Error& cause, const LeaderQuery& query,
+                                        const std::function<ClusterView()>& observe_cluster) {
     if (is_interrupted()) return change_interrupted_error();
     const ClusterView view = observe_cluster();
     if (cluster_error_code(view) == Errc::conflict)
         return error(Errc::conflict, format_summary(view), kWrongClusterHint);
     if (view.state == ClusterState::unknown && view.reported_leader.empty())
-        return denial_or(wrap_error(response.error(), Errc::unreachable,
-                                    "no member of the cluster responded: " + response.error().message,
+        return denial_or(wrap_error(cause, Errc::unreachable, "no member of the cluster responded: " + cause.message,
                                     "raftctl start"));
     if (view.leader == nullptr)
         return error(Errc::unavailable, error_reason(view), format_summary(view), "raftctl why");
     // The previous leader may be hung, and this leader was elected in the meantime.
-    response = query({view.leader->client});
+    const auto response = query({view.leader->client});
     if (response) return response;
     if (is_interrupted()) return change_interrupted_error();
     return wrap_error(response.error(), response.error().code, view.leader->name + ": " + response.error().message,
                       "raftctl status");
+}
+
+Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
+                                  const std::function<ClusterView()>& observe_cluster) {
+    const auto first = query(endpoints);
+    if (first) return first;
+    auto second = query_again(first.error(), query, observe_cluster);
+    if (first.error().code != Errc::unknown) return second;
+
+    // The failure of the second call does not end the doubt about the first.
+    if (!second) return proto::unknown_outcome(second.error());
+    if (second->has_error())
+        encode_error(proto::unknown_outcome(decode_error(second->error())), *second->mutable_error());
+    return second;
 }
 
 Result<pb::Response> query_named_member(const Context& context, const LocatedCluster& cluster, const std::string& name,

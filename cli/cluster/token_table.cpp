@@ -3,6 +3,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/local/local_member.h"
 #include "proto/errors.h"
+#include "proto/requests.h"
 
 namespace raftd::cli {
 namespace {
@@ -71,7 +72,7 @@ Result<TokenChange> change_tokens(const Context& context, const LocatedCluster& 
     const Result<TokenChange> result = replicate_change(context, cluster, plan, has_sent);
     if (result || !has_sent) return result;
     if (result.error().code == Errc::conflict || result.error().code == Errc::bad_input) return result;
-    return error(Errc::unknown, "the change may have taken effect: " + result.error().message,
+    return error(Errc::unknown, proto::unknown_outcome(result.error()).message,
                  "check with raftctl token list or raftctl tls revoked");
 }
 

@@ -216,6 +216,8 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
     if (!partitions && partitions.error().reason == Reason::topic_exists) {
         const Error exists = partitions.error();
         partitions = client::find_partitions(client, name);
+        const bool has_count = partitions && std::ssize(*partitions) == count;
+        if (!has_count && exists.code == Errc::unknown) return exists;
         if (!partitions && partitions.error().reason == Reason::no_topic)
             return wrap_error(
                 exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
@@ -366,6 +368,15 @@ Result<std::vector<TopicInfo>> delete_confirmed(Client& client, const std::vecto
     return client::delete_topics(client, std::move(topics));
 }
 
+/// Warns if one of the deleted topics `names` exists again, which a single append can cause.
+void warn_of_replacements(const Context& context, Client& client, const std::vector<std::string>& names) {
+    for (const std::string& name : names) {
+        const Result<TopicInfo> topic = client.topic(name);
+        if (topic) print_warning(context, fmt::format("topic {} was deleted, but has been created again", name));
+        if (!topic && topic.error().reason != Reason::no_topic) return;  // the other lookups would fail too
+    }
+}
+
 /// Returns an LSN that follows all records of `topics`, or 0 if they have never had one.
 Lsn find_end_lsn(const std::vector<TopicInfo>& topics) {
     Lsn end{};
@@ -396,6 +407,7 @@ Result<Report> topic_delete(const Context& context, const TopicOptions& options)
     if (auto end = confirm_trim(context, connection, options.confirm, effect)) return *end;
 
     TRY(topics, delete_confirmed(connection.client, selected));
+    warn_of_replacements(context, connection.client, given);
     const std::string deleted = "deleted " + format_topic_subject(topics);
     Report report = Report::list("topics", topics, [&](const TopicInfo& topic) {
         return topic_identity_json(topic).add("deleted", true).add("erased", options.erase);

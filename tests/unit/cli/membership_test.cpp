@@ -97,6 +97,14 @@ TEST(QueryLeader, RetriesWithNewlyElectedLeader) {
     EXPECT_EQ(failed.error().hint, "raftctl status");
 }
 
+// Exit code 4 would promise that `feature raise` has had no effect.
+TEST(QueryLeader, KeepsAnUnknownOutcomeIfNoLeaderIsFound) {
+    const auto call = [](const std::vector<std::string>&) -> Result<pb::Response> {
+        return error(Errc::unknown, "lost");
+    };
+    EXPECT_EQ(query_leader({"host:1"}, call, [] { return ClusterView(); }).error().code, Errc::unknown);
+}
+
 TEST(ChangeMembers, SucceedsAfterLostResponse) {
     FakeMembershipLeader cluster;
     cluster.drop_next_response = true;
