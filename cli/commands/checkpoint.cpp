@@ -21,6 +21,7 @@
 #include "cli/framework/flags.h"
 #include "cli/records/location_argument.h"
 #include "cli/records/trim_preview.h"
+#include "proto/requests.h"
 #include "snapshot/archive.h"
 
 namespace raftd::cli {
@@ -217,12 +218,13 @@ std::string describe_stored(const Checkpoint& checkpoint) {
 
 /// Trims the records that the stored `checkpoint` covers. A hold that stops the trim early is not an error, because
 /// holds and checkpoints are used together.
-Result<Report> trim_covered_records(const Context& context, Client& client, const Checkpoint& checkpoint) {
+Result<Report> trim_covered_records(const Context& context, Client& client, const Checkpoint& checkpoint,
+                                    const Result<TrimEffect>& effect) {
     // The records cannot be brought back, so first read back the bytes that will replace them.
     const auto verified = download_verified(context, client, checkpoint, [](ByteView) { return Result<void>(); });
     if (!verified) return explain_failure(verified.error(), "the checkpoint was stored, but nothing was trimmed: ");
 
-    const auto trimmed = client.trim(checkpoint.upto + 1);
+    const auto trimmed = trim_as_previewed(client, checkpoint.upto + 1, effect);
     if (!trimmed) {
         const char* const outcome = trimmed.error().code == Errc::unknown ? "may have failed" : "failed";
         return explain_failure(trimmed.error(), fmt::format("the checkpoint was stored, but the trim {}: ", outcome));
@@ -245,7 +247,8 @@ Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& o
     Client& client = connection.client;
 
     // Get confirmation before uploading anything.
-    auto loss = options.trim ? preview_trim(client, {upto + 1, {}, upto}) : std::string();
+    const auto effect = options.trim ? predict_trim(client, {upto + 1, {}, upto}) : TrimEffect{};
+    const auto loss = effect ? Result<std::string>(effect->loss) : effect.error();
     if (auto end = confirm(context, connection, options.confirm, loss)) return *end;
 
     uint64_t sent = 0;
@@ -258,7 +261,7 @@ Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& o
     // An upload can be repeated, so after an interrupt its unknown outcome needs no message.
     if (!stored) return is_interrupted() ? interrupted_error() : stored.error();
 
-    if (options.trim) return trim_covered_records(context, client, *stored);
+    if (options.trim) return trim_covered_records(context, client, *stored, effect);
     return Report(checkpoint_to_json(*stored)).note(describe_stored(*stored), Formats::all);
 }
 
@@ -354,7 +357,9 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
     for (const Checkpoint& checkpoint : selected) {
         const auto deleted = connection.client.delete_checkpoint(checkpoint);
         const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt
-        if (!is_gone) return deleted.error();
+        if (is_gone) continue;
+        const bool is_first = checkpoint.id == selected.front().id;
+        return is_first ? deleted.error() : proto::unknown_outcome(deleted.error());
     }
 
     // Only the checkpoints that the user has confirmed were deleted, and an application may have stored another.

@@ -25,10 +25,12 @@ struct CursorFlags {
     std::string next;             // the location of the next record to read
     std::optional<Position> expected_lsn, expected_position;
     bool hold = false;       // --hold
+    bool no_hold = false;    // --no-hold
     std::string hold_max;    // --hold-max SIZE: the hold expires when it retains more than this
     ConfirmOptions confirm;  // set, delete
 
     std::optional<Position> expected() const { return expected_lsn ? expected_lsn : expected_position; }
+    bool changes_hold() const { return hold || no_hold || !hold_max.empty(); }
 };
 
 Json cursor_to_json(const Cursor& cursor) {
@@ -144,10 +146,8 @@ Result<std::string> preview_cursor_change(Client& client, const Cursor& cursor) 
     return preview_hold_release(client, cursor.name, first_held);
 }
 
-/// Stores `cursor`, with `hold` as CursorOptions::hold. Fails with Reason::trimmed or Reason::beyond_end if its
-/// position is outside `scope`.
-Result<void> store_cursor(Client& client, const CursorFlags& options, const Scope& scope, const Cursor& cursor,
-                          std::optional<bool> hold) {
+/// Stores `cursor`. Fails with Reason::trimmed or Reason::beyond_end if its position is outside `scope`.
+Result<void> store_cursor(Client& client, const CursorFlags& options, const Scope& scope, const Cursor& cursor) {
     if (scope.is_topic()) {  // the leader does not know which positions of a topic were trimmed
         TRY(found, client::find_record(client, scope, cursor.position));
         if (found.available != cursor.position)
@@ -155,12 +155,14 @@ Result<void> store_cursor(Client& client, const CursorFlags& options, const Scop
                          fmt::format("the requested position was trimmed; the oldest available position is {}",
                                      found.available));
     }
-    CursorOptions change{.hold = hold,
-                         .hold_bytes_max = cursor.hold_bytes_max,
-                         .must_not_exist = options.expected() == Position{},
+    CursorOptions change{.must_not_exist = options.expected() == Position{},
                          .topic = scope,
                          .accepted_loss = cursor.accepted_loss,
                          .as_of = cursor.as_of};
+    if (options.changes_hold()) {
+        change.hold = cursor.hold;
+        change.hold_bytes_max = cursor.hold_bytes_max;
+    }
     if (options.expected() > Position{}) change.expected = client::in_scope(*options.expected(), scope);
     return client.set_cursor(cursor.name, client::in_scope(cursor.position, scope), change);
 }
@@ -187,6 +189,13 @@ Result<Position> resolve_cursor_location(const Context& context, Client& client,
     return position;
 }
 
+/// Returns the flag that changes the hold, with a leading space, or an empty string.
+std::string hold_flag(const CursorFlags& options) {
+    if (!options.hold_max.empty()) return " --hold-max " + shell_quote(options.hold_max);
+    if (options.no_hold) return " --no-hold";
+    return options.hold ? " --hold" : "";
+}
+
 /// If `failure` is about a position outside `scope`, adds a hint with the nearest position that is inside.
 Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope& scope, const Cursor& cursor,
                         Error failure) {
@@ -194,7 +203,7 @@ Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope&
     auto nearest = client.locate(Location::end(), scope);
     if (nearest && cursor.position < *nearest) nearest = locate_first(client, scope, cursor);
     if (!nearest) return failure;
-    std::string flags = topic_flag(scope) + hold_flag(options.hold, options.hold_max);
+    std::string flags = topic_flag(scope) + hold_flag(options);
     if (options.expected()) flags += fmt::format(" --expect-{} {}", scope.key(), *options.expected());
     failure.hint = cursor_set_command(options.name, std::to_string(raw(*nearest)), flags);
     return failure;
@@ -249,19 +258,21 @@ Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
     if (location.time_ms()) warn_of_trimmed_time(context, client, scope, position);
     cursor.position = position;
 
-    auto loss = preview_cursor_change(client, cursor);
     const auto previous = client.cursor(cursor.name, scope);
     if (!previous && previous.error().code == Errc::conflict) return previous.error();
     TRY(accepted, find_accepted_losses(client, scope, location, previous));
     cursor.accepted_loss = accepted.accepted_loss;
     cursor.as_of = accepted.as_of;
+    if (previous && !options.changes_hold()) {
+        cursor.hold = previous->hold;
+        cursor.hold_bytes_max = previous->hold_bytes_max;
+    }
 
+    auto loss = preview_cursor_change(client, cursor);
     // Releasing a hold needs confirmation even if the policy would delete nothing now, because it will later.
     const bool moves_previous = previous && options.expected().value_or(previous->position) == previous->position;
     const bool releases_hold = moves_previous && previous->hold && !cursor.hold;
-    if (releases_hold)
-        add_loss(loss,
-                 fmt::format("release the hold of cursor {} (repeat --hold or --hold-max to keep it)", cursor.name));
+    if (releases_hold) add_loss(loss, "release the hold of cursor " + cursor.name);
     // A dry run reports skipped records, although they need no confirmation because they stay in the log.
     const std::optional<std::string> skipped = describe_skipped(options, previous, cursor);
     if (options.confirm.dry_run && skipped)
@@ -269,17 +280,15 @@ Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
     const Context resolved = with_resolved_location(context, options.next, position);
     if (auto end = confirm(resolved, connection, options.confirm, loss, cursor_to_brief_json(cursor))) return *end;
 
-    std::optional<bool> hold;  // A hold that the preview has not seen stays.
-    if (cursor.hold || releases_hold) hold = cursor.hold;
-    if (const auto stored = store_cursor(client, options, scope, cursor, hold); !stored)
+    if (const auto stored = store_cursor(client, options, scope, cursor); !stored)
         return with_nearest_hint(client, options, scope, cursor, stored.error());
 
     if (skipped) print_note(context, fmt::format("cursor {} skipped {}", cursor.name, *skipped));
     if (!previous && scope.is_log()) warn_of_topic_cursor(context, client, cursor.name);
     if (scope.is_pattern()) warn_of_loss(context, client, scope, cursor.name);
     if (releases_hold)
-        print_note(context, fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
-                                        cursor.name, previous->position));
+        print_note(context,
+                   fmt::format("{} no longer holds the records starting at LSN {}", cursor.name, previous->position));
     return Report(cursor_to_brief_json(cursor));
 }
 
@@ -339,9 +348,12 @@ void add_cursor(Command& raftctl) {
                    "fail unless the cursor is at this position; 0 if it must not exist")
         .needs(topic);
     add_topic_id_flag(set, options.topic_id, topic);
-    set.add_flag("--hold", options.hold, "protect this and later records from trimming");
-    set.add_string("--hold-max SIZE", options.hold_max,
-                   "like --hold, but the hold expires once it retains more than SIZE");
+    const Flag hold = set.add_flag("--hold", options.hold, "protect this and later records from trimming");
+    const Flag hold_max = set.add_string("--hold-max SIZE", options.hold_max,
+                                         "like --hold, but the hold expires once it retains more than SIZE");
+    set.add_flag("--no-hold", options.no_hold, "release the hold, which otherwise moves with the cursor")
+        .excludes(hold)
+        .excludes(hold_max);
     set.add_confirm_flags(options.confirm);
     Command& remove =
         cursor.add_subcommand({.name = "delete",

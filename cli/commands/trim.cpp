@@ -114,19 +114,14 @@ Result<Report> run_erase(const Context& context, const TrimOptions& options) {
     return report_erasure(connection.client, erase_and_wait(context, connection, {}), {}, Json::object(), {});
 }
 
-/// Returns `given`, which the user wrote as `text`. A relative time counts back from log time instead if that is
-/// earlier, so that a fast clock on this machine does not delete records that are too young.
-Result<ParsedLocation> limit_by_log_time(Client& client, const ParsedLocation& given, const std::string& text) {
-    if (!given.is_relative) return given;
-    TRY(estimate, client::Admin(client).estimate_trim({}));
-    TRY(by_log_time, parse_location(text, static_cast<int64_t>(estimate.time_ms)));
-    return by_log_time.time_ms() < given.time_ms() ? by_log_time : given;
-}
-
 /// Returns the position in `scope` that the user means by `given`, which was written as `text`.
 Result<Position> resolve_trim_point(const Context& context, Client& client, const Scope& scope,
                                     const ParsedLocation& given, const std::string& text) {
-    TRY(location, limit_by_log_time(client, given, text));
+    Location location = given;
+    if (given.is_relative) {
+        TRY(estimate, client::Admin(client).estimate_trim({}));
+        location = limit_by_log_time(given, estimate.time_ms);
+    }
     TRY(position, resolve_location(context, client, scope, location, text));
     if (location.time_ms()) TRY_VOID(client::Admin(client).check_time(*location.time_ms()));
     return position;
@@ -136,7 +131,7 @@ Error held_error(const TrimResult& result) {
     return error(
         Errc::conflict,
         fmt::format("cannot trim LSN {} or later records: cursor {} holds them", result.first_lsn, result.held_by),
-        fmt::format("move the cursor with {}; omit --hold to release its hold",
+        fmt::format("move the cursor with {}; add --no-hold to release its hold",
                     cursor_set_command(result.held_by, "LSN")));
 }
 
@@ -158,7 +153,8 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     const Context resolved = with_resolved_location(context, options.before, position);
     if (auto end = confirm_trim(resolved, connection, options.confirm, effect, json)) return *end;
 
-    TRY(result, client.trim(client::in_scope(position, scope), scope));
+    TRY(result, scope.is_topic() ? client.trim(client::in_scope(position, scope), scope)
+                                 : trim_as_previewed(client, before, effect));
     if (effect && !effect->overtaken.empty())
         print_warning(context, "this trim overtakes " + format_overtaken_cursors(effect->overtaken));
     if (result.held_at && *result.held_at < before) return held_error(result);

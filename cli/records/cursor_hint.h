@@ -14,11 +14,4 @@ inline std::string cursor_set_command(const std::string& name, const std::string
     return "raftctl cursor set" + (name.starts_with('-') ? flags + " --" + arguments : arguments + flags);
 }
 
-/// Returns the flag of `cursor set` that requests a hold, with a leading space, or an empty string. `hold_max` is
-/// empty if the hold has no limit.
-inline std::string hold_flag(bool hold, const std::string& hold_max) {
-    if (!hold_max.empty()) return " --hold-max " + shell_quote(hold_max);
-    return hold ? " --hold" : "";
-}
-
 }  // namespace raftd::cli

@@ -85,11 +85,8 @@ private:
     }
 
     std::string retry_hint(Position failed) const {
-        // `cursor set` releases a hold unless the hold is specified again.
-        const bool has_limit = cursor_.hold && cursor_.hold_bytes_max;
-        const std::string hold = hold_flag(cursor_.hold, has_limit ? std::to_string(*cursor_.hold_bytes_max) : "");
         return "the next run retries this record; to skip it, run " +
-               cursor_set_command(options_.cursor, std::to_string(raw(failed + 1)), topic_flag(scope_) + hold);
+               cursor_set_command(options_.cursor, std::to_string(raw(failed + 1)), topic_flag(scope_));
     }
 
     const Context& context_;
@@ -97,8 +94,7 @@ private:
     const ExecConsumerOptions& options_;
     const Scope& scope_;
     State state_ = State::running;
-    const Cursor cursor_ = options_.stored;  // as it was before the first record
-    Position next_ = cursor_.position;       // the first record that has not been processed
+    Position next_ = options_.stored.position;  // the first record that has not been processed
     uint64_t processed_ = 0;
     std::optional<Error> save_failure_;  // of the save that follows the end of State::running
     bool has_noted_interrupt_ = false;

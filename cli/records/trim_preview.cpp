@@ -9,7 +9,6 @@
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
 #include "client/lookups.h"
-#include "state/trim_rules.h"
 #include "view/records.h"
 
 namespace raftd::cli {
@@ -75,7 +74,7 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     TRY(estimate, admin.estimate_trim(before));
     before = std::min(before, estimate.log.next_lsn);
     from = std::max(from, estimate.log.first_lsn);
-    if (before <= from) return TrimEffect{};
+    if (before <= from) return TrimEffect{.loss = {}, .overtaken = {}, .hold = remaining};
     uint64_t bytes = estimate.trimmable_bytes;
     if (from > estimate.log.first_lsn) {
         TRY(kept, admin.estimate_trim(from));
@@ -98,7 +97,19 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     }
     TrimEffect effect = make_trim_effect(std::move(loss), std::move(overtaken));
     if (const std::string kept = describe_keeping(retention); !kept.empty()) effect.loss += "; " + kept;
+    effect.hold = remaining;
     return effect;
+}
+
+Result<TrimResult> trim_as_previewed(Client& client, Lsn before, const Result<TrimEffect>& effect) {
+    if (!effect || effect->hold.cursor.empty()) return client.trim(before);
+
+    TRY(result, client.trim(effect->hold.lsn));
+    if (result.held_by.empty() && result.first_lsn < before) {
+        result.held_at = result.first_lsn;
+        result.held_by = effect->hold.cursor;
+    }
+    return result;
 }
 
 namespace {

@@ -7,6 +7,7 @@
 
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/connect.h"
+#include "state/trim_rules.h"
 
 namespace raftd::cli {
 
@@ -34,9 +35,13 @@ struct TrimEffect {
     std::vector<Cursor> overtaken;
     bool are_cursors_known = true;  // false if the client may not list them, or cannot read the records
     Lsn topic_end{};                // if records are removed from topics only, they precede this LSN
+    state::TrimLimit hold{};        // where a trim of the log stops; `hold.cursor` is empty unless a hold stops it
 };
 /// Returns the effect that `trim` would have on the current log and cursors.
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim);
+/// Trims the log before `before`, but not beyond a hold that has limited the preview `effect`, even if that hold has
+/// moved since. The result then names the hold.
+Result<TrimResult> trim_as_previewed(Client& client, Lsn before, const Result<TrimEffect>& effect);
 /// Returns the effect of trimming the topic `scope` before the position `before`. Fails with `not_found` if `before` is
 /// after the topic's next position.
 Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Position before);

@@ -99,12 +99,29 @@ class Records(unittest.TestCase):
 
             cluster.run("append", "a", "b")
             cluster.run("cursor", "set", "audit", 2, "--hold")
-            self.assertIn("release the hold of cursor audit", cluster.run("cursor", "set", "audit", 1, check=2).stderr)
+            cluster.run("cursor", "set", "audit", 3)
+            release = ["cursor", "set", "audit", 1, "--no-hold"]
+            self.assertIn("release the hold of cursor audit", cluster.run(*release, check=2).stderr)
+            cluster.run(*release, "--hold", "--yes", check=2)
             for elsewhere in 0, 1:  # A condition that fails releases nothing.
-                cluster.run("cursor", "set", "audit", 1, "--expect-lsn", elsewhere, check=7)
+                cluster.run(*release, "--expect-lsn", elsewhere, check=7)
             self.assertTrue(has_hold())
-            cluster.run("cursor", "set", "audit", 1, "--yes")
+            cluster.run(*release, "--yes")
             self.assertFalse(has_hold())
+
+    def test_trim_stops_where_its_preview_did_although_the_hold_moves_during_the_prompt(self):
+        with Cluster(1) as cluster:
+            def move_hold_and_confirm():
+                cluster.run("cursor", "set", "audit", held + 1)
+                return "y"
+
+            cluster.run("append", "a", "b", "c", "d", "e")
+            cluster.run("cursor", "set", "audit", 2, "--hold")
+            for held, line, expected in ((2, "trim --before 5", 7),
+                                         (3, "checkpoint put cluster.toml --upto 5 --trim", 0)):
+                code, seen = run_on_tty(cluster.dir, move_hold_and_confirm, *line.split())
+                self.assertEqual((code, "cursor audit" in seen), (expected, True), seen)
+                self.assertEqual(json.loads(cluster.run("retention", "show", "-o", "json").stdout)["first_lsn"], held)
 
     def test_topic_delete_spares_a_topic_that_is_created_again_during_the_prompt(self):
         with Cluster(1) as cluster:

@@ -173,7 +173,7 @@ class Streams(unittest.TestCase):
             self.assertNotIn("\nhint: rm", output, command)
             self.assertTrue("a\\x1b[2J" in output or command == "events", command)
         hint = self.cluster.run("trim", "--before", 3, check=7).stderr.partition("\nhint: ")[2]
-        hint = hint.removeprefix("move the cursor with ").partition(" LSN; omit --hold")[0] + " 3"
+        hint = hint.removeprefix("move the cursor with ").partition(" LSN; add --no-hold")[0] + " 3"
         self.assertEqual(run_hint(hint + " --yes", self.cluster.dir).returncode, 0, hint)
         self.cluster.run("cursor", "delete", name, "--yes")
         self.cluster.run("retention", "set", "--records", "off")

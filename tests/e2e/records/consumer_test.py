@@ -78,7 +78,7 @@ class Consumer(unittest.TestCase):
         self.ctl("cursor", "set", "jobs", 5, "--hold")
         failed = self.consume("exit 3", check=1)
         self.assertIn("LSN 5 failed with exit code 3", failed.stderr)
-        self.assertIn("raftctl cursor set jobs 6 --hold\n", failed.stderr)
+        self.assertIn("raftctl cursor set jobs 6\n", failed.stderr)
         self.assertEqual(self.consume(PRINT, "--count", 2).stdout, numbers(5, 6))
         self.assertEqual(self.consume(PRINT, "--to", 9, "-f").stdout, numbers(7, 9))
         self.assertEqual(self.consume(PRINT, "--to", 8).stdout, "")

@@ -70,7 +70,7 @@ class Retention(unittest.TestCase):
         self.cluster.kill(self.cluster.wait_leader())
         listed = self.document("cursor", "list")["cursors"]
         self.assertEqual([(c["name"], c["lsn"], c["hold"]) for c in listed], [("audit", 5, True)])
-        self.run_("cursor", "set", "audit", 8, "--yes")
+        self.run_("cursor", "set", "audit", 8, "--no-hold", "--yes")
         self.run_("trim", "--yes", "--before", 11)
         self.assertIn("available LSN is 11", self.run_("cursor", "set", "audit", 10, check=6).stderr)
         self.run_("cursor", "delete", "audit")
