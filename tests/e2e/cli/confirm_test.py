@@ -112,7 +112,7 @@ class Records(unittest.TestCase):
     def test_trim_stops_where_its_preview_did_although_the_hold_moves_during_the_prompt(self):
         with Cluster(1) as cluster:
             def move_hold_and_confirm():
-                cluster.run("cursor", "set", "audit", held + 1)
+                cluster.run("cursor", "set", "audit", held + 1, "--hold")
                 return "y"
 
             cluster.run("append", "a", "b", "c", "d", "e")

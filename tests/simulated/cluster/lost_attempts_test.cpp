@@ -344,6 +344,15 @@ TEST_F(SimGatewayChange, HttpRefusalAfterALostAttemptIsUnknown) {
     EXPECT_EQ(status_of(trimmed), 504) << trimmed.body;
 }
 
+TEST_F(SimGatewayChange, AttemptWithTheCallersPreconditionCanBeLost) {
+    const std::string target = fmt::format("/v1/cursors/c?position=2&topic=t&topic_id={}&precondition=", topic);
+    const auto& refused = send("PUT", target + "new");
+    ASSERT_EQ(status_of(refused), 412);
+    const auto& moved = send("PUT", target + refused.value("precondition"));
+    lose_response_and_delete_topic();
+    EXPECT_EQ(status_of(moved), 504) << moved.body;
+}
+
 TEST_F(SimGatewayChange, KafkaRefusalAfterALostAttemptIsUnknown) {
     kafka::TestClient admin(*this, *gateway);
     admin.send(kafka::kDeleteRecords, {{{"t", {{0, 1}}}}});
