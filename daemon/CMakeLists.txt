@@ -58,6 +58,8 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         retention/auto_trimmer.cpp
         retention/cleaner.cpp
         retention/eraser.cpp
+        retention/erasure_judge.cpp
+        retention/erasure_obstacles.cpp
         retention/expirer.cpp
         retention/planner.cpp
         retention/trim_finder.cpp

@@ -67,6 +67,8 @@ proto::Trailer HealthMonitor::trailer() const {
     proto::Trailer trailer{raw(context_.wall_time()), context_.dir.boots.own.number, 0, 0, disk_.capacity(), flags, 0};
     trailer.finished_round = cleaning.finished;
     trailer.kept_digest = cleaning.digest;
+    trailer.erased_index = raw(context_.erased_index);
+    trailer.erasure_progress = context_.erasure_progress;
     divergence_.fill_trailer(trailer, context_.committed);
     const std::optional<Index> requested = wal_limiter_.requested_after();
     if (const std::optional<Index> boundary = requested ? requested : wal_limiter_.oversized_after()) {

@@ -13,6 +13,7 @@
 #include "daemon/retention/auto_trimmer.h"
 #include "daemon/retention/cleaner.h"
 #include "daemon/retention/eraser.h"
+#include "daemon/retention/erasure_judge.h"
 #include "daemon/retention/planner.h"
 #include "daemon/shutdown.h"
 #include "daemon/startup.h"
@@ -75,9 +76,10 @@ struct Node::Impl {
     Expirer expirer{context, replica, applier.state(), reader, ages, trim_finder};
     Planner planner{context, replica, applier.state(), peers, reader, ages, expirer, cleaner};
     Eraser eraser{context, replica, applier, *wal, snapshot_files, wal_limiter, installer, repair};
+    ErasureJudge erasure_judge{context, replica, applier.state(), peers, expirer, cleaner, planner};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
     RetentionRequests retention_requests{context, replica,    applier.state(), clients, pending,
-                                         reader,  cursor_lag, trim_finder,     ages};
+                                         reader,  cursor_lag, trim_finder,     ages,    erasure_judge};
     SnapshotRequests snapshot_requests{context, replica, clients,     pending,       reader,
                                        applier, ages,    snapshotter, snapshot_files};
     BackupRequests backup_requests{context, replica,     clients,        applier.state(),

@@ -358,10 +358,12 @@ Status Core::State::status() const {
     if (leader == nullptr) return status;
     status.accepts_proposals = !leader->transfer && !is_disk_stalled(options.disk_stall_max);
     if (leader->transfer) status.transfer_to = leader->transfer->to;
+    status.round = leader->round;
     for (const Progress& progress : leader->followers) {
         status.followers.push_back({progress.id, progress.mode, progress.match, progress.next,
                                     progress.inflights.bytes(), progress.last_contact, progress.regressed,
-                                    is_responsive(progress, options.election_timeout) && is_caught_up(progress)});
+                                    is_responsive(progress, options.election_timeout) && is_caught_up(progress),
+                                    progress.round});
         status.first_needed = std::min(status.first_needed, progress.match + 1);
     }
     return status;

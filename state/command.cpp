@@ -34,6 +34,11 @@ pb::Command command_of(const pb::Request& request) {
     command.mutable_request()->clear_charged_to();
     // The leader has already made the comparison, so a compare-and-set enters the log as an ordinary change.
     if (command.request().has_change_cursor()) command.mutable_request()->mutable_change_cursor()->clear_expected_lsn();
+    if (request.has_erase()) {
+        pb::EraseRequest& erase = *command.mutable_request()->mutable_erase();
+        erase.Clear();
+        erase.set_before(request.erase().before());
+    }
     return command;
 }
 

@@ -50,9 +50,12 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
 template <class Fixed, class Make>
 bool decode_fixed(const io::Frame& frame, PeerMessage& result, Make make) {
     Fixed fixed;
-    if (!proto::read_fixed(frame.bytes.view(), fixed)) return false;
+    constexpr bool kHasTrailer = requires { fixed.trailer; };
+    constexpr size_t kOptionalBytes = kHasTrailer ? sizeof(proto::Trailer) - proto::kShortTrailerBytes : 0;
+    if (!proto::read_fixed(frame.bytes.view(), fixed, sizeof fixed - kOptionalBytes)) return false;
+
     result.message = make(fixed);
-    if constexpr (requires { fixed.trailer; }) result.trailer = fixed.trailer;
+    if constexpr (kHasTrailer) result.trailer = fixed.trailer;
     return true;
 }
 

@@ -165,6 +165,7 @@ void Peers::remove_conn(io::ConnId id) {
     if (peer == nullptr || peer->conn != id) return;
     peer->conn = io::kNoConn;
     peer->boot.reset();
+    if (peer->trailer) peer->trailer->erased_index = 0;  // the member may return with other files
     faults_.on_link_down(peer->id);
     if (peer->connected) {
         peer->connected = false;

@@ -281,8 +281,11 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
     pb::Response response = describe_policy(query);
     // The name of a hold is not for limited clients.
     const bool asks_for_obstacle = query.before() != 0 || query.with_rules();
-    if (asks_for_obstacle && !to.permissions().is_limited())
-        describe_erasure(state_.cleaning().find_erasure_end(Lsn{query.before()}), *response.mutable_retained());
+    if (asks_for_obstacle && !to.permissions().is_limited()) {
+        const Lsn before = state_.cleaning().find_erasure_end(Lsn{query.before()});
+        describe_erasure(before, *response.mutable_retained());
+        *response.mutable_retained()->mutable_erasure() = judge_dead_records(before);
+    }
     send_response(clients_, to, response);
 }
 

@@ -13,12 +13,15 @@
 namespace raftd::pb {
 class CheckpointInfo;
 class CursorRequest;
+class Erasure;
+class ErasureTicket;
 class RetentionInfo;
 class RetentionRequest;
 }  // namespace raftd::pb
 
 namespace raftd::daemon {
 
+class ErasureJudge;
 class LogReader;
 class TrimFinder;
 struct TopicCut;
@@ -32,7 +35,7 @@ class RetentionRequests {
 public:
     RetentionRequests(Context& context, const Replica& replica, const state::State& state, Clients& clients,
                       PendingRequests& pending, const LogReader& reader, CursorLag& lag, TrimFinder& trims,
-                      const AgeClock& ages)
+                      const AgeClock& ages, const ErasureJudge& judge)
         : context_(context),
           replica_(replica),
           state_(state),
@@ -41,7 +44,8 @@ public:
           reader_(reader),
           lag_(lag),
           trims_(trims),
-          ages_(ages) {}
+          ages_(ages),
+          judge_(judge) {}
 
     /// Trims the records before the requested LSN. If a cursor's hold protects some of those records, trims
     /// up to that cursor and still succeeds; the response names the cursor. Responds with Errc::conflict
@@ -62,7 +66,8 @@ public:
     /// Changes the settings of a topic and of its partitions. Responds with Reason::no_topic if the topic is unknown,
     /// and with Reason::policy_violation if the settings contradict a rule.
     void handle_change_settings(const Requester& from, const pb::Request& request);
-    /// Requests a round of erasure, and responds with any obstacle without waiting for the round.
+    /// Requests a round of erasure, and responds with its state and a ticket without waiting for the round. A request
+    /// with a ticket asks for the state again. Responds with Reason::wrong_cluster to another cluster's ticket.
     void handle_erase(const Requester& from, const pb::Request& request);
     /// Responds with the requested cursor, or with a page of the cursors of the cluster or of a topic if the request
     /// has no name. An unknown name yields an empty list, not an error. A limited client gets only the cursors that it
@@ -97,7 +102,9 @@ private:
     void propose_topic_trim(const Requester& from, TopicId id, const TopicCut& cut);
     Error explain_invalid_trim(TopicId id, Position before) const;
     bool check_caught_up(const Requester& from);
-    Lsn find_erasable_before(Lsn end) const;
+    void follow_erasure(const Requester& from, const pb::ErasureTicket& ticket);
+    void send_erasure(const Requester& to, const pb::ErasureTicket& ticket, pb::Erasure erasure) const;
+    pb::Erasure judge_dead_records(Lsn before) const;
     void describe_erasure(Lsn before, pb::RetentionInfo& info) const;
     void describe_checkpoint(uint64_t id, pb::CheckpointInfo& info) const;
     void add_rule_infos(pb::RetentionInfo& info) const;
@@ -135,6 +142,7 @@ private:
     CursorLag& lag_;
     TrimFinder& trims_;
     const AgeClock& ages_;
+    const ErasureJudge& judge_;
     EntryId last_hold_;  // the last proposed entry that sets a hold
     /// The last proposed entry of each cursor that has a change in flight. All entries are from the same term.
     std::map<CursorId, EntryId> changing_cursors_;

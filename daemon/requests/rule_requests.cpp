@@ -5,8 +5,10 @@
 #include "daemon/requests/retention_requests.h"
 #include "daemon/requests/topic_policy.h"
 #include "daemon/retention/cleaner_report.h"
+#include "daemon/retention/erasure_judge.h"
 #include "daemon/retention/trim_finder.h"
 #include "proto/control.pb.h"
+#include "proto/serialize.h"
 
 namespace raftd::daemon {
 namespace {
@@ -217,46 +219,85 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
 }
 
 void RetentionRequests::handle_erase(const Requester& from, const pb::Request& request) {
+    const pb::EraseRequest& params = request.erase();
+    if (params.has_ticket())
+        return pending_.read(
+            from, [this, ticket = params.ticket()](const Requester& to, Index) { follow_erasure(to, ticket); });
+
     if (!check_not_divergent(from) || !check_caught_up(from)) return;
-    const Lsn before{request.erase().before()};
-    pending_.propose(from, state::command_of(request), [this, before](const Requester& to, const state::ApplyResult&) {
-        pb::Response response = describe_policy({});
-        describe_erasure(state_.cleaning().find_erasure_end(before), *response.mutable_retained());
-        send_response(clients_, to, response);
+    pending_.propose(from, state::command_of(request), [this, params](const Requester& to, const state::ApplyResult&) {
+        pb::ErasureTicket ticket;
+        proto::set_id(*ticket.mutable_cluster_id(), context_.dir.identity.cluster_id);
+        ticket.set_index(raw(state_.cleaning().erasure().erase_requested));
+        ticket.set_before(std::max<uint64_t>(raw(state_.cleaning().find_erasure_end(Lsn{params.before()})), 1));
+        ticket.set_omits_superseded(params.omits_superseded());
+        ticket.set_topic(params.topic());
+        send_erasure(to, ticket, judge_.judge(ticket, ErasureJudge::Detail::dead_records).erasure);
     });
 }
 
-/// Sets `erase_before`, and names what keeps the dead records before that LSN on disk, if anything.
-void RetentionRequests::describe_erasure(Lsn before, pb::RetentionInfo& info) const {
-    info.set_erase_before(raw(before));
-    if (!state_.has_plan()) return info.set_erasable_before(raw(find_erasable_before(before)));
-    if (before <= state_.gapless_boundary().lsn) return;
-    // The gapless points must pass the archive with the last record. If that archive is open, it will end after all
-    // existing entries, and only a hold among the records themselves is certain to be in the way.
-    const auto& marks = state_.archives().marks();
-    const auto after = std::ranges::lower_bound(marks, before, {}, &state::ArchiveMark::lsn_first);
-    const state::Boundary end =
-        after != marks.end() ? after->boundary() : state::Boundary{state_.applied() + 1, before};
-    // A checkpoint takes precedence, because waiting does not remove it.
-    const state::RetentionState& retention = state_.retention();
-    for (const auto& [id, checkpoint] : retention.checkpoints())
-        if (retention.is_checkpoint_in_the_way(id, end))
-            return describe_checkpoint(id, *info.mutable_blocking_checkpoint());
-    const state::TrimLimit held = retention.trim_limit(state_.archives(), end.lsn);
-    if (held.lsn < end.lsn) info.set_blocking_hold(held.cursor);
+/// Responds with the state of the erasure that has `ticket`. The planner serves each request only once, so this repeats
+/// the request if an obstacle has limited the purge and has gone since.
+void RetentionRequests::follow_erasure(const Requester& from, const pb::ErasureTicket& ticket) {
+    if (ticket.has_cluster_id() && proto::get_id(ticket.cluster_id()) != context_.dir.identity.cluster_id)
+        return send_error(
+            clients_, from,
+            error(Errc::conflict, Reason::wrong_cluster, "the ticket is from another cluster", "start a new erasure"));
+
+    const Lsn before{ticket.before()}, before_max = std::max(state_.cleaning().record().dirty_end, Lsn{1});
+    const bool is_requested =
+        ticket.index() != 0 && Index{ticket.index()} <= state_.cleaning().erasure().erase_requested;
+    if (!is_requested || before == Lsn{} || before > before_max)
+        return send_error(clients_, from, error(Errc::bad_input, "the ticket is not from an earlier erasure"));
+
+    const ErasureJudge::Verdict verdict = judge_.judge(ticket, ErasureJudge::Detail::all);
+    pending_.defer_other_queries();  // the judge may have visited all topics
+    if (!verdict.needs_request) return send_erasure(from, ticket, verdict.erasure);
+
+    pb::Command command;
+    command.mutable_request()->mutable_erase()->set_before(ticket.before());
+    pending_.propose(from, command,
+                     [this, ticket, erasure = verdict.erasure](const Requester& to, const state::ApplyResult&) {
+                         send_erasure(to, ticket, erasure);
+                     });
 }
 
-/// Returns the lowest LSN before which the log must be trimmed so that the records before `end` can be erased. Returns
-/// 0 if the log has been trimmed that far. Applies only without a plan.
-Lsn RetentionRequests::find_erasable_before(Lsn end) const {
-    const auto& marks = state_.archives().marks();
-    const auto after = std::ranges::lower_bound(marks, end, {}, &state::ArchiveMark::lsn_first);
-    Lsn archive_end = after != marks.end() ? after->lsn_first : state_.point().lsn_next;
+void RetentionRequests::send_erasure(const Requester& to, const pb::ErasureTicket& ticket, pb::Erasure erasure) const {
+    pb::Response response = describe_policy({});
+    describe_erasure(state_.cleaning().find_erasure_end(Lsn{ticket.before()}), *response.mutable_retained());
+    *erasure.mutable_ticket() = ticket;
+    *response.mutable_retained()->mutable_erasure() = std::move(erasure);
+    send_response(clients_, to, response);
+}
+
+/// Returns the state of the erasure of all records before `before` that have died so far, requested or not.
+pb::Erasure RetentionRequests::judge_dead_records(Lsn before) const {
+    pb::ErasureTicket ticket;
+    ticket.set_index(raw(state_.cleaning().erasure().last_death));
+    ticket.set_before(raw(before));
+    ticket.set_omits_superseded(true);
+    if (ticket.index() != 0) return judge_.judge(ticket, ErasureJudge::Detail::dead_records).erasure;
+
+    pb::Erasure nothing;
+    nothing.set_state(pb::Erasure::DONE);
+    return nothing;
+}
+
+/// Sets `erase_before`, and the fields that name what keeps the dead records before that LSN on disk, if anything.
+void RetentionRequests::describe_erasure(Lsn before, pb::RetentionInfo& info) const {
+    info.set_erase_before(raw(before));
+    const LogObstacles obstacles = find_log_obstacles(state_, before);
+    if (state_.has_plan()) {
+        // A checkpoint takes precedence, because waiting does not remove it.
+        if (obstacles.checkpoints.empty()) return info.set_blocking_hold(obstacles.hold);
+        return describe_checkpoint(obstacles.checkpoints.front(), *info.mutable_blocking_checkpoint());
+    }
+
     // A checkpoint keeps its archives until a trim passes the record that follows the checkpoint.
-    for (const auto& [id, checkpoint] : state_.retention().checkpoints())
-        if (end > marks.front().lsn_first && (after == marks.end() || Index{id} < after->first))
-            archive_end = std::max(archive_end, checkpoint.upto + 2);
-    return archive_end > state_.trim_point() ? archive_end : Lsn{};
+    Lsn end = obstacles.archive_end;
+    for (const uint64_t id : obstacles.checkpoints)
+        end = std::max(end, state_.retention().checkpoints().at(id).upto + 2);
+    info.set_erasable_before(raw(end));
 }
 
 pb::RetentionRequest RetentionRequests::query_with_rules() {

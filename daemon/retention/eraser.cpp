@@ -83,9 +83,14 @@ void Eraser::begin_turn() {
         end_ = replica_.buffer().end();
         end_seen_at_ = context_.now;
     }
-    // An installed snapshot can bring records back. The file `erased` need not change, because it names its round.
-    if (!has_cleaned(erased_.round)) erased_ = {};
-    if (round_ && !has_cleaned(round_->record.purged_round)) round_->is_snapshot_dir_clean = false;
+    // The file `erased` need not change, because it names its round, and a restart detects an unfinished installation.
+    if (may_have_older_files(erased_)) erased_ = {};
+    if (round_ && may_have_older_files({round_->record.purged_at, round_->record.purged_round}))
+        round_->is_snapshot_dir_clean = false;
+    context_.erased_index = erased_.purged_at;
+    context_.erasure_progress = context_.counters.kept_bytes_written;
+    if (files_.current()) context_.erasure_progress += files_.current()->kept.size();
+
     // A round that comes with a loaded or installed state may stand for earlier rounds, whose time has run out.
     begin_round(false);
     if (state_.cleaning().erasure().death_ms != LogTime{})
@@ -124,6 +129,12 @@ void Eraser::advance() {
     if (!round_->is_snapshot_dir_clean) return list_snapshot_dir();
     if (!wal_.has_stale_files()) return finish_round();
     if (is_forced()) force_log();
+}
+
+/// Returns true if another member's snapshot may have brought back the records of `purge`. They are on the disk from
+/// the first fetched file on, even if the installation is canceled later.
+bool Eraser::may_have_older_files(const Erased& purge) const {
+    return !has_cleaned(purge.round) || installer_.may_fetch_older_than(purge.purged_at, purge.round);
 }
 
 /// Returns true while files arrive from other members. Such files may be needed before they are staged, and a

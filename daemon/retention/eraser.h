@@ -34,7 +34,7 @@ public:
     void on_applied(const EntryHeader& header, const state::ApplyResult& effects) override;
     void add_alarms(std::vector<std::string>& alarms) const override;
 
-    /// Returns the entry of the last purge that this member has completed, or 0. Falls to 0 if the member installs a
+    /// Returns the entry of the last purge that this member has completed, or 0. Falls to 0 if the member fetches a
     /// snapshot that has not finished the round of that purge.
     Index erased_index() const { return has_cleaned(erased_.round) ? erased_.purged_at : Index{}; }
     bool check_invariants() const override;
@@ -63,6 +63,7 @@ private:
     void begin_round(bool can_wait);
     void advance();
     bool has_cleaned(uint64_t round) const { return files_.cleaning().finished >= round; }
+    bool may_have_older_files(const Erased& purge) const;
     bool is_fetching() const;
     void list_snapshot_dir();
     void on_list_done(const Result<SnapshotFiles::Strays>& strays);

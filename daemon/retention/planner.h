@@ -51,6 +51,8 @@ public:
     Instant deadline() const override;
     /// Adds `retention_held` for a hold or a checkpoint that keeps dead records on disk, and `cleaning_diverged`.
     void add_alarms(std::vector<std::string>& alarms) const override;
+    /// Returns true if the member `id` has finished a round with other files than this member.
+    bool has_diverged(NodeId id) const { return comparison_.diverged().contains(id); }
 
 private:
     /// What this member has found out in one term of leadership.

@@ -659,6 +659,12 @@ std::optional<SnapshotInstaller::Progress> SnapshotInstaller::progress() const {
     return progress;
 }
 
+bool SnapshotInstaller::may_fetch_older_than(Index index, uint64_t round) const {
+    if (context_.dir.was_installing) return true;  // the files are from before the restart
+    if (!progress() || stage_ < Stage::listing) return false;
+    return manifest_->at.index < index || manifest_->cleaning.finished < round;
+}
+
 bool SnapshotInstaller::check_invariants() const {
     CHECK_IMPLIES(stage_ >= Stage::comparing, manifest_ != nullptr);
     CHECK_IMPLIES(rescue_.has_value(), stage_ != Stage::idle && stage_ != Stage::resetting);

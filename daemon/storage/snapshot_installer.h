@@ -67,6 +67,9 @@ public:
     };
     /// Returns the progress of the current installation, or std::nullopt if none is in progress.
     std::optional<Progress> progress() const;
+    /// Returns true if this member may have fetched files of a snapshot that precedes the entry `index` or has not
+    /// finished the `round` of cleaning.
+    bool may_fetch_older_than(Index index, uint64_t round) const;
     bool check_invariants() const override;
 
 private:

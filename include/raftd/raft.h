@@ -29,6 +29,7 @@ struct Status {
         Instant last_contact;  // time of the last response in the current term
         bool regressed;        // reported a shorter log than it acknowledged in this term: data was lost (H2)
         bool caught_up;        // responsive and close enough to the end of the log to become a voter
+        uint64_t round = 0;    // the latest of the leader's rounds to which the follower has responded in this term
     };
     Role role;
     Term term;
@@ -40,6 +41,7 @@ struct Status {
     ConfigEntry membership;
     std::vector<Follower> followers;  // empty unless this member is the leader
     NodeId transfer_to{};             // target of the leadership transfer in progress, or 0
+    uint64_t round = 0;               // a leader starts a new round with each heartbeat; 0 on other members
 };
 
 /// The Raft state machine of one member. Pass events to step(), call collect_output() after each batch of

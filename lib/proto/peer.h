@@ -22,7 +22,12 @@ struct Trailer {
     uint64_t state_digest = 0;      // digest of the replicated state at archive_end; 0 if unknown
     uint64_t finished_round = 0;    // the last round of cleaning that the sender has finished
     uint64_t kept_digest = 0;       // digest of its kept files at the end of that round
+    // Version 0.4.0 does not send the following fields, which then read as 0.
+    uint64_t erased_index = 0;      // the entry of the last purge that the sender has completed; can fall to 0
+    uint64_t erasure_progress = 0;  // changes while the sender rewrites or drops its files for a purge
 };
+/// The size of the trailer of version 0.4.0. A trailer is always the last field of its message.
+inline constexpr uint32_t kShortTrailerBytes = 80;
 inline constexpr uint32_t kTrailerDiskFull = 1;     // free space is below disk_free_min
 inline constexpr uint32_t kTrailerDiskStalled = 2;  // the unsynced writes have made no progress for disk_stall_max
 inline constexpr uint32_t kTrailerCorrupt = 4;
@@ -139,8 +144,8 @@ struct FileChunk {
 };
 
 static_assert(sizeof(InstallSnapshot) == 32 && sizeof(FileRequest) == 128 && sizeof(FileChunk) == 56);
-static_assert(sizeof(Trailer) == 80 && sizeof(AppendEntries) == 56);
-static_assert(sizeof(AppendAck) == 112 && sizeof(AppendReject) == 128 && sizeof(RequestVote) == 32);
-static_assert(sizeof(VoteResponse) == 104);
+static_assert(sizeof(Trailer) == 96 && sizeof(AppendEntries) == 56);
+static_assert(sizeof(AppendAck) == 128 && sizeof(AppendReject) == 144 && sizeof(RequestVote) == 32);
+static_assert(sizeof(VoteResponse) == 120);
 
 }  // namespace raftd::proto

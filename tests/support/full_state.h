@@ -236,6 +236,13 @@ private:
         emit_(log_.take_snapshot());
         emit_(log_.advance(log_.end.index + 1));
         for (uint64_t round = 0; round < 4; ++round) emit_(log_.clean(round));
+
+        // These topics become obstacles to an erasure.
+        pb::Request pause;
+        pause.mutable_change_rule()->set_op(pb::RuleChange::PAUSE);
+        emit_(log_.add_request(pause));
+        for (size_t i = topics_.size() - 20; i < topics_.size(); ++i)
+            emit_(log_.topic_records(topics_[i], 1)), ++topics_[i].next_position;
     }
     void propose_chunks() {
         for (uint64_t i = 0; i < 32; ++i) emit_(log_.put_checkpoint(30'000, 1u << 30, i << 20, 1u << 20));

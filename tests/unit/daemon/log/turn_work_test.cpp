@@ -1,5 +1,6 @@
 // Tests that no kind of entry makes a turn long, even with every table at its limit. A long turn delays heartbeats on
 // all members at once, and again at every restart. The tests count work; `scripts/bench state` measures the time.
+#include "daemon/retention/erasure_obstacles.h"
 #include "tests/support/full_state.h"
 
 namespace raftd::daemon {
@@ -28,6 +29,21 @@ void expect_full(const state::State& state) {
     EXPECT_GT(state.archives().marks().size(), limits.archive.marks_max - 10);
 }
 
+/// A query about an erasure visits the topics once, and only one runs in a turn. Returns the number of its topics.
+int expect_bounded_erasure_query(FullState& full) {
+    const state::State& state = full.state();
+    EXPECT_LE(state.topics().visit({}, [](const state::NamedTopic&) {}), 2 * full.context().options.turn_work_max);
+
+    pb::ErasureTicket ticket;
+    ticket.set_before(raw(state.point().lsn_next));
+    pb::Erasure erasure;
+    add_topic_obstacles(state, ticket, {}, {}, erasure);
+    const int topics = erasure.obstacles_size();
+    add_log_obstacles(state, Lsn{ticket.before()}, erasure);
+    EXPECT_LE(erasure.ByteSizeLong(), 16u << 10);
+    return topics;
+}
+
 TEST(TurnWork, IsBoundedWithEveryTableAtItsLimit) {
     // These limits do not depend on ApplyResult::work, so they detect an expensive step that is not counted.
     const std::map<std::string, uint64_t> entries_max{
@@ -41,6 +57,7 @@ TEST(TurnWork, IsBoundedWithEveryTableAtItsLimit) {
     // No step of encoding a snapshot may exceed about 30 ms.
     for (state::StateEncoding encoding; !encoding.is_complete();)
         ASSERT_LE(full.state().encode_step(encoding), 300'000u);
+    expect_bounded_erasure_query(full);
     WorkCounter counter(full.context());
     for (const FullState::Workload& workload : FullState::workloads()) {
         (full.*workload.propose)();
@@ -60,6 +77,7 @@ TEST(TurnWork, IsBoundedWithEveryTableAtItsLimit) {
         EXPECT_LE(full.state().memory_bytes(), state::State::memory_bytes_max(full.state().limits())) << workload.name;
         if (workload.name == std::string("plans")) {
             EXPECT_GE(full.state().cleaning().plan()->rows.size(), full.state().topics().size());
+            EXPECT_EQ(expect_bounded_erasure_query(full), kTopicObstaclesMax);
         }
         if (workload.name != std::string("batches")) continue;
         EXPECT_GE((full.state().applied() - first) / turns, io::kTurnEventsMax)
