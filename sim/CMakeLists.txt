@@ -60,6 +60,7 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         gateways/workload.cpp
         history/explain.cpp
         history/history.cpp
+        monitors/erasure_waiter.cpp
         monitors/file_checker.cpp
         monitors/progress_checker.cpp
         revision.cpp

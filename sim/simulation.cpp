@@ -14,6 +14,7 @@
 #include "sim/actors/source_cluster.h"
 #include "sim/containers.h"
 #include "sim/gateways/workload.h"
+#include "sim/monitors/erasure_waiter.h"
 #include "sim/monitors/file_checker.h"
 #include "sim/monitors/progress_checker.h"
 #include "sim/world/files.h"
@@ -74,7 +75,7 @@ private:
     void check_cleaning(const std::set<uint32_t>& all);
     void remove_obstacles();
     void trim_topics();
-    void request_erasure();
+    void request_erasure(const std::set<uint32_t>& all);
     void check_limits(const std::set<uint32_t>& all);
     void check_erasure(const std::set<uint32_t>& all);
     void check_compaction(const std::set<uint32_t>& all);
@@ -107,6 +108,7 @@ private:
     std::optional<TopicOperator> topic_operator_;
     std::optional<RuleOperator> rule_operator_;
     std::optional<FileChecker> file_checker_;
+    std::optional<ErasureWaiter> erasure_waiter_;
     std::optional<PatternReader> pattern_reader_;
     std::optional<CursorWorkers> cursor_workers_;
     std::optional<GreedyClient> greedy_client_;
@@ -173,6 +175,7 @@ void Simulation::set_up_retention() {
     cluster_->add_retention_checker();
     if (source_) source_->replay(*cluster_->checker().retention);
     file_checker_.emplace(context_, *cluster_, *oracle_);
+    erasure_waiter_.emplace(context_, *cluster_, *file_checker_, 193);
     if (!knobs_.has_mixed_clean_delays) return;
     for (uint32_t i : cluster_->machines()) cluster_->set_clean_delay(i, knobs_.random_clean_delay(kernel_.random));
 }
@@ -182,6 +185,7 @@ void Simulation::set_up_rules() {
     coverage_.hit(CoveragePoint::kept_restored, initial.has_plan() && !initial.cleaning().plan()->rows.empty());
     log_operator_->fixed_policy = knobs_.fixed_policy;
     rule_operator_.emplace(context_, *cluster_, 194, knobs_.load.topics, knobs_.load.has_keys);
+    rule_operator_->on_erasure = std::bind_front(&ErasureWaiter::start, &*erasure_waiter_);
     pattern_reader_.emplace(context_, *cluster_, *oracle_, 179, knobs_.load.expects_corruption);
     if (knobs_.crashes_at_as_of)
         file_checker_->on_as_of_raised = std::bind_front(&FaultInjector::on_as_of_raised, faults_.get());
@@ -475,10 +479,12 @@ void Simulation::wait_for_each(const std::set<uint32_t>& members,
 /// Requires that a healthy and idle cluster enforces its limits, frees its disks and comes to rest.
 void Simulation::check_cleaning(const std::set<uint32_t>& all) {
     for (uint32_t i : all) cluster_->set_clean_delay(i, kFinalCleanDelay);
+    if (kernel_.random.chance(0.3)) request_erasure(all);
     remove_obstacles();
     check_limits(all);
     check_erasure(all);
     if (knobs_.load.has_keys) check_compaction(all);
+    erasure_waiter_->stop();
     check_rest(all);
     check_full_reads(all);
 }
@@ -511,10 +517,10 @@ void Simulation::trim_topics() {
     }
 }
 
-void Simulation::request_erasure() {
-    pb::Request request;
-    request.mutable_erase();
-    call(request, "cannot request an erasure");
+/// Requires that an erasure becomes done, or names its true obstacles.
+void Simulation::request_erasure(const std::set<uint32_t>& all) {
+    erasure_waiter_->start({});
+    wait_for_each(all, [&](uint32_t) { return erasure_waiter_->find_problem(all); });
 }
 
 /// Requires that old records expire, and that topics shrink to their size limits.
@@ -535,7 +541,7 @@ void Simulation::check_limits(const std::set<uint32_t>& all) {
 void Simulation::check_erasure(const std::set<uint32_t>& all) {
     if (kernel_.random.chance(0.7)) trim_topics();
     const Index at{cluster_->checker().committed()};
-    if (knobs_.time || kernel_.random.chance(0.5)) request_erasure();
+    if (knobs_.time || kernel_.random.chance(0.5)) request_erasure(all);
     wait_for_each(all, [&](uint32_t i) { return file_checker_->find_erasable(i, at); });
     coverage_.hit(CoveragePoint::erasure_checked, cluster_->checker().retention->is_erasable(Lsn{1}, at));
 }
@@ -550,7 +556,7 @@ void Simulation::check_compaction(const std::set<uint32_t>& all) {
             (expires && model.is_expiring(lsn, RuleOperator::kShortWaitMaxMs)))
             due.insert(lsn);
     if (due.empty()) return;
-    request_erasure();
+    request_erasure(all);
     const auto is_due = [&](Lsn lsn) { return due.contains(lsn); };
     wait_for_each(all, [&](uint32_t i) { return file_checker_->find_record(i, is_due); });
     oracle_->removed = std::move(due);
@@ -661,6 +667,7 @@ void Simulation::run() {
     log_operator_->stop();
     topic_operator_.reset();
     rule_operator_.reset();
+    if (erasure_waiter_) erasure_waiter_->stop();
     cursor_workers_.reset();
     greedy_client_.reset();
     for (auto& client : clients_) client->set_appending(false);

@@ -28,6 +28,10 @@ void RuleOperator::start_operation(Schedule::Event& event) {
         event.description = "resume";
         request_.mutable_change_rule()->set_op(pb::RuleChange::RESUME);
     }
+    if (request_.has_erase() && on_erasure) {
+        sent_at_.reset();
+        return on_erasure(request_.erase());
+    }
     sent_at_ = cluster_.checker().commit_mark();
     client_.restart(cluster_.committed_addresses());
     client_.send(request_);
@@ -91,7 +95,10 @@ std::string RuleOperator::trim_topic(Random& random) {
 std::string RuleOperator::request_erasure(Random& random) {
     const uint64_t before = random.chance(0.5) ? 0 : random.between(1, raw(cluster_.checker().committed_lsn_end()));
     request_.mutable_erase()->set_before(before);
-    return fmt::format("erase {}", before);
+    request_.mutable_erase()->set_omits_superseded(random.chance(0.2));
+    const TopicId topic = cluster_.checker().topics->find(random_topic_name(random, name_count_));
+    if (random.chance(0.2)) request_.mutable_erase()->set_topic(raw(topic));
+    return "erase " + request_.erase().ShortDebugString();
 }
 
 void RuleOperator::check_response(const pb::Response& response) const {

@@ -24,6 +24,9 @@ public:
           name_count_(name_count),
           compacts_(compacts) {}
 
+    /// If set, takes over the requests for erasure.
+    std::function<void(const pb::EraseRequest&)> on_erasure;
+
     /// Checks the response to the previous request, or abandons that request. Then sends a request chosen by the
     /// event's seed and describes it in `event.description`.
     void start_operation(Schedule::Event& event);

@@ -183,6 +183,7 @@ constexpr PointInfo kPoints[] = {
     {"all_copies_rotted", kKept},
     {"erasure_round", kRules},
     {"erasure_checked", kKept},
+    {"erasure_done", kKept},
     {"first_phase_read", kRules},
     {"log_gap_skipped", kRules},
     {"log_gap_reported", kKept},

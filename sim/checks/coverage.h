@@ -183,6 +183,7 @@ enum class CoveragePoint : uint8_t {
     all_copies_rotted,     // a kept file was corrupted on every member
     erasure_round,         // a leader started a purge
     erasure_checked,       // the disks were searched for erased records at the end of a run
+    erasure_done,          // a leader reported an erasure as done
     first_phase_read,      // a read of the log returned a record before the gapless LSN
     log_gap_skipped,       // a read of the log passed a gap
     log_gap_reported,      // a read of the log failed at a gap

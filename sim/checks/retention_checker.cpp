@@ -61,6 +61,11 @@ void RetentionChecker::on_committed(uint64_t chain) {
     check_state("the replayed state", replayed_);
     upkeep_count_ += request.has_keep() || request.has_take_snapshot();
     if (request.keep().has_advance()) check_advance(checkpoint);
+    if (request.has_erase()) {
+        std::set<TopicId>& compacted = compacted_at_erasure_[committed()];
+        for (const TopicId id : existing_)
+            if (demands_of(id).is_compacted()) compacted.insert(id);
+    }
     if (request.keep().clean().is_purge()) {
         purges_[committed()] = replayed_.cleaning().erasure().purged_upto.lsn;
         coverage_.hit(CoveragePoint::erasure_round);
@@ -404,6 +409,18 @@ bool RetentionChecker::may_be_missing(Lsn lsn, Index at) const {
 bool RetentionChecker::may_vanish(Lsn lsn, Index seen) const {
     if (!is_dead(lsn, committed()) || lsn >= tracked_.at(topics_.locate(lsn).topic).compacted_end) return false;
     return !records_[raw(lsn)].was_trimmed || !is_dead(lsn, seen);
+}
+
+bool RetentionChecker::is_covered(Lsn lsn, const pb::EraseRequest& request, Index at) const {
+    const Lsn before{request.before() != 0 ? request.before() : UINT64_MAX};
+    if (lsn >= before || raw(lsn) >= records_.size()) return false;
+    if (is_dead(lsn, at)) return true;
+
+    const TopicId topic = topics_.locate(lsn).topic;
+    const bool is_selected = !request.omits_superseded() && (request.topic() == 0 || TopicId{request.topic()} == topic);
+    if (!is_selected || !compacted_at_erasure_.at(at).contains(topic)) return false;
+    const Lsn next = compaction_.at(lsn).next;
+    return next != Lsn{} && next < before && compaction_.at(next).index < at;
 }
 
 std::string RetentionChecker::describe(Lsn lsn) const {

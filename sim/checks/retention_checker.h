@@ -70,6 +70,10 @@ public:
     /// Returns true if a reader that reflects the entry `seen` may pass the record without an error, because the record
     /// is dead and a plan may have compacted its topic past it. A member cannot always tell it from a superseded one.
     bool may_vanish(Lsn lsn, Index seen) const;
+    /// Returns the current policy of the topic `id`.
+    Demands demands_of(TopicId id) const;
+    /// Returns true if the erasure that the entry `at` has started for `request` must remove the record.
+    bool is_covered(Lsn lsn, const pb::EraseRequest& request, Index at) const;
     /// Describes the record and its fate for a failure message.
     std::string describe(Lsn lsn) const;
 
@@ -112,7 +116,6 @@ private:
     };
 
     const pb::RuleChange* rule_of(const std::string& name) const;
-    Demands demands_of(TopicId id) const;
     bool has_limits() const;
     Lsn lsn_of(TopicId id, Position position) const { return topics_.at(id).lsns.at(position - Position{1}); }
     Lsn find_required(TopicId id, Position from, Position end, Index at) const;
@@ -146,6 +149,7 @@ private:
     bool is_paused_ = false;
     std::map<Index, Points> points_;  // by the entry that changed them
     std::map<Index, Lsn> purges_;
+    std::map<Index, std::set<TopicId>> compacted_at_erasure_;  // by the entry of each request
     uint64_t confirmed_ = 0, upkeep_count_ = 0;
     std::set<NodeId> planned_members_;  // the members as of the last plan
 };

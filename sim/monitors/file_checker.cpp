@@ -260,15 +260,17 @@ std::string FileChecker::find_erasable(uint32_t member, Index at) const {
     return find_record(member, [&](Lsn lsn) { return model_.is_erasable(lsn, at); });
 }
 
-std::string FileChecker::find_record(uint32_t member, const std::function<bool(Lsn)>& is_due) const {
+std::string FileChecker::find_record(uint32_t member, const std::function<bool(Lsn)>& is_due,
+                                     Unreadable unreadable) const {
     const SimStorage& storage = cluster_.storage(member);
     for (const std::string& path : storage.paths()) {
         const std::vector<std::byte> bytes = storage.visible_bytes(path);
         std::vector<Lsn> lsns = oracle_.find_records(bytes);
         if (path.ends_with(".zst")) {
             const Result<std::string> content = decompress(bytes);
-            if (!content) return fmt::format("has the unreadable file {}: {}", path, content.error().message);
-            std::ranges::copy(oracle_.find_records(as_bytes(*content)), std::back_inserter(lsns));
+            if (!content && unreadable == Unreadable::report)
+                return fmt::format("has the unreadable file {}: {}", path, content.error().message);
+            if (content) std::ranges::copy(oracle_.find_records(as_bytes(*content)), std::back_inserter(lsns));
         }
         for (const Lsn lsn : lsns)
             if (is_due(lsn)) return fmt::format("has not erased {} from {}", model_.describe(lsn), path);

@@ -31,8 +31,11 @@ public:
     /// Describes a record on the member's disk that is erasable as of the entry `at`, or returns an empty string if
     /// no such record exists. Searches all files, and the decompressed content of archives and kept files.
     std::string find_erasable(uint32_t member, Index at) const;
+    /// What to do about a file that cannot be decompressed, such as one that is being written.
+    enum class Unreadable : uint8_t { report, skip };
     /// Like find_erasable(), but for the records that satisfy `is_due`.
-    std::string find_record(uint32_t member, const std::function<bool(Lsn)>& is_due) const;
+    std::string find_record(uint32_t member, const std::function<bool(Lsn)>& is_due,
+                            Unreadable unreadable = Unreadable::report) const;
     /// Describes what the running member has yet to do for the committed plan or trim point, or returns an empty
     /// string.
     std::string find_unfinished(uint32_t member) const;
