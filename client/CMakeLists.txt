@@ -6,6 +6,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         client.cpp
         consumer.cpp
         decode.cpp
+        erasure.cpp
         lookups.cpp
         member_list.cpp
         partitions.cpp

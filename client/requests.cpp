@@ -343,13 +343,6 @@ Result<TrimResult> Client::trim(Location before, const Scope& topic) {
                       Lsn{state->erase_before()}};
 }
 
-Result<void> Client::erase() {
-    pb::Request request;
-    request.mutable_erase();
-    TRY_VOID(impl_->call_retention(request));
-    return {};
-}
-
 Result<RetentionInfo> Client::retention() {
     pb::Request request;
     request.mutable_retention()->set_with_rules(true);

@@ -31,7 +31,7 @@ def erase(log, customer):
     except raftd.Refused as refusal:
         if refusal.code != "no_topic":  # An earlier attempt may have deleted the topic.
             raise
-    log.erase()
+    log.erase(wait=True, superseded=False)
 
 
 match sys.argv[1:]:

@@ -16,6 +16,7 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         http/auth.cpp
         http/checkpoint_handler.cpp
         http/control_handler.cpp
+        http/erase_handler.cpp
         http/headers.cpp
         http/middleware.cpp
         http/producer_handler.cpp

@@ -5,6 +5,7 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
         backup.cpp
         cluster.cpp
         diagnosis.cpp
+        erasure.cpp
         errors.cpp
         events.cpp
         gateways.cpp

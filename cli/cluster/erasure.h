@@ -1,9 +1,10 @@
-// Requests erasure and reports its progress. The leader names its last purge and the records that it covers, and each
-// member reports the last purge that it has completed (docs/reference/guarantees.md).
+// Requests erasure and presents the leader's answer about it (docs/reference/guarantees.md). Nothing here decides
+// whether an erasure is done; see daemon/retention/erasure_judge.h.
 #pragma once
 
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "cli/cluster/connect.h"
 
@@ -18,12 +19,12 @@ struct ErasureReport {
     std::string text;  // empty if no record has ever been due for erasure
     Json json;
 };
-/// Asks the leader and all members how far erasure has progressed. Fails if the leader does not respond.
-Result<ErasureReport> query_erasure(const Context& context, ClusterConnection& connection);
+/// Asks the leader how far the erasure of all dead records has progressed.
+Result<ErasureReport> query_erasure(ClusterConnection& connection);
 
-/// Returns a `conflict` error that names the hold or the checkpoint that keeps dead records on disk according to
-/// `info`, with the command that removes it. Returns std::nullopt if `info` names neither.
-std::optional<Error> find_erasure_obstacle(const pb::RetentionInfo& info);
+/// Returns a `conflict` error for each hold, checkpoint and upload that keeps dead records on disk according to `info`,
+/// with the command that removes it.
+std::vector<Error> find_erasure_obstacles(const pb::RetentionInfo& info);
 
 /// Says when the deleted records before the LSN `before` leave the disks without a request, or what keeps them there.
 std::string describe_erasure_outlook(ClusterConnection& connection, Lsn before);
@@ -32,18 +33,22 @@ std::string describe_erasure_outlook(ClusterConnection& connection, Lsn before);
 /// if there are none.
 Result<Lsn> find_unerased_end(ClusterConnection& connection);
 
+/// The records that a command erases.
+struct ErasureScope {
+    Lsn before{};  // 0 for no limit
+    bool omits_superseded = false;
+    TopicId topic = kNoTopic;  // if set, only this topic's superseded records are covered
+};
 /// The result of erase_and_wait().
-struct Erasure {
+struct ErasureOutcome {
+    Json obstacles = Json::array();
+    std::optional<Error> failure{};  // set unless the erasure is done
     /// Set only in a cluster that erases whole archives: some records stay until the log is trimmed before this LSN.
     std::optional<Lsn> erasable_before{};
 };
-/// Makes the members erase the dead and superseded records before the LSN `before`, or all of them if `before` is 0,
-/// and waits until every member has done so.
-///
-/// Fails with find_erasure_obstacle() at once for a checkpoint, and after `context.timeout` for a hold. Fails with
-/// `unavailable` and names the remaining members if there is no progress for that long. Erasure then continues by
-/// itself.
-Result<Erasure> erase_and_wait(const Context& context, ClusterConnection& connection, Lsn before);
+/// Makes the members erase the records in `scope`, and waits as client::await_erasure() does. Fails only if a request
+/// fails.
+Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection& connection, const ErasureScope& scope);
 
 /// Fails if the credential is limited to patterns. Such a credential may trim or delete its topics, but cannot erase.
 Result<void> check_may_erase(Client& client);

@@ -242,9 +242,16 @@ std::string find_kept_space_hint(const LocatedCluster& cluster) {
     const auto response = ask_leader_briefly(cluster, request);
     if (!response) return {};
     const std::string advice = advise_on_topics(cluster, client::decode_retention(response->retained()));
-    const std::optional<Error> obstacle = find_erasure_obstacle(response->retained());
-    if (!obstacle) return advice;
-    return fmt::format("{}: {}{}{}", obstacle->message, obstacle->hint, advice.empty() ? "" : "; ", advice);
+    const std::vector<Error> obstacles = find_erasure_obstacles(response->retained());
+    if (obstacles.empty()) return advice;
+    return fmt::format("{}: {}{}{}", obstacles[0].message, obstacles[0].hint, advice.empty() ? "" : "; ", advice);
+}
+
+std::vector<Error> query_erasure_obstacles(const LocatedCluster& cluster) {
+    pb::Request request;
+    request.mutable_retention()->set_before(UINT64_MAX);
+    const auto response = ask_leader_briefly(cluster, request);
+    return response ? find_erasure_obstacles(response->retained()) : std::vector<Error>();
 }
 
 Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::string& text) {

@@ -56,6 +56,8 @@ std::string describe_paused_rules(Client& client);
 /// Returns a hint for a full disk that names the largest topic or rules, and any hold or checkpoint that keeps deleted
 /// records. Returns an empty string if there is nothing to name, or if the leader does not respond within a second.
 std::string find_kept_space_hint(const LocatedCluster& cluster);
+/// Returns the result of find_erasure_obstacles() for all dead records, or nothing if no leader responds at once.
+std::vector<Error> query_erasure_obstacles(const LocatedCluster& cluster);
 
 /// Parses the value of `flag`. Returns std::nullopt if `text` is empty, and 0 for `off`. Errors: bad_input.
 Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::string& text);

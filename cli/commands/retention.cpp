@@ -168,7 +168,7 @@ Result<TrimEffect> predict_retention_change(Client& client, const client::Retent
 Result<Report> retention_show(const Context& context) {
     TRY(connection, connect(context));
     TRY(retention, connection.client.retention());
-    TRY(erasure, query_erasure(context, connection));
+    TRY(erasure, query_erasure(connection));
 
     return Report(retention_to_json(retention, Json::object().add("erasure", erasure.json)))
         .data(format_retention(context, retention, erasure.text))

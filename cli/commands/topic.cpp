@@ -325,10 +325,12 @@ Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const s
     return remaining;
 }
 
-/// Returns the topics `names`, with their partitions if `all_partitions` is set. Otherwise warns of partitions that
-/// would remain.
+/// Returns the topics `names`, with their partitions if `--all-partitions` is set. Otherwise warns of partitions that
+/// would remain, unless check_no_partition_remains() is going to refuse them.
 Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Client& client,
-                                                     const std::vector<std::string>& names, bool all_partitions) {
+                                                     const std::vector<std::string>& names,
+                                                     const TopicOptions& options) {
+    const bool all_partitions = options.all_partitions;
     std::vector<std::string> selected;
     for (const std::string& name : names) {
         TRY(partitions,
@@ -336,7 +338,7 @@ Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Cli
         for (const TopicInfo& partition : partitions) {
             if (all_partitions || partition.name == name) {
                 selected.push_back(partition.name);
-            } else if (std::ranges::count(names, partition.name) == 0) {
+            } else if (!options.erase && std::ranges::count(names, partition.name) == 0) {
                 print_warning(context, fmt::format("{} has {} partitions, and {} is not deleted; add "
                                                    "--all-partitions to delete them all",
                                                    name, partitions.size(), partition.name));
@@ -352,6 +354,34 @@ Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Cli
         topics.push_back(topic);
     }
     return topics;
+}
+
+/// Returns the existing topics among `names` and their partitions, regardless of gaps between the partitions.
+Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names) {
+    std::vector<std::string> found;
+    for (const std::string& name : names) {
+        const auto topic = client.topic(name);
+        if (!topic && topic.error().reason != Reason::no_topic) return topic.error();
+        if (topic) found.push_back(name);
+
+        TRY(others, client.topics(name + ":"));
+        for (const TopicInfo& other : others)
+            if (partition_of(other.name).first == name) found.push_back(other.name);
+    }
+    return found;
+}
+
+/// Fails if the deletion of `selected` would leave a partition of one of `names`, whose records would seem erased.
+Result<void> check_no_partition_remains(Client& client, const std::vector<std::string>& names,
+                                        const std::vector<TopicInfo>& selected) {
+    TRY(remaining, find_with_partitions(client, names));
+    std::erase_if(remaining,
+                  [&](const auto& name) { return std::ranges::count(selected, name, &TopicInfo::name) != 0; });
+    if (remaining.empty()) return {};
+    return error(
+        Errc::conflict,
+        fmt::format("cannot erase a topic without its partitions {}; nothing was done", format_short_list(remaining)),
+        "add --all-partitions, or name these partitions too");
 }
 
 /// Deletes the `confirmed` topics, unless one of them has been deleted or replaced since, for example during a prompt.
@@ -384,23 +414,40 @@ Lsn find_end_lsn(const std::vector<TopicInfo>& topics) {
     return end;
 }
 
-/// Erases the records of `topics`, which are the result of client::delete_topics().
-Result<void> erase_deleted(const Context& context, ClusterConnection& connection,
-                           const std::vector<TopicInfo>& topics) {
-    const Lsn before = std::max(find_end_lsn(topics), Lsn{1});
-    const Result<Erasure> erasure = erase_and_wait(context, connection, before);
-    // A deletion gives the cluster a plan, so Erasure::erasable_before is never set.
-    if (erasure) return {};
-    Error failure = erasure.error();
-    if (failure.code == Errc::conflict) failure.hint += "; then run raftctl trim --erase";
-    return failure;
+/// Erases the records of `topics`, which are the result of client::delete_topics() for the arguments `names`. A topic
+/// that exists afterwards makes the erasure a failure, because the user wants to be rid of the records with its name.
+Result<ErasureOutcome> erase_deleted(const Context& context, ClusterConnection& connection,
+                                     const std::vector<std::string>& names, const std::vector<TopicInfo>& topics) {
+    const ErasureScope scope{.before = std::max(find_end_lsn(topics), Lsn{1}), .omits_superseded = true};
+    TRY(outcome, erase_and_wait(context, connection, scope));
+    if (outcome.failure) {
+        if (outcome.failure->code == Errc::conflict) outcome.failure->hint += "; then run raftctl trim --erase";
+        return outcome;
+    }
+
+    TRY(existing, find_with_partitions(connection.client, names));
+    if (existing.empty()) return outcome;
+    outcome.failure = error(
+        Errc::conflict, Reason::topic_exists,
+        fmt::format("a client has created {} again; only the earlier records are erased", format_short_list(existing)),
+        "stop the writers, and repeat the command");
+    return outcome;
+}
+
+/// Returns a report with the JSON for the deleted `topics`. `erasure` is set with --erase.
+Report report_deletion(const std::vector<TopicInfo>& topics, const std::optional<ErasureOutcome>& erasure) {
+    return Report::list("topics", topics, [&](const TopicInfo& topic) {
+        Json json = topic_identity_json(topic).add("deleted", true).add("erased", erasure && !erasure->failure);
+        return erasure ? json.add("obstacles", erasure->obstacles) : json;
+    });
 }
 
 Result<Report> topic_delete(const Context& context, const TopicOptions& options) {
     TRY(given, check_topic_arguments(options));
     TRY(connection, connect(context));
     if (options.erase) TRY_VOID(check_may_erase(connection.client));
-    TRY(selected, select_deleted_topics(context, connection.client, given, options.all_partitions));
+    TRY(selected, select_deleted_topics(context, connection.client, given, options));
+    if (options.erase) TRY_VOID(check_no_partition_remains(connection.client, given, selected));
 
     auto effect = preview_topic_deletion(connection.client, selected);
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
@@ -409,14 +456,14 @@ Result<Report> topic_delete(const Context& context, const TopicOptions& options)
     TRY(topics, delete_confirmed(connection.client, selected));
     warn_of_replacements(context, connection.client, given);
     const std::string deleted = "deleted " + format_topic_subject(topics);
-    Report report = Report::list("topics", topics, [&](const TopicInfo& topic) {
-        return topic_identity_json(topic).add("deleted", true).add("erased", options.erase);
-    });
     if (!options.erase)
-        return report.summary(deleted + "; " + describe_erasure_outlook(connection, find_end_lsn(topics)) + "\n");
+        return report_deletion(topics, std::nullopt)
+            .summary(deleted + "; " + describe_erasure_outlook(connection, find_end_lsn(topics)) + "\n");
 
-    const Result<void> erased = erase_deleted(context, connection, topics);
-    if (!erased) return explain_failure(erased.error(), deleted + ", but ");
+    const Result<ErasureOutcome> erasure = erase_deleted(context, connection, given, topics);
+    if (!erasure) return explain_failure(erasure.error(), deleted + ", but ");
+    Report report = report_deletion(topics, *erasure);
+    if (erasure->failure) return report.fail(explain_failure(*erasure->failure, deleted + ", but "), Formats::all);
     return report.summary(deleted + "; all members have erased the records\n");
 }
 
@@ -456,7 +503,7 @@ void add_topic(Command& raftctl) {
     remove.add_flag("--all-partitions", options.all_partitions, "delete all partitions instead of only partition 0");
     remove.add_flag("--erase", options.erase,
                     "erase the records from the members' disks now instead of within a day, and wait for it; exits "
-                    "with code 7 if a hold or a checkpoint keeps them");
+                    "with code 7 if something keeps them, or if a partition would remain");
     remove.add_confirm_flags(options.confirm);
 }
 

@@ -39,8 +39,8 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     return effect;
 }
 
-/// Notes what an erasure can leave in the compacted topic `only_topic`, or in any topic if that is empty.
-void note_compaction_leftovers(Report& report, Client& client, const std::string& only_topic) {
+/// Notes the tombstones that an erasure can leave in the topic `only_topic`, or in any topic if that is empty.
+void note_tombstones(Report& report, Client& client, const std::string& only_topic) {
     constexpr const char* kTombstones = "compacted topics may still have tombstones, which contain their keys";
     const auto topics = client.topics(only_topic);
     if (!topics) {
@@ -48,20 +48,13 @@ void note_compaction_leftovers(Report& report, Client& client, const std::string
         return;
     }
 
-    std::vector<std::string> names, lags;
+    std::vector<std::string> names;
     for (const TopicInfo& topic : *topics) {
         const bool is_selected = only_topic.empty() || topic.name == only_topic;
         const bool has_records = topic.end_lsn != Lsn{};
-        if (!is_selected || !has_records || !topic.has_gaps) continue;
-        names.push_back(topic.name);
-        if (topic.policy && topic.policy->compaction_lag)
-            lags.push_back(fmt::format("{} ({})", topic.name, format_kept_age(topic.policy->compaction_lag)));
+        if (is_selected && has_records && topic.has_gaps) names.push_back(topic.name);
     }
 
-    if (!lags.empty())
-        report.warning(
-            "superseded records stay until their successors reach the compaction lag of " + format_short_list(lags),
-            Formats::all);
     if (!names.empty())
         report.note(fmt::format("{}: {}; to erase them, run raftctl trim --erase again now, and once more after the "
                                 "tombstone age",
@@ -79,33 +72,30 @@ std::string describe_remaining_records(Lsn lsn) {
 
 /// Erases the records that the trim of `scope` with the result `trimmed` has removed. In a compacted topic, also erases
 /// the superseded records, which can lie anywhere in the topic.
-Result<Erasure> erase_trimmed(const Context& context, ClusterConnection& connection, const Scope& scope,
-                              const TrimResult& trimmed) {
+Result<ErasureOutcome> erase_trimmed(const Context& context, ClusterConnection& connection, const Scope& scope,
+                                     const TrimResult& trimmed) {
     Lsn before = std::max(trimmed.end_lsn, Lsn{1});
-    if (!scope.is_topic()) return erase_and_wait(context, connection, before);
+    if (!scope.is_topic()) return erase_and_wait(context, connection, {before});
     TRY(topic, client::find_topic(connection.client, scope));
     const bool is_compacted = topic.policy && topic.policy->compact;
     if (is_compacted) before = std::max(before, topic.end_lsn);
-    return erase_and_wait(context, connection, before);
+    return erase_and_wait(context, connection, {.before = before, .topic = topic.id});
 }
 
-/// Returns `json` with the outcome of `erasure`, which is a success only if none of the trimmed records remains. The
-/// message of a failure starts with `prefix`.
-Result<Report> report_erasure(Client& client, const Result<Erasure>& erasure, const std::string& topic, Json json,
-                              const std::string& prefix) {
+/// Returns `json` with the outcome of `erasure`, which is a success only if the erasure is done. The message of a
+/// failure starts with `prefix`.
+Result<Report> report_erasure(Client& client, const Result<ErasureOutcome>& erasure, const std::string& topic,
+                              Json json, const std::string& prefix) {
     if (!erasure) return explain_failure(erasure.error(), prefix);
-    const std::optional<Lsn> erasable_before = erasure->erasable_before;
 
-    Report report(json.add("erasable_before_lsn", erasable_before).add("erased", !erasable_before));
-    if (!erasable_before) report.summary(kErasedSummary);
-    note_compaction_leftovers(report, client, topic);
-    report.warning(describe_paused_rules(client), Formats::all);
-    if (!erasable_before) return report;
+    Report report(json.add("erasable_before_lsn", erasure->erasable_before)
+                      .add("erased", !erasure->failure)
+                      .add("obstacles", erasure->obstacles));
+    if (erasure->failure) return report.fail(explain_failure(*erasure->failure, prefix), Formats::all);
 
-    const std::string hint =
-        fmt::format("raftctl trim --before {} --erase, if no record before that LSN is needed", *erasable_before);
-    return report.fail(error(Errc::conflict, prefix + describe_remaining_records(*erasable_before), hint),
-                       Formats::all);
+    report.summary(kErasedSummary);
+    note_tombstones(report, client, topic);
+    return report.warning(describe_paused_rules(client), Formats::all);
 }
 
 Result<Report> run_erase(const Context& context, const TrimOptions& options) {
@@ -197,10 +187,10 @@ void add_trim(Command& raftctl) {
                            "first record to keep: an LSN, first, @TIME or -2h; end deletes all records");
     add_topic_flag(command, options.topic, "trim only this topic, whatever its policy; a number is then a position")
         .needs(before);
-    const Flag erase = command.add_flag(
-        "--erase", options.erase,
-        "erase deleted records from the members' disks now instead of within a day, and wait for it; "
-        "works without --before; exits with code 7 if some of the trimmed records cannot be erased yet");
+    const Flag erase =
+        command.add_flag("--erase", options.erase,
+                         "erase deleted records from the members' disks now instead of within a day, and wait for it; "
+                         "works without --before; exits with code 7 if something keeps deleted or superseded records");
     command.require_one_of(before, erase);
     command.add_confirm_flags(options.confirm);
 }

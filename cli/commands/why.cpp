@@ -115,6 +115,15 @@ void add_kept_space_hint(const LocatedCluster& cluster, std::vector<Finding>& fi
         if (!hint.empty() && is_full(finding)) finding.hint = hint;
 }
 
+/// Names what keeps deleted records on disk at once, because the alarm waits until the records are due for cleaning.
+void add_erasure_findings(const LocatedCluster& cluster, const ClusterView& view, std::vector<Finding>& findings) {
+    const bool has_leader = view.state == ClusterState::healthy || view.state == ClusterState::degraded;
+    const bool has_alarm = std::ranges::count(findings, alarm_name(AlarmKind::retention_held), &Finding::cause) != 0;
+    if (!has_leader || has_alarm) return;
+    for (const Error& obstacle : query_erasure_obstacles(cluster))
+        findings.push_back({"erasure_blocked", {}, obstacle.message, obstacle.hint});
+}
+
 Errc diagnosis_outcome(const ClusterView& view, const std::vector<Finding>& findings) {
     if (view.state == ClusterState::unknown) return cluster_error_code(view);
     if (std::ranges::any_of(findings, &Finding::blocks_commits)) return Errc::unavailable;
@@ -151,6 +160,7 @@ Result<Report> run_why(const Context& context, const WhyOptions& options) {
     if (std::ranges::count(findings, view::kClusterReplacedCause, &Finding::cause) == 0)
         add_address_findings(cluster, view, findings);
     add_kept_space_hint(cluster, findings);
+    if (options.lsn == 0) add_erasure_findings(cluster, view, findings);
 
     Report report(to_json(view, findings));
     const bool color = is_color_enabled(context, STDOUT_FILENO);

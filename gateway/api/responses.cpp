@@ -215,6 +215,35 @@ const ObjectSchema kCheckpointSchema{
 const ObjectSchema kCheckpointListSchema{
     "CheckpointList", {{"checkpoints", kObjects, "", "All checkpoints, oldest first.", kAlways, &kCheckpointSchema}}};
 
+const ObjectSchema kObstacleSchema{
+    "ErasureObstacle",
+    {{"kind", kString, R"("hold")", "What delays the erasure; see the guarantee P14."},
+     {"subject", kString, R"("billing")", "The cursor, topic, member or LSN in question."},
+     {"message", kString, R"("the hold of cursor billing keeps deleted records on disk")", "The obstacle in words."},
+     {"hint", kString, R"("let the cursor's consumer catch up")", "How to remove the obstacle."}}};
+
+const ObjectSchema kErasureMemberSchema{
+    "ErasureMember",
+    {{"name", kString, R"("n1")", "The member's name."},
+     {"erased", kBoolean, "false", "True if the member has erased the records; null if that is unknown.", kNullable}}};
+
+const FieldSchema kErasureStateField{"state", kString, R"("running")",
+                                     "`running`, `blocked`, or `done` if no member has the records any longer."};
+const FieldSchema kObstaclesField{"obstacles", kObjects, "[]", "What blocks the erasure.", kAlways, &kObstacleSchema};
+const FieldSchema kErasureMembersField{"members", kObjects, "", "The members.", kAlways, &kErasureMemberSchema};
+
+const ObjectSchema kErasureStateSchema{"ErasureState", {kErasureStateField, kObstaclesField, kErasureMembersField}};
+
+const ObjectSchema kErasureSchema{
+    "Erasure",
+    {kErasureStateField,
+     kObstaclesField,
+     kErasureMembersField,
+     {"ticket", kString, R"("3f2a9c1e-12.2.all")", "Identifies the erasure; null if the leader is too old.", kNullable},
+     {"progress", kInteger, "0", "A number that changes while the members work on the erasure."},
+     {"wait_ms", kInteger, "0", "How long the obstacles are expected to last; null if an operator has to act.",
+      kNullable}}};
+
 const ObjectSchema kRetentionSchema{
     "Retention",
     {{"bytes", kInteger, "10737418240", "The policy's limit on the size of the log, if any.", kNullable},
@@ -224,7 +253,9 @@ const ObjectSchema kRetentionSchema{
      {"gapless_lsn", kInteger, "1", "The LSN from which the log has no gaps."},
      {"last_lsn", kInteger, "3", "The newest LSN."},
      {"kept_records", kInteger, "3", "The number of LSNs from `first_lsn` on, including gaps."},
-     {"data_bytes", kInteger, "315", "The approximate encoded size of the available records."}}};
+     {"data_bytes", kInteger, "315", "The approximate encoded size of the available records."},
+     {"erasure", kObject, "", "The erasure of all deleted records, unless the caller is limited.", kOptional,
+      &kErasureStateSchema}}};
 
 const ObjectSchema kRuleSchema{
     "Rule",
@@ -602,7 +633,11 @@ data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
      "trimRecords",
      {json_response("The trim was committed.", kTrimResultSchema, {kClusterHeader})},
      {404, 409, 412, 416, 424}},
-    {Operation::erase, "eraseRecords", {{204, {}, "The request was committed."}}, {409, 424}},
+    {Operation::erase,
+     "eraseRecords",
+     {json_response("With `ticket`, the body is the state of the erasure.", kErasureSchema, {kClusterHeader}),
+      {204, {}, "Without `ticket`, the request was committed."}},
+     {409, 424}},
     {Operation::status, "getStatus", {json_response("The status is 200 even if the cluster is down.", kStatusSchema)}},
     {Operation::why, "getDiagnosis", {json_response("The body lists the problems found.", kDiagnosisSchema)}},
     {Operation::events, "listEvents", {json_response("The body lists the events.", kEventListSchema)}},

@@ -333,10 +333,13 @@ const std::vector<Route> kRoutes{
      "/v1/erase",
      Operation::erase,
      Permission::admin,
-     "Makes all members erase the trimmed, expired and deleted records from their disks now instead of within a day. "
-     "Responds before the erasure is complete; `raftctl retention show` reports the progress.",
-     {},
-     "-X POST URL/v1/erase"},
+     "Makes all members erase the deleted and superseded records from their disks now instead of within a day. To wait "
+     "for that, pass `ticket=new`, and repeat the request with the returned `ticket` until `state` is `done`. A "
+     "repetition also resumes an erasure whose obstacle has gone.",
+     {{"ticket", ParamType::opaque, "`new` to start an erasure and get its state, or the ticket of an earlier one"},
+      {"superseded", ParamType::flag,
+       "with `ticket=new`, whether `done` includes the superseded records of compacted topics, which is the default"}},
+     "-X POST 'URL/v1/erase?ticket=new'"},
     {"GET",
      "/v1/status",
      Operation::status,

@@ -9,6 +9,7 @@
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
+#include "view/erasure.h"
 #include "view/groups.h"
 #include "view/location.h"
 #include "view/records.h"
@@ -133,6 +134,7 @@ std::string topics_request(const ParsedRequest& parsed, TopicId topic) {
 std::string retention_request(bool with_rules = false) {
     pb::Request request;
     request.mutable_retention()->set_with_rules(with_rules);
+    request.mutable_retention()->set_before(UINT64_MAX);  // asks for the state of erasure
     return request.SerializeAsString();
 }
 
@@ -172,12 +174,6 @@ pb::Request trim_request(const Scope& scope, Position before, std::optional<uint
         request.mutable_trim_topic()->set_topic(raw(scope.id()));
         request.mutable_trim_topic()->set_before(raw(before));
     }
-    return request;
-}
-
-pb::Request erase_request() {
-    pb::Request request;
-    request.mutable_erase();
     return request;
 }
 
@@ -433,7 +429,7 @@ private:
     bool has_deleted_ = false;            // a refusal would now claim falsely that nothing has changed
 };
 
-/// Shows and changes the retention policy and the rules, and erases dead records.
+/// Shows and changes the retention policy and the rules.
 class RetentionHandler final : public ControlHandler {
 public:
     using ControlHandler::ControlHandler;
@@ -446,8 +442,7 @@ private:
             case Operation::set_retention: return start_change(policy_change_request(request_));
             case Operation::set_rule: return start_change(rule_change_request(request_, pb::RuleChange::SET));
             case Operation::delete_rule: return start_change(rule_change_request(request_, pb::RuleChange::REMOVE));
-            case Operation::resume_rules: return start_change(rule_change_request(request_, pb::RuleChange::RESUME));
-            default: return start_change(erase_request());
+            default: return start_change(rule_change_request(request_, pb::RuleChange::RESUME));
         }
         return std::nullopt;
     }
@@ -456,7 +451,6 @@ private:
         switch (request_.route->operation) {
             case Operation::get_retention:
             case Operation::set_retention: return respond_retention(response);
-            case Operation::erase: return respond_no_content();
             default: return respond_rules(response.message->retained());
         }
     }
@@ -465,7 +459,11 @@ private:
         if (!response.retention) return respond_error(error(Errc::failed, "unexpected response from the leader"));
         view::Json json = view::Json::object();
         view::add_log_retention(json, client::decode_retention(*response.retention));
-        return respond_with_cluster(json);
+        if (!response.retention->has_erasure()) return respond_with_cluster(json);
+
+        view::Json erasure = view::Json::object();
+        view::add_erasure(erasure, response.retention->erasure());
+        return respond_with_cluster(json.add("erasure", erasure));
     }
 
     bool respond_rules(const pb::RetentionInfo& state) {
@@ -693,6 +691,7 @@ HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedReq
         case Operation::list_groups: return std::make_unique<GroupHandler>(context, id, parsed, caller);
         case Operation::delete_checkpoint:
             return std::make_unique<CheckpointDeletionHandler>(context, id, parsed, caller);
+        case Operation::erase: return make_erase_handler(context, id, parsed, caller);
         case Operation::trim: return std::make_unique<TrimHandler>(context, id, parsed, caller);
         default: return std::make_unique<RetentionHandler>(context, id, parsed, caller);
     }

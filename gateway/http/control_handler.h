@@ -98,6 +98,8 @@ private:
     bool is_detached_ = false;
 };
 
+/// Creates the handler for POST /v1/erase.
+HandlerPtr make_erase_handler(Context& context, io::HttpId id, const ParsedRequest& parsed, const std::string& caller);
 /// Creates the handler for a producer request.
 HandlerPtr make_producer_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                  const std::string& caller);

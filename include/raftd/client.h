@@ -393,6 +393,17 @@ struct RuleOptions {
     std::optional<uint64_t> bytes = {};
 };
 
+/// Settings for Client::erase().
+struct EraseOptions {
+    /// If true, the call returns only when no member has the records any longer.
+    bool wait = false;
+    /// If false, the call waits only for the trimmed, expired and deleted records, and not for the superseded records
+    /// of compacted topics. False requires `wait`.
+    bool superseded = true;
+    /// How long to wait while the erasure makes no progress; ClientOptions::timeout if not set. Requires `wait`.
+    std::optional<std::chrono::milliseconds> timeout = {};
+};
+
 /// The retention policy and the extent of the log. The available records are those in [first_lsn, next_lsn).
 struct RetentionInfo {
     RetentionPolicy policy;                 // the active limits
@@ -554,10 +565,13 @@ public:
     /// of the entire log may see them until they leave the disks. Fails with `not_found` if `before` is after the
     /// topic's next position.
     [[nodiscard]] Result<TrimResult> trim(Location before, const Scope& topic = {});
-    /// Makes all members erase the trimmed, expired and deleted records from their disks now instead of within a day.
-    /// Holds and checkpoints still keep the records that they cover.
-    /// Returns once the request is committed; `raftctl retention show` reports the progress.
-    [[nodiscard]] Result<void> erase();
+    /// Makes all members erase the trimmed, expired, deleted and superseded records from their disks now instead of
+    /// within a day. Without EraseOptions::wait, returns once the request is committed, which proves nothing.
+    ///
+    /// With EraseOptions::wait, succeeds only when every member has erased the records. Otherwise the message names
+    /// the obstacles. The error is `conflict` if something keeps the records, such as a hold, a checkpoint or a
+    /// compaction lag, and `unavailable` if a member has not finished. Call erase() again once the obstacle is gone.
+    [[nodiscard]] Result<void> erase(const EraseOptions& options = {});
     /// Returns the retention policy and the extent of the log.
     [[nodiscard]] Result<RetentionInfo> retention();
     /// Replaces the entire retention policy and returns the resulting state. Fails with `bad_input` if a limit is set

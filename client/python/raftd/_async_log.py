@@ -10,7 +10,7 @@ import time
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from types import EllipsisType
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from ._appends import Append, AppendQueue
 from ._log import Log
@@ -39,6 +39,19 @@ def _in_thread(method: Callable[Concatenate[Log, _P], _T],
         return await asyncio.get_running_loop().run_in_executor(self._writer if is_ordered else None, call)
 
     return run
+
+
+def _ordered_at_start(erase: Callable[Concatenate[Log, _P], None]
+                      ) -> Callable[Concatenate["AsyncLog", _P], Coroutine[Any, Any, None]]:
+    """Converts Log.erase() to a coroutine method that is ordered, but whose wait does not delay later calls."""
+    start, await_end = _in_thread(Log._start_erasure, is_ordered=True), _in_thread(Log._await_erasure)
+
+    @functools.wraps(erase)
+    async def run(self, *, wait=False, superseded=True, timeout=None):
+        if erasure := await start(self, wait, superseded, timeout):
+            await await_end(self, erasure, timeout)
+
+    return cast(Any, run)
 
 
 def _combined(method: Callable[Concatenate[Log, _P], _T]
@@ -139,7 +152,7 @@ class AsyncLog:
     delete_retention_rule = _in_thread(Log.delete_retention_rule, is_ordered=True)
     resume_retention_rules = _in_thread(Log.resume_retention_rules, is_ordered=True)
     trim = _in_thread(Log.trim, is_ordered=True)
-    erase = _in_thread(Log.erase, is_ordered=True)
+    erase = _ordered_at_start(Log.erase)
     checkpoints = _in_thread(Log.checkpoints)
     put_checkpoint = _in_thread(Log.put_checkpoint)
     get_checkpoint = _in_thread(Log.get_checkpoint)

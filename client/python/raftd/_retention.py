@@ -1,6 +1,7 @@
 """The methods of Log that decide which records the cluster keeps."""
 
 import datetime
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -8,7 +9,9 @@ from ._arguments import check_location, check_number, check_text
 from ._deadline import Deadline
 from ._http import settle
 from ._topics import is_pattern, parse_rule, topic_query
-from ._types import Refused, Retention, Topic, Trimmed
+from ._types import Error, Refused, Retention, Topic, Trimmed
+
+_ERASURE_POLL_S = 0.1
 
 
 def _format_age(age):
@@ -21,6 +24,15 @@ def _format_age(age):
     if age < datetime.timedelta(milliseconds=1):
         raise ValueError(f"age must be at least 1 ms, got {age}")
     return f"{age // datetime.timedelta(milliseconds=1)}ms"
+
+
+def _make_erasure_error(erasure):
+    """Returns the exception for an erasure that is not done."""
+    obstacles = erasure["obstacles"]
+    lasting = [each for each in obstacles if each["kind"] not in ("member_down", "member_blocked")]
+    reasons = "; ".join(each["message"] for each in obstacles) or "it continues in the background"
+    hint = (lasting or obstacles)[0]["hint"] if obstacles else None
+    return Error("conflict" if lasting else "unavailable", f"the erasure is not complete: {reasons}", hint, erasure)
 
 
 class RetentionMethods:
@@ -118,12 +130,41 @@ class RetentionMethods:
         return Trimmed(found["first_lsn"], found["held_by"], found["erasable_before_lsn"],
                        tuple(map(parse_rule, found["rules"])))
 
-    def erase(self) -> None:
-        """Makes all members erase the trimmed, expired and deleted records from their disks now, not within a day.
+    def erase(self, *, wait: bool = False, superseded: bool = True, timeout: float | None = None) -> None:
+        """Makes all members erase the deleted and superseded records from their disks now, not within a day.
 
-        Returns before the erasure is complete. `raftctl retention show` reports the progress.
+        Args:
+            wait: Whether to return only when no member has the records any longer.
+            superseded: With `wait`, whether to wait for the superseded records of compacted topics too.
+            timeout: With `wait`, how many seconds to wait without progress. The default is the log's timeout.
+
+        Raises:
+            Error: With the code `conflict` if something keeps the records, or `unavailable` if a member has not
+                finished. `details["obstacles"]` has the `kind`, `subject`, `message` and `hint` of each obstacle.
         """
-        self._change_retention("POST", "/v1/erase", {}, has_precondition=False)
+        self._await_erasure(self._start_erasure(wait, superseded, timeout), timeout)
+
+    def _start_erasure(self, wait, superseded, timeout):
+        """Returns the state of the new erasure, or None without `wait`."""
+        if not wait and (not superseded or timeout is not None):
+            raise ValueError("superseded and timeout require wait=True")
+        if timeout is not None and not timeout > 0:
+            raise ValueError(f"timeout must be positive, got {timeout}")
+        query = {"ticket": "new", "superseded": "true" if superseded else "false"} if wait else {}
+        erasure = self._change_retention("POST", "/v1/erase", query, has_precondition=False)
+        return erasure if wait else None
+
+    def _await_erasure(self, erasure, timeout):
+        deadline = Deadline(timeout or self._timeout)
+        while erasure and erasure["state"] != "done":
+            is_futile = erasure["wait_ms"] is None or erasure["wait_ms"] > deadline.timeout * 1000
+            if is_futile or deadline.get_left() <= 0:
+                raise _make_erasure_error(erasure)
+            time.sleep(_ERASURE_POLL_S)
+            progress = erasure["progress"]
+            erasure = self._change_retention("POST", "/v1/erase", {"ticket": erasure["ticket"]}, has_precondition=False)
+            if erasure["progress"] != progress:
+                deadline.restart()
 
     def _change_retention(self, method, path, query, has_precondition=True):
         gateways, deadline = self._get_producer().gateways, Deadline(self._timeout)

@@ -225,6 +225,12 @@ class OpenApi(unittest.TestCase):
         client.call("POST", "/v1/trim?before=2&topic=audit/a")
         client.call("POST", "/v1/trim?before=9&topic=audit/a", status=416)
         client.call("POST", "/v1/erase", status=204)
+        ticket = client.call("POST", "/v1/erase?ticket=new&superseded=false")[1]["ticket"]
+        self.assertEqual(client.call("POST", f"/v1/erase?ticket={ticket}")[1]["ticket"], ticket)
+        client.call("POST", f"/v1/erase?ticket={ticket}&superseded=true", status=400)
+        client.call("POST", f"/v1/erase?ticket={ticket}x", status=400)
+        self.assertEqual(client.call("POST", f"/v1/erase?ticket=0{ticket}", status=409)[1]["error"]["code"],
+                         "wrong_cluster")
         self.assertEqual(client.call("GET", "/v1/topics/audit%2Fa?first")[1]["first_position"], 2)
         client.call("GET", "/v1/records?topic=audit/*&from=first")
         client.call("PUT", "/v1/cursors/audit?topic=audit/*&lsn=first", status=204)

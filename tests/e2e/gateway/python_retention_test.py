@@ -9,6 +9,7 @@ import warnings
 
 from client.python import raftd
 from tests.e2e.gateway.python_test import OneMember
+from tests.e2e.storage.erasure_test import search
 from tests.harness.cluster import TIMEOUT, main, until
 
 
@@ -39,7 +40,7 @@ class Retention(OneMember):
         async def trim_and_describe():
             async with raftd.AsyncLog(self.url) as other:
                 await other.trim(2, topic="audit/a")
-                await other.erase()
+                await other.erase(wait=True, timeout=TIMEOUT)
                 return await other.describe_topic("audit/a")
 
         topic = asyncio.run(trim_and_describe())
@@ -48,6 +49,20 @@ class Retention(OneMember):
         log.resume_retention_rules()
         log.delete_retention_rule("audit/*")
         self.assertEqual(log.describe_topic("audit/a").first_position, 3)
+
+    def test_erasure_fails_with_its_obstacle(self):
+        log = self.log()
+        last = log.append("SECRET", topic="customer").last_lsn
+        log.put_checkpoint(last, b"state")
+        log.delete_topic("customer")
+        with self.assertRaises(raftd.Error) as caught:
+            log.erase(wait=True, superseded=False)
+        self.assertEqual((caught.exception.code, caught.exception.details["obstacles"][0]["kind"]),
+                         ("conflict", "checkpoint"))
+        self.assertRaises(ValueError, log.erase, superseded=False)
+        log.delete_checkpoint(last)
+        log.erase(wait=True, timeout=TIMEOUT)
+        self.assertEqual(search(self.cluster, "n1", "SECRET"), [])
 
     def test_a_pattern_is_read_in_log_order(self):
         def read(*arguments, **options):

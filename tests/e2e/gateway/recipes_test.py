@@ -228,7 +228,6 @@ class Recipes(unittest.TestCase):
         self.crash("audit_log.py erase 17")
         self.race(f"audit_log.py store 17 {erased}", "audit_log.py erase 17", "was deleted")
         self.run_example("audit_log.py erase 17")
-        self.cluster.run("trim", "--erase", "--timeout", f"{TIMEOUT}s")
         self.assertEqual(files_with(erased), [[], [], []])
 
         self.assertEqual(self.log.topic("debug").policy.age_ms, 3600 * 1000)

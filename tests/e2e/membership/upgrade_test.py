@@ -13,8 +13,9 @@ import threading
 import unittest
 import unittest.mock
 
+from tests.e2e.storage.erasure_test import search
 from tests.harness import release
-from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Load, SteadyWriter, main, until
+from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver, document
@@ -86,6 +87,31 @@ class RollingUpgrade(unittest.TestCase):
 
     def test_with_tls(self):
         self.check_upgrade(flags=["--tls"])
+
+    def test_erasure_is_confirmed_only_after_the_upgrade(self):
+        """Also runs both sizes of the responses' trailer in both directions, without which nothing would commit."""
+        def delete_and_erase(version, check=0):
+            self.new("append", "--topic", "customer", "SECRET")
+            done = version("topic", "delete", "customer", "--erase", "--yes", "--timeout", f"{TIMEOUT}s", check=check)
+            until(lambda: not any(search(cluster, name, "SECRET") for name in cluster.names), "the erasure")
+            return done.stderr
+
+        def upgrade(name):
+            self.new("stop", name)
+            self.new("start", name)
+            self.new("wait", "healthy", "--timeout", f"{TIMEOUT}s")
+
+        with using(OLD):
+            self.cluster = cluster = self.enterContext(Cluster(2))
+        upgrade("n1")
+        for leader, culprit in ("n2", "the leader"), ("n1", "member n2"):
+            self.new("transfer-leader", leader)
+            self.assertIn(f"{culprit} runs version 0.4.0", delete_and_erase(self.new, check=7))
+            delete_and_erase(self.old)
+
+        upgrade("n2")
+        delete_and_erase(self.new)
+        delete_and_erase(self.old)
 
     def check_upgrade(self, flags):
         self.start_old_cluster(flags)

@@ -169,14 +169,18 @@ class Keys(unittest.TestCase):
         self.assertGreater(self.document("topic", "describe", "other")["settings"]["retention_ms"], DAY_MS)
 
     @long_tier
-    def test_erasure_warns_of_the_values_that_a_compaction_lag_keeps(self):
+    def test_erasure_fails_if_a_compaction_lag_keeps_values(self):
         self.create_topic("t", cleanup=wire.COMPACT, compaction_lag_ms=3_600_000)
         self.create_topic("u", cleanup=wire.COMPACT)
         for topic in "t", "u":
             self.append("--key", "k", "old", "new", topic=topic)
-        for flags in [], ["--topic", "t", "--before", 1]:
-            self.assertIn("reach the compaction lag of t (1 h)\n",
-                          self.run_("trim", *flags, "--erase", "--timeout", "60s").stderr)
+        for flags in [], ["--topic", "t", "--before", 1], ["--before", 1]:
+            done = self.run_("trim", *flags, "--erase", "--timeout", "60s", "-o", "json", check=False)
+            is_covered = flags != ["--before", 1]
+            self.assertEqual(done.returncode, 7 * is_covered, done.stderr)
+            self.assertEqual('"erased":false,"obstacles":[{"kind":"compaction_lag","subject":"t"' in done.stdout,
+                             is_covered)
+        self.run_("trim", "--topic", "u", "--before", 1, "--erase", "--timeout", "60s")
         self.assertEqual((self.tail(), self.tail(topic="u")), ("old\nnew\n", "new\n"))
 
     @long_tier

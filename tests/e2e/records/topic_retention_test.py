@@ -5,6 +5,7 @@ import json
 import random
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.e2e.storage.erasure_test import erase_briefly
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
@@ -219,13 +220,48 @@ class TopicRetention(unittest.TestCase):
         held = erase_briefly(self.cluster)
         self.assertEqual(held.returncode, 7, held.stderr)
         self.assertRegex(held.stderr, "hint: .*raftctl trim --erase --timeout 60s; .*raftctl cursor delete reader")
-        until(lambda: self.document("retention", "show")["erasure"]["members"][0]["erased"],
-              "the end of the purge that the hold has limited")
+        until((self.cluster.dir / "n1/data/erased").exists, "the end of the purge that the hold has limited")
+        self.assertEqual(self.document("retention", "show")["erasure"]["members"], [{"name": "n1", "erased": False}])
+        self.assertIn("erasure_blocked: the hold of cursor reader", self.run_("why", check=False).stdout)
         self.run_("cursor", "delete", "reader")
         self.assertIn("erasure  incomplete: deleted or superseded records from LSN 1 on",
                       self.run_("retention", "show").stdout)
         self.run_("checkpoint", "put", "-", "--upto", 2, stdin="x")
         self.assertRegex(delete("c"), "^deleted topic c; the checkpoint for LSN 2 keeps .*checkpoint delete 2")
+        explained = self.run_("why", check=False)
+        self.assertRegex(explained.stdout + explained.stderr, "(?s)checkpoint for LSN 2 keeps .*checkpoint delete 2")
+
+    @long_tier
+    def test_erasure_without_topics_names_a_checkpoint_at_the_end(self):
+        self.start(1)
+        self.run_("append", "x")
+        self.run_("checkpoint", "put", "-", "--upto", 1, stdin="x")
+        refused = self.run_("trim", "--before", "end", "--erase", "--yes", "-o", "json", check=7)
+        self.assertIn("hint: raftctl checkpoint delete 1\n", refused.stderr)
+        self.assertIn('"erasable_before_lsn":null,"erased":false', refused.stdout)
+        self.run_("checkpoint", "delete", 1, "--yes")
+        self.run_("trim", "--erase", "--timeout", "60s")
+
+    @long_tier
+    def test_erasure_of_a_topic_leaves_no_partition_and_no_successor(self):
+        self.start(1)
+        self.run_("topic", "create", "p", "--partitions", 4)
+        self.run_("append", "--topic", "p", "x")
+        erase = "topic", "delete", "p", "--erase", "--yes", "--timeout", "60s"
+        self.assertIn("p:1, p:2", self.run_(*erase, check=7).stderr)
+        self.run_("topic", "delete", "p:2", "--yes")
+        self.assertIn("partitions p:3;", self.run_(*erase, "--all-partitions", check=7).stderr)
+        self.assertEqual(self.run_("tail", "--topic", "p").stdout, "x\n")
+
+        # The hold keeps the command waiting while a writer creates the topic again.
+        self.run_("cursor", "set", "reader", 1, "--hold")
+        with ThreadPoolExecutor() as pool:
+            erasure = pool.submit(self.run_, *erase, "p:1", "p:3", "-o", "json", check=7)
+            until(lambda: not self.document("topic", "list")["topics"], "the deletion")
+            self.run_("append", "--topic", "p", "y")
+            self.run_("cursor", "delete", "reader")
+        self.assertIn("a client has created p again", erasure.result().stderr)
+        self.assertNotIn('"erased":true', erasure.result().stdout)
 
     @long_tier
     def test_cursor_of_a_compacted_topic_fails_after_an_expiry(self):

@@ -11,6 +11,7 @@ from tests.e2e.storage.erasure_test import erase_briefly, search
 from tests.harness.cluster import Cluster, main, until
 from tests.harness.corruption import archives, data_files, flip
 from tests.harness.helpers import document
+from tests.harness.tiers import long_tier
 
 AUDIT = [f"audit {n}" for n in range(1, 7)]
 PATIENT = ("--timeout", "50s")
@@ -99,6 +100,23 @@ class KeptFiles(unittest.TestCase):
             self.assertTrue(is_noted("status"))
             cluster.run("retention", "set", "--resume", "--yes")
             self.assertFalse(is_noted("status") or is_noted("topic", "describe", "audit"))
+
+    @long_tier
+    def test_erasure_fails_while_paused_rules_keep_a_value(self):
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "users", "--compact")
+            cluster.run("append", "--topic", "users", "--key", "17", "SECRET")
+            cluster.run("append", "--topic", "gone", "x")
+            cluster.run("snapshot", "save", "../backup.tar")
+            start_restored(cluster, "../backup.tar", "new")
+            cluster.run("append", "--topic", "users", "--key", "17", "--tombstone")
+            refused = cluster.run("trim", "--erase", "-q", "-o", "json", *PATIENT, check=7)
+            self.assertIn('"erased":false,"obstacles":[{"kind":"paused_rules","subject":"users"', refused.stdout)
+            cluster.run("topic", "delete", "gone", "--erase", "--yes", *PATIENT)
+            self.assertNotEqual(search(cluster, "n1", "SECRET"), [])
+            cluster.run("retention", "set", "--resume", "--yes")
+            cluster.run("trim", "--erase", *PATIENT)
+            self.assertEqual(search(cluster, "n1", "SECRET"), [])
 
     def test_deletion_promises_no_deadline_while_the_rules_are_paused(self):
         with Cluster(1) as cluster:

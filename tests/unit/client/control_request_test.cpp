@@ -202,6 +202,40 @@ TEST_F(ClientControlRequest, LostAttemptsHaveTheSharedOutcomes) {
     }
 }
 
+/// Replaces the leader's responses with `responses`. The last one is repeated.
+struct ClientErasure : ClientControlRequest {
+    ClientErasure() {
+        cluster.edit_frame = [this](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
+            if (static_cast<proto::FrameType>(type) != proto::FrameType::response) return;
+            const std::string message = responses[std::min(attempts++, responses.size() - 1)].SerializeAsString();
+            const Slice frame = proto::make_message_frame(proto::FrameType::response, 0, as_bytes(message));
+            payload.assign(frame.view().begin() + proto::kFrameHeaderBytes, frame.view().end());
+        };
+    }
+    std::vector<pb::Response> responses;
+    size_t attempts = 0;
+};
+
+TEST_F(ClientErasure, WaitsForAsLongAsThereIsProgress) {
+    for (uint64_t progress = 0; progress < 50; ++progress)
+        responses.emplace_back().mutable_retained()->mutable_erasure()->set_progress(progress);
+    EXPECT_EQ(open(cluster, options).erase({.wait = true}).error().code, Errc::unavailable);
+    EXPECT_GT(attempts, responses.size());
+
+    attempts = 0;
+    responses.back().mutable_retained()->mutable_erasure()->set_state(pb::Erasure::DONE);
+    EXPECT_TRUE(open(cluster, options).erase({.wait = true}));
+}
+
+// A leader of version 0.4.0 would take each repetition for a new request.
+TEST_F(ClientErasure, IsUnconfirmedAndNotRepeatedIfTheLeaderIsTooOld) {
+    responses.emplace_back().mutable_retained();
+    EXPECT_EQ(open(cluster, options).erase({.wait = true}).error().code, Errc::conflict);
+    EXPECT_EQ(attempts, 1u);
+    EXPECT_TRUE(open(cluster, options).erase());
+    EXPECT_EQ(open(cluster, options).erase({.superseded = false}).error().code, Errc::bad_input);
+}
+
 // Without the totals, reporting a batch as aborted could make the application append it twice.
 TEST(ClientResolveSequence, EvictedProducerIsResolvedOnlyFromItsTotals) {
     LeaderResponse response;

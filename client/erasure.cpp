@@ -1,0 +1,110 @@
+#include "client/erasure.h"
+
+#include <algorithm>
+
+#include "client/client_impl.h"
+#include "proto/erasure.h"
+
+namespace raftd {
+namespace {
+
+constexpr Duration kErasurePollInterval = milliseconds(100);
+
+bool only_delays(const pb::Erasure::Obstacle& obstacle) {
+    return obstacle.kind() == proto::kObstacleMemberDown || obstacle.kind() == proto::kObstacleMemberBlocked;
+}
+
+/// Returns a suffix such as " (down)" if the member `name` has an obstacle.
+std::string describe_member_state(const pb::Erasure& erasure, const std::string& name) {
+    for (const pb::Erasure::Obstacle& obstacle : erasure.obstacles())
+        if (proto::is_member_obstacle(obstacle.kind()) && obstacle.subject() == name) {
+            std::string state = obstacle.kind().substr(obstacle.kind().find('_') + 1);
+            std::ranges::replace(state, '_', ' ');
+            return " (" + state + ")";
+        }
+    return {};
+}
+
+}  // namespace
+
+pb::Erasure client::erasure_of(const pb::RetentionInfo& response) {
+    if (response.has_erasure()) return response.erasure();
+
+    pb::Erasure erasure;
+    erasure.set_state(pb::Erasure::BLOCKED);
+    erasure.set_wait_ms(proto::kWaitForOperatorMs);
+    pb::Erasure::Obstacle& obstacle = *erasure.add_obstacles();
+    obstacle.set_kind(proto::kObstacleMemberTooOld);
+    obstacle.set_message("the leader runs version 0.4.0, which erases the records but cannot confirm it");
+    obstacle.set_hint("upgrade all members, and repeat the erasure");
+    return erasure;
+}
+
+Result<pb::RetentionInfo> client::await_erasure(Client& client, pb::EraseRequest request, Duration timeout,
+                                                const std::function<void(const pb::Erasure&)>& on_waiting) {
+    Client::Impl& impl = *Internals::of(client);
+    std::optional<uint64_t> progress;
+    Instant deadline{};
+    while (true) {
+        pb::Request message;
+        *message.mutable_erase() = request;
+        TRY(response, impl.call_retention(message));
+        pb::RetentionInfo info = *response;
+        *info.mutable_erasure() = erasure_of(*response);
+        const pb::Erasure& erasure = info.erasure();
+
+        if (progress != erasure.progress()) deadline = impl.now() + timeout;
+        progress = erasure.progress();
+        const bool is_futile = erasure.wait_ms() > static_cast<uint64_t>(timeout.ns / 1'000'000);
+        const bool must_stop = is_futile || impl.now() >= deadline || impl.is_canceled();
+        if (erasure.state() == pb::Erasure::DONE || must_stop) return info;
+
+        *request.mutable_ticket() = erasure.ticket();
+        request.set_before(erasure.ticket().before());
+        if (on_waiting) on_waiting(erasure);
+        const auto scope = impl.use_check.enter();
+        impl.pump_until(kErasurePollInterval, [] { return false; });
+    }
+}
+
+std::string client::list_unerased_members(const pb::Erasure& erasure) {
+    std::string names;
+    for (const pb::Erasure::Member& member : erasure.members())
+        if (!member.is_erased())
+            names += (names.empty() ? "" : ", ") + member.name() + describe_member_state(erasure, member.name());
+    return names.empty() ? "the members" : names;
+}
+
+Error client::unfinished_erasure_error(const pb::Erasure& erasure) {
+    const auto& obstacles = erasure.obstacles();
+    const auto first = std::ranges::find_if_not(obstacles, only_delays);
+    if (first == obstacles.end())
+        return error(Errc::unavailable,
+                     "erasure is not complete on " + list_unerased_members(erasure) +
+                         "; it continues in the background, and a stopped member erases when it starts",
+                     obstacles.empty() ? "raftctl retention show" : obstacles[0].hint());
+
+    std::string message;
+    for (const pb::Erasure::Obstacle& obstacle : obstacles)
+        message += (message.empty() ? "" : "; ") + obstacle.message();
+    return error(Errc::conflict, message, first->hint());
+}
+
+Result<void> Client::erase(const EraseOptions& options) {
+    if (!options.wait && (!options.superseded || options.timeout))
+        return error(Errc::bad_input, "the options `superseded` and `timeout` of an erasure require `wait`");
+
+    pb::Request request;
+    request.mutable_erase()->set_omits_superseded(!options.superseded);
+    if (!options.wait) {
+        TRY_VOID(impl_->call_retention(request));
+        return {};
+    }
+
+    const Duration timeout = options.timeout ? client::to_bounded_duration(*options.timeout) : impl_->timeout();
+    TRY(info, client::await_erasure(*this, request.erase(), timeout));
+    if (info.erasure().state() == pb::Erasure::DONE) return {};
+    return client::unfinished_erasure_error(info.erasure());
+}
+
+}  // namespace raftd
