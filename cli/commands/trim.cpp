@@ -140,6 +140,11 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     Json json = scope.is_topic() ? Json::object().add("topic", options.topic).add("before_position", position)
                                  : Json::object().add("before_lsn", before);
     if (options.confirm.dry_run && effect && !effect->loss.empty()) print_note(context, kWholeFilesNote);
+    if (options.confirm.dry_run && effect && !effect->hold.cursor.empty()) {
+        print_warning(context, fmt::format("the trim would stop at LSN {}, because cursor {} holds the later records",
+                                           effect->hold.lsn, effect->hold.cursor));
+        json.add("held_by", effect->hold.cursor);
+    }
     const Context resolved = with_resolved_location(context, options.before, position);
     if (auto end = confirm_trim(resolved, connection, options.confirm, effect, json)) return *end;
 

@@ -217,6 +217,8 @@ class TopicRetention(unittest.TestCase):
         self.assertIn("leave the disks within a day\n", delete("a"))
         self.run_("cursor", "set", "reader", 1, "--hold")
         self.assertRegex(delete("b"), "^deleted topic b; the hold of cursor reader keeps .*cursor delete reader")
+        self.assertIn("cursor reader holds", self.run_("trim", "--before", "end", "--dry-run").stderr)
+        self.assertEqual(self.document("trim", "--before", "end", "--dry-run")["held_by"], "reader")
         held = erase_briefly(self.cluster)
         self.assertEqual(held.returncode, 7, held.stderr)
         self.assertRegex(held.stderr, "hint: .*raftctl trim --erase --timeout 60s; .*raftctl cursor delete reader")
