@@ -10,6 +10,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         evicted_producers.cpp
         gateway_registry.cpp
         later_entries.cpp
+        position_marks.cpp
         retention.cpp
         setting_texts.cpp
         state.cpp

@@ -14,6 +14,12 @@ namespace {
 
 constexpr size_t kPlanRowsPerBlock = 256;
 
+/// Returns the LSN from which on tombstones stay. A topic keeps its last record, because many Kafka clients commit only
+/// the offset after a record that they have received, and would otherwise never reach the end.
+Lsn find_sweep_end(const State& state, const TopicFloor& floor) {
+    return state.feature_level() >= kLastRecordLevel ? floor.end_lsn - 1 : Lsn{UINT64_MAX};
+}
+
 /// Makes the rows of one plan from the state and the preceding plan.
 class PlanMaker {
 public:
@@ -32,7 +38,8 @@ public:
         PlanRow row{floor.topic, floor.position, floor.lsn, std::min(floor.end_lsn, plan_.upto.lsn)};
         if (row.lsn >= row.end_lsn) return;
         if (const PlanRow* earlier = find_previous(floor.topic)) inherit(*earlier, row);
-        if (policy.is_compacted() && !state_.keeping().is_paused()) advance_compaction(policy, row);
+        if (policy.is_compacted() && !state_.keeping().is_paused())
+            advance_compaction(policy, find_sweep_end(state_, floor), row);
         plan_.rows.push_back(row);
     }
 
@@ -65,12 +72,12 @@ private:
 
     /// A tombstone goes only after all members have removed the values that it supersedes, and readers have then had
     /// the tombstone time to see it.
-    void advance_compaction(const TopicPolicy& policy, PlanRow& row) {
+    void advance_compaction(const TopicPolicy& policy, Lsn sweep_end, PlanRow& row) {
         const Lsn compactable = std::min(find_lag_end(policy.lag_ms), row.end_lsn);
         if (compactable > row.lsn) row.compact_before = std::max(row.compact_before, compactable);
         const bool is_waiting = row.candidate_ms != LogTime{};
         if (is_waiting && row.candidate_ms < state_.clock_history().expired_before(clock_, policy.tombstone_ms)) {
-            row.sweep_before = row.candidate;
+            row.sweep_before = std::max(row.sweep_before, std::min(row.candidate, sweep_end));
             plan_.swept_round = std::max(plan_.swept_round, row.candidate_round);
             row.candidate = {};
             row.candidate_round = 0;
@@ -78,7 +85,7 @@ private:
         } else if (!is_waiting && row.candidate != Lsn{} && row.candidate_round <= plan_.confirmed) {
             row.candidate_ms = std::max(now_ms_, LogTime{1});
         }
-        if (row.candidate != Lsn{} || row.compact_before <= row.sweep_before) return;
+        if (row.candidate != Lsn{} || std::min(row.compact_before, sweep_end) <= row.sweep_before) return;
         row.candidate = row.compact_before;
         row.candidate_round = plan_.round;
     }

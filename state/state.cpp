@@ -180,6 +180,7 @@ void State::add_topic_batch(const EntryHeader& batch, ApplyResult& effects) {
         !topics_.add_batch(batch.topic, batch.position, batch.record_count, Index{batch.index});
     if (effects.has_invalid_position) return;
     TopicDetails& details = *topics_.find_details(batch.topic);
+    if (feature_level_ >= kPositionMarksLevel) keeping_.mark_batch(details, batch, trim_point());
     add_to_details(details, batch, trim_point());
     if (details.has_own_age()) archives_.note_own_age(batch);
     if (details.policy.is_compacted()) note_dirty(batch, details.end_lsn);
@@ -294,6 +295,7 @@ void State::apply_keeping(const EntryHeader& header, const pb::Command& command,
     } else if (request.has_change_settings()) {
         effects.keeping = change_settings(Index{header.index}, command);
     } else if (request.has_trim_topic()) {
+        if (feature_level_ >= kPositionMarksLevel) keeping_.mark_trim(request.trim_topic(), topics_);
         effects.keeping = keeping_.trim_topic(request.trim_topic(), trim_point(), topics_);
     } else if (request.keep().has_expire()) {
         const pb::KeepStep::Expire& expire = request.keep().expire();
@@ -534,6 +536,7 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
     for (TopicId id : ids) texts_.release(topics_.find_details(id)->texts);
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) retention_.remove_cursors_of(id);
+    for (TopicId id : ids) keeping_.marks().remove(id);
 }
 
 void State::apply_membership(const EntryHeader& header, ByteView body) {
@@ -735,6 +738,7 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             if (std::string rules = keeping_.encode(); !rules.empty()) store(std::string(kRulesKey), std::move(rules));
             if (std::string clocks = clock_history_.encode(); !clocks.empty())
                 store(std::string(kClockHistoryKey), std::move(clocks));
+            keeping_.marks().encode(store);
             encoding.next_part = Part::cursors;
             return (keeping_.memory_bytes() + retention_.metadata_bytes()) / kEncodedBytesPerWork;
         case Part::cursors:

@@ -10,6 +10,7 @@
 //   b/<id><n>    topic positions of the results in a/<id><n>, as u64s; absent if all are 0
 //   o/<id>       a block of topics, starting with topic <id> (see state/topic_table.h)
 //   r/<id>       TopicDetails of the topics in o/<id>; absent if all are 0
+//   j/<id>       the marks of some topics, starting with topic <id> (see state/position_marks.h)
 //   s/<id>       a set of settings that topics have (see state/setting_texts.h)
 //   v            retention rules (see state/topic_retention.h)
 //   l            CleaningRecord, followed by the PlanHeader if there is a plan (see state/cleaning.h)
@@ -49,7 +50,8 @@ inline constexpr std::string_view kStateHeaderKey = "f";
 inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u', kConfigKeys = 'c',
                       kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g', kPositionKeys = 'b',
                       kTopicKeys = 'o', kTopicCursorKeys = 'q', kTopicDetailKeys = 'r', kPlanRowKeys = 'y',
-                      kSettingTextKeys = 's', kOwnerKeys = 'd', kTopicOwnerKeys = 'e', kForgottenNameKeys = 'i';
+                      kSettingTextKeys = 's', kOwnerKeys = 'd', kTopicOwnerKeys = 'e', kForgottenNameKeys = 'i',
+                      kPositionMarkKeys = 'j';
 inline constexpr std::string_view kRetentionKey = "t", kRulesKey = "v", kCursorPatternPrefix = "x/";
 inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "z/";
 inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l";

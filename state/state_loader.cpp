@@ -101,6 +101,8 @@ private:
         if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
         if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(TopicId{*first}, value);
         if (auto first = parse_state_key(key, kTopicDetailKeys)) return topics_.decode_details(TopicId{*first}, value);
+        if (auto first = parse_state_key(key, kPositionMarkKeys))
+            return keeping_.marks().decode_block(TopicId{*first}, value);
         if (auto id = parse_state_key(key, kSettingTextKeys)) return texts_.decode(*id, value);
         if (key == kRulesKey) return keeping_.decode(value);
         if (key == kCleaningKey || parse_state_key(key, kPlanRowKeys)) {

@@ -23,6 +23,7 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
     TopicTable topics;
     topics.add(restored);
     topics_ = std::move(topics);  // invalidates the names in `restored`
+    keeping_.marks().cut_off(topics_);
     retention_.cut_off(at.index);
     forget_producers();
     configs_.erase(configs_.upper_bound(at.index), configs_.end());

@@ -63,6 +63,14 @@ LsnRange raise_floor(TopicDetails& details, Lsn before, Lsn trim_point) {
     return died;
 }
 
+/// Returns the mark that the details imply. A topic whose records are a single run needs no other.
+PositionMark first_mark_of(const TopicDetails& details) {
+    return {.previous_end = details.first_lsn,
+            .lsn = details.begin_lsn,
+            .position = std::max(details.first_position, Position{1}),
+            .time_ms = details.last_write_ms};
+}
+
 }  // namespace
 
 void LsnRange::extend(const LsnRange& other) {
@@ -195,6 +203,55 @@ bool TopicRetention::can_remove_records(const TopicTable& topics) const {
     return can_remove;
 }
 
+StartBounds TopicRetention::find_start(const NamedTopic& topic, Lsn trim_point) const {
+    const TopicDetails& details = topic.details;
+    const Position end = topic.record.next_position;
+    if (live_range_of(details, trim_point).empty()) return {end, end, loss_end_of(topic, trim_point)};
+
+    const TopicFloor floor = floor_of(topic, trim_point);
+    const std::span<const PositionMark> marks = marks_.of(topic.record.id);
+    StartBounds start{floor.position, floor.position, loss_end_of(topic, trim_point)};
+    if (!is_position_floor_exact(details, trim_point)) {
+        const auto is_passed = [&](const PositionMark& mark) { return mark.previous_end <= floor.lsn; };
+        const auto ahead = std::ranges::partition_point(marks, is_passed);
+        const PositionMark before = ahead != marks.begin() ? *std::prev(ahead) : first_mark_of(details);
+        const PositionMark after = ahead != marks.end() ? *ahead : PositionMark{details.end_lsn, details.end_lsn, end};
+
+        // Each position takes at least one LSN. That limits both the dead and the live records between the two marks.
+        const uint64_t count = after.position - before.position;
+        const uint64_t dead_max = std::min(count, floor.lsn - std::min(floor.lsn, before.lsn));
+        const uint64_t live_max = std::min(count, after.previous_end - floor.lsn);
+        start.first_max = std::max(floor.position, before.position + dead_max);
+        start.first_min = std::clamp(after.position - live_max, floor.position, start.first_max);
+    }
+
+    // The floor can be far beyond the last dead record.
+    const auto next = std::ranges::lower_bound(marks, start.first_max, {}, &PositionMark::position);
+    if (next != marks.end())
+        start.loss_end = std::min(start.loss_end, next->previous_end - (next->position - start.first_max));
+    return start;
+}
+
+void TopicRetention::mark_batch(const TopicDetails& details, const EntryHeader& batch, Lsn trim_point) {
+    const LsnRange live = live_range_of(details, trim_point);
+    if (live.empty()) return marks_.remove(batch.topic);  // the topic starts anew
+    const Lsn first{batch.lsn_first};
+    if (first == details.end_lsn) return;
+
+    mark_first_run(batch.topic, details);
+    marks_.add(batch.topic, {details.end_lsn, first, batch.position, LogTime{batch.timestamp_ms}}, live.begin);
+}
+
+// After the trim, the details no longer tell which position is at their `begin_lsn`.
+void TopicRetention::mark_trim(const pb::TrimTopic& trim, const TopicTable& topics) {
+    const std::optional<NamedTopic> topic = topics.describe(TopicId{trim.topic()});
+    if (topic && topic->details.end_lsn != Lsn{}) mark_first_run(topic->record.id, topic->details);
+}
+
+void TopicRetention::mark_first_run(TopicId topic, const TopicDetails& details) {
+    if (marks_.of(topic).empty()) marks_.add(topic, first_mark_of(details), Lsn{});
+}
+
 /// Stores the policy that follows from `rule`, which may be null, and from the topic's settings.
 void TopicRetention::assign_policy(TopicDetails& details, const NamedRule* rule) {
     details.rule = static_cast<uint16_t>(rule != nullptr ? rule->first.specificity() : 0);
@@ -315,12 +372,14 @@ uint64_t TopicRetention::recount_waits(const TopicTable& topics) {
 
 bool TopicRetention::check_invariants() const {
     CHECK_LE(rules_.size(), limits_.rules_max);
-    return true;
+    return marks_.check_invariants();
 }
 
-uint64_t TopicRetention::memory_bytes() const { return rules_.size() * kRuleBytes; }
+uint64_t TopicRetention::memory_bytes() const { return rules_.size() * kRuleBytes + marks_.memory_bytes(); }
 
-uint64_t TopicRetention::memory_bytes_max(const KeepLimits& limits) { return limits.rules_max * kRuleBytes; }
+uint64_t TopicRetention::memory_bytes_max(const KeepLimits& limits) {
+    return limits.rules_max * kRuleBytes + PositionMarks::memory_bytes_max();
+}
 
 std::string TopicRetention::encode() const {
     if (record_ == KeepRecord{} && rules_.empty()) return {};
@@ -354,7 +413,7 @@ bool TopicRetention::is_consistent(const TopicTable& topics) const {
         has_policies &= details.policy == stored_policy(rule, details.settings);
         has_policies &= details.has_gaps != 0 || !details.policy.is_compacted();
     });
-    return has_policies;
+    return has_policies && marks_.is_consistent(topics);
 }
 
 }  // namespace raftd::state

@@ -10,6 +10,7 @@
 
 #include "base/pattern.h"
 #include "state/command.h"
+#include "state/position_marks.h"
 #include "state/topic_floor.h"
 #include "state/topic_table.h"
 
@@ -38,6 +39,8 @@ struct LsnRange {
 };
 
 inline constexpr uint64_t kForeverMs = UINT64_MAX;
+/// The feature levels from which on the state has position marks, and plans spare the last record of a topic.
+inline constexpr uint32_t kPositionMarksLevel = 5, kLastRecordLevel = 5;
 
 /// What a retention rule demands. A rule states the complete policy of its topics.
 struct Rule {
@@ -68,7 +71,8 @@ LsnRange live_range_of(const TopicDetails& details, Lsn trim_point);
 /// Returns true if the topic certainly starts at the position of floor_of(). An expiry by age and a trim of the log
 /// raise only the LSN of the floor.
 bool is_position_floor_exact(const TopicDetails& details, Lsn trim_point);
-/// Returns an LSN such that `topic` has lost no record at or after it. Returns 0 if the topic has lost nothing.
+/// Returns an LSN such that `topic` has lost no record at or after it. Returns 0 if the topic has lost nothing. Readers
+/// need the lower value of TopicRetention::find_start().
 Lsn loss_end_of(const NamedTopic& topic, Lsn trim_point);
 /// Estimates the encoded size of the topic's live records. Assumes that records are of equal size and evenly spread.
 uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point);
@@ -96,7 +100,8 @@ struct KeepRecord {
 };
 static_assert(sizeof(KeepRecord) == 40);
 
-/// Holds the rules, and maintains the policies and the floors in the topic table. Updates are deterministic.
+/// Holds the rules and the position marks, and maintains the policies and the floors in the topic table. Updates are
+/// deterministic.
 ///
 /// Invariant: there are at most KeepLimits::rules_max rules.
 class TopicRetention {
@@ -105,6 +110,8 @@ public:
 
     const std::map<Pattern, Rule>& rules() const { return rules_; }
     const KeepRecord& record() const { return record_; }
+    const PositionMarks& marks() const { return marks_; }
+    PositionMarks& marks() { return marks_; }
     /// Returns true while nothing expires and nothing is compacted.
     bool is_paused() const { return record_.is_expiry_paused != 0; }
     /// Returns the most specific rule that covers the topic `name`, which need not exist, or nullptr if there is none.
@@ -118,6 +125,13 @@ public:
     uint64_t longest_wait_ms() const;
     /// Returns true if a rule or a topic's policy expires or compacts records, unless that is paused.
     bool can_remove_records(const TopicTable& topics) const;
+    /// Returns where `topic` starts in a log with the given trim point. Takes logarithmic time.
+    StartBounds find_start(const NamedTopic& topic, Lsn trim_point) const;
+
+    /// Updates the marks for `batch`. Call this before add_to_details() changes the `details` of its topic.
+    void mark_batch(const TopicDetails& details, const EntryHeader& batch, Lsn trim_point);
+    /// Updates the marks for `trim`. Call this before trim_topic().
+    void mark_trim(const pb::TrimTopic& trim, const TopicTable& topics);
 
     // The commands. A new policy never revives the records before `trim_point`.
 
@@ -149,7 +163,7 @@ public:
     /// Returns an upper bound on memory_bytes() under `limits`.
     static uint64_t memory_bytes_max(const KeepLimits& limits);
 
-    /// Returns the stored form, which is empty if there has never been a rule or a setting.
+    /// Returns the stored form, without the marks. It is empty if there has never been a rule or a setting.
     std::string encode() const;
     /// Loads the result of encode(). Returns false if `value` is invalid.
     bool decode(std::string_view value);
@@ -157,6 +171,7 @@ public:
     bool is_consistent(const TopicTable& topics) const;
 
 private:
+    void mark_first_run(TopicId topic, const TopicDetails& details);
     void assign_policy(TopicDetails& details, const NamedRule* rule);
     void change_policy(NamedTopic& topic, const NamedRule* rule, Lsn trim_point, KeepResult& result);
     KeepResult reassign_topics(const Pattern& changed, Lsn trim_point, TopicTable& topics);
@@ -164,6 +179,7 @@ private:
     KeepLimits limits_;
     std::map<Pattern, Rule> rules_;
     KeepRecord record_;
+    PositionMarks marks_;
 };
 
 }  // namespace raftd::state

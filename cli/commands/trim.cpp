@@ -57,7 +57,7 @@ void note_tombstones(Report& report, Client& client, const std::string& only_top
 
     if (!names.empty())
         report.note(fmt::format("{}: {}; to erase them, run raftctl trim --erase again now, and once more after the "
-                                "tombstone age",
+                                "tombstone age; a topic keeps its last record",
                                 kTombstones, format_short_list(names)),
                     Formats::all);
 }

@@ -47,25 +47,11 @@ Lsn find_compact_before(const state::State& state, TopicId topic) {
     return row != nullptr ? row->compact_before : Lsn{};
 }
 
-GapRule::GapRule(const state::State& state, const state::NamedTopic& topic, Lsn trim_point)
-    : floor_(state::floor_of(topic, trim_point)),
-      is_floor_exact_(state::is_position_floor_exact(topic.details, trim_point)),
-      compact_before_(floor_.has_gaps ? find_compact_before(state, topic.record.id) : Lsn{}) {}
-
-bool GapRule::allows(Position missing, Position next, Lsn next_lsn) const {
-    if (!floor_.has_gaps || missing < floor_.position) return false;
-    if (is_floor_exact_) return true;
-    // An expiry or a trim of the log has removed the first record and an unknown number of later ones. Each position up
-    // to `next` uses at least one LSN.
-    const bool may_be_live = missing > Position{1} && next_lsn >= floor_.lsn + (next - missing);
-    return may_be_live && compact_before_ > floor_.lsn;
-}
-
 PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn trim_point) {
     PatternExtent extent{.begin = state.point().lsn_next};
     extent.work = state.topics().visit(pattern.literal(), [&](const state::NamedTopic& topic) {
         if (!pattern.covers(topic.name)) return;
-        extent.loss_end = std::max(extent.loss_end, state::loss_end_of(topic, trim_point));
+        extent.loss_end = std::max(extent.loss_end, state.keeping().find_start(topic, trim_point).loss_end);
         if (topic.details.has_gaps != 0)
             extent.compact_before = std::max(extent.compact_before, find_compact_before(state, topic.record.id));
         const Lsn begin = std::max(state::floor_of(topic, trim_point).lsn, topic.details.begin_lsn);

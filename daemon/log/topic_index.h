@@ -29,7 +29,7 @@ struct TopicRanges {
 
 /// Summarizes the existing topics that match a pattern.
 struct PatternExtent {
-    Lsn loss_end{};        // the maximum state::loss_end_of()
+    Lsn loss_end{};        // the maximum state::StartBounds::loss_end
     Lsn begin{};           // no live record has a lower LSN; at most the log's next LSN
     Index last_index{};    // no live record is in a later entry
     Lsn compact_before{};  // the maximum state::PlanRow::compact_before
@@ -39,26 +39,6 @@ struct PatternExtent {
 PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn trim_point);
 /// Returns the LSN before which the files may omit the superseded records of `topic`, or 0 if they omit none.
 Lsn find_compact_before(const state::State& state, TopicId topic);
-
-/// Decides whether a reader of a topic may pass positions that have no live record (docs/internals/cleaning.md).
-class GapRule {
-public:
-    /// Allows no gap.
-    GapRule() = default;
-    /// Creates the rule of `topic` in a log with the given trim point.
-    GapRule(const state::State& state, const state::NamedTopic& topic, Lsn trim_point);
-
-    /// Returns true if the topic certainly starts at the position of its floor.
-    bool is_floor_exact() const { return is_floor_exact_; }
-    /// Returns true if the position `missing` may be live, and compaction may have removed its record. `next` is that
-    /// position or a later one, and its LSN is at most `next_lsn`.
-    bool allows(Position missing, Position next, Lsn next_lsn) const;
-
-private:
-    state::TopicFloor floor_{};
-    bool is_floor_exact_ = true;
-    Lsn compact_before_{};
-};
 
 /// The number of searches since startup, by source. The simulator uses these counts.
 struct TopicSearchCounts {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/check.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -23,10 +24,15 @@ state::TopicFloor CursorLag::floor_of(TopicId topic) const {
     return state::floor_of(state_.topics().describe(topic).value(), state_.trim_point());
 }
 
+/// Requires that the topic exists.
+state::StartBounds CursorLag::start_of(TopicId topic) const {
+    return state_.keeping().find_start(state_.topics().describe(topic).value(), state_.trim_point());
+}
+
 /// Returns true if a read from the cursor is known to fail.
 bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) const {
     if (id.topic != kNoTopic) {
-        if (cursor.position < floor_of(id.topic).position) return true;
+        if (cursor.position < start_of(id.topic).first_min) return true;
         const Sample* sample = find_sample(id, cursor.position);
         return sample != nullptr && sample->at == cursor.position && has_lost_record(id.topic, *sample);
     }
@@ -38,13 +44,27 @@ bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) cons
     return loss != losses_.end() && cursor.would_lose(loss->second.end);
 }
 
-/// Returns true if the topic has no live record at the position of `sample`, and compaction does not explain that.
+/// Returns true if the position of `sample` is dead, or has no record and may be dead.
 bool CursorLag::has_lost_record(TopicId id, const Sample& sample) const {
-    const state::NamedTopic topic = state_.topics().describe(id).value();
-    if (sample.found == sample.at && sample.record_lsn >= floor_of(id).lsn) return false;
-    const GapRule gaps(state_, topic, state_.trim_point());
-    if (sample.found == Position{}) return !gaps.allows(sample.at, topic.record.next_position, topic.details.end_lsn);
-    return !gaps.allows(sample.at, sample.found, sample.record_lsn);
+    if (sample.at >= start_of(id).first_max) return false;
+    const state::TopicFloor floor = floor_of(id);
+    if (sample.found == sample.at) return sample.record_lsn < floor.lsn;
+    return !floor.has_gaps || sample.lsn_min == Lsn{};
+}
+
+/// Returns true if another lookup for a cursor at `at` would add nothing to `sample`.
+bool CursorLag::is_current(TopicId topic, const Sample& sample, Position at) const {
+    if (sample.at != at) return false;
+    if (topic == kNoTopic || sample.found == at) return true;
+    if (sample.found == Position{} && sample.end != state_.topics().find(topic)->next_position) return false;
+    return sample.lsn_min == Lsn{} || sample.lsn_min >= floor_of(topic).lsn;
+}
+
+/// Returns true if compaction is known to have removed all records from the cursor on.
+bool CursorLag::is_in_final_gap(const CursorId& id, const state::Cursor& cursor) const {
+    const Sample* sample = id.topic != kNoTopic ? find_sample(id, cursor.position) : nullptr;
+    if (sample == nullptr || sample->found != Position{} || !floor_of(id.topic).has_gaps) return false;
+    return is_current(id.topic, *sample, cursor.position) && !is_trimmed(id, cursor);
 }
 
 uint64_t CursorLag::lag_of(TopicId topic, const state::Cursor& cursor) const {
@@ -65,7 +85,7 @@ void CursorLag::describe(const CursorId& id, const state::Cursor& cursor, pb::Cu
     info.set_accepted_loss(raw(cursor.read().accepted_loss));
     if (!cursor.read().pattern.empty())
         info.set_as_of(raw(cursor.has_loss() ? cursor.read().loss.deleted_at - 1 : state_.applied()));
-    info.set_lag_records(lag_of(id.topic, cursor));
+    info.set_lag_records(is_in_final_gap(id, cursor) ? 0 : lag_of(id.topic, cursor));
     if (info.lag_records() == 0) return info.set_lag_ms(0);
     const Sample* sample = find_sample(id, cursor.position);
     const LogBuffer& buffer = replica_.buffer();
@@ -90,7 +110,7 @@ const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Position at)
 
 bool CursorLag::needs_sample(TopicId topic, const state::Cursor& cursor) const {
     if (lag_of(topic, cursor) == 0 || state_.applied() < reader_.kept_as_of()) return false;
-    if (topic != kNoTopic) return cursor.position >= floor_of(topic).position;
+    if (topic != kNoTopic) return cursor.position >= start_of(topic).first_min;
     const Lsn lsn = as_lsn(cursor.position);
     const bool is_in_files = state_.has_plan() || lsn >= reader_.base().lsn_next;
     return lsn >= state_.trim_point() && is_in_files && !replica_.buffer().index_of(lsn);
@@ -109,11 +129,16 @@ void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
         std::erase_if(samples_,
                       [&](const auto& item) { return !retention.find_cursor(item.first.topic, item.first.name); });
     Sample& sample = samples_[id];
-    if (sample.at == cursor.position || context_.now < sample.requested_at + kLagReadInterval) return;
+    if (is_current(id.topic, sample, cursor.position) || context_.now < sample.requested_at + kLagReadInterval) return;
     sample.requested_at = context_.now;
     ++lookups_in_turn_;
     queue_.push_back(id);
     read_next();
+}
+
+void CursorLag::refresh_final_gap(const CursorId& id, const state::Cursor& cursor) {
+    const state::PlanRow* row = state_.has_plan() ? state_.cleaning().plan()->find(id.topic) : nullptr;
+    if (row != nullptr && row->sweep_before != Lsn{}) refresh(id, cursor);
 }
 
 /// Visits the topics of `pattern`, unless that was done within the last second or this turn has visited too many.
@@ -135,6 +160,7 @@ void CursorLag::read_next() {
         const state::Cursor* cursor = state_.retention().find_cursor(id.topic, id.name);
         if (cursor == nullptr || !needs_sample(id.topic, *cursor)) continue;
         is_reading_ = true;
+        lsn_min_ = {};
         if (id.topic != kNoTopic) {
             search_topic(id, {id.topic, cursor->position, creation_index(id.topic) + 1});
             continue;
@@ -148,6 +174,7 @@ void CursorLag::read_next() {
                                 on_read);
     }
     is_draining_ = false;
+    DCHECK(check_invariants());
 }
 
 void CursorLag::finish_read() {
@@ -159,12 +186,18 @@ void CursorLag::finish_read() {
 void CursorLag::search_topic(const CursorId& id, snapshot::TopicQuery query) {
     const state::TopicRecord* topic = state_.topics().find(id.topic);
     if (topic == nullptr || context_.stopping) return finish_read();
-    query.from = topic_index_.skip_files(query.from, floor_of(id.topic).lsn);
+    const state::TopicFloor floor = floor_of(id.topic);
+    if (query.position >= start_of(id.topic).first_max) lsn_min_ = std::max(floor.lsn, Lsn{1});
+    query.from = topic_index_.skip_files(query.from, floor.lsn);
     if (query.from > topic->last_index) {
-        samples_[id] = {query.position, {}, {}, 0, context_.now, samples_[id].requested_at};
+        store_sample(id, {.at = query.position, .end = topic->next_position});
         return finish_read();
     }
-    topic_index_.find({query}, [this, id, query](const TopicRanges& found) {
+
+    // If the position has no record, only an earlier live record proves that it is live.
+    snapshot::TopicQuery searched = query;
+    if (floor.has_gaps && lsn_min_ == Lsn{}) searched.position = floor.position;
+    topic_index_.find({searched}, [this, id, query](const TopicRanges& found) {
         if (found.ranges.empty()) return search_topic(id, {query.topic, query.position, found.upto + 1});
         read_range(id, query, {std::max(query.from, found.ranges.front().first), found.ranges.front().last});
     });
@@ -189,19 +222,31 @@ void CursorLag::read_range(const CursorId& id, const snapshot::TopicQuery& query
 /// Stores the sample for the record at `at` and returns true, if `entries` contain that record or a later one.
 bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) {
     const Scope scope = id.scope();
+    const std::optional<state::NamedTopic> topic = state_.topics().describe(id.topic);
     for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
         if (header->kind != EntryKind::batch || (scope.is_topic() && header->topic != scope.id())) continue;
         const Position first = first_position(scope, *header);
-        if (first + header->record_count <= at) continue;
+        if (first + header->record_count <= at) {
+            const Lsn end = point_after(*header).lsn_next;
+            if (topic && end >= state::floor_of(*topic, state_.trim_point()).lsn) lsn_min_ = end;
+            continue;
+        }
+
         // Where gaps are possible, the next record stands in for a missing one.
-        const std::optional<state::NamedTopic> topic = state_.topics().describe(id.topic);
         const bool is_covered = first <= at || !topic || topic->details.has_gaps != 0;
         const Lsn record_lsn{is_covered ? header->lsn_first + (at - std::min(at, first)) : 0};
         const Position found = std::max(at, first);
-        samples_[id] = {at, found, record_lsn, header->timestamp_ms, context_.now, samples_[id].requested_at};
+        store_sample(id, {at, found, record_lsn, header->timestamp_ms});
         return true;
     }
     return false;
+}
+
+void CursorLag::store_sample(const CursorId& id, Sample sample) {
+    sample.lsn_min = lsn_min_;
+    sample.read_at = context_.now;
+    sample.requested_at = samples_[id].requested_at;
+    samples_[id] = sample;
 }
 
 /// Requires that the cursor has lag, and that is_trimmed() is false. Returns std::nullopt if that result is certain.
@@ -215,7 +260,7 @@ std::optional<Instant> CursorLag::find_doubt(const CursorId& id, const state::Cu
 
     const auto sample = samples_.find(id);
     if (sample == samples_.end()) return kDistantPast;
-    if (sample->second.at == cursor.position) return std::nullopt;
+    if (is_current(id.topic, sample->second, cursor.position)) return std::nullopt;
     return sample->second.requested_at;
 }
 
@@ -275,9 +320,8 @@ CursorLag::Survey CursorLag::survey_cursors() {
     std::vector<Candidate> all;
     all.reserve(state_.retention().cursor_count());
     for (const auto& [topic, cursors] : state_.retention().all_cursors()) {
-        const std::optional<state::NamedTopic> named = state_.topics().describe(topic);
-        const bool is_floor_exact = named && state::is_position_floor_exact(named->details, state_.trim_point());
-        const Position intact_from = is_floor_exact ? floor_of(topic).position : Position{UINT64_MAX};
+        const bool exists = state_.topics().find(topic) != nullptr;
+        const Position intact_from = exists ? start_of(topic).first_max : Position{UINT64_MAX};
         for (const auto& [name, cursor] : cursors) {
             const uint64_t lag = lag_of(topic, cursor);
             all.push_back({topic, &name, &cursor, lag, lag != 0 && cursor.position < intact_from});
@@ -318,6 +362,11 @@ void CursorLag::add_cursors(pb::Status& status) {
         if (cursor != nullptr && is_trimmed(id, *cursor)) describe(id, *cursor, *status.add_trimmed_cursors());
     }
     status.set_trimmed_cursor_count(survey_.trimmed_count);
+}
+
+bool CursorLag::check_invariants() const {
+    CHECK(queue_.empty() || is_reading_ || context_.stopping);
+    return true;
 }
 
 }  // namespace raftd::daemon

@@ -26,6 +26,8 @@ struct CursorId {
 };
 
 /// Describes cursors and their lag for responses. Runs at most one disk read at a time.
+///
+/// Invariant: a lookup waits in the queue only while another one runs, or while the member stops.
 class CursorLag {
 public:
     CursorLag(Context& context, const Replica& replica, const state::State& state, LogReader& reader,
@@ -37,6 +39,8 @@ public:
     /// Looks up the record that describe() needs for the cursor, or schedules a read. Does nothing if the record is
     /// known, if it was requested within the last second, or if too many lookups are pending.
     void refresh(const CursorId& id, const state::Cursor& cursor);
+    /// Like refresh(), but only if the cursor may precede swept tombstones at the end of its topic.
+    void refresh_final_gap(const CursorId& id, const state::Cursor& cursor);
     /// Adds the 100 cursors with the most lag to `status` in order of lag, and up to 20 cursors that have lost unread
     /// records, whatever their lag. If there are more cursors than RetentionLimits::cursors_max, the choice and the
     /// order may be five seconds old. A loss that only a lookup reveals can take several calls to appear.
@@ -49,6 +53,8 @@ private:
         Position found{};  // the first position from `at` on that a batch covers; 0 if there is none
         Lsn record_lsn{};  // the LSN of `found`; 0 if the log no longer contains that record
         uint64_t timestamp_ms = 0;
+        Lsn lsn_min{};   // if `at` was certainly live, it has at least this LSN; otherwise 0
+        Position end{};  // the topic's next position at the time
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
     /// The latest known PatternExtent::loss_end of a pattern.
@@ -64,8 +70,11 @@ private:
     struct Candidate;
 
     state::TopicFloor floor_of(TopicId topic) const;
+    state::StartBounds start_of(TopicId topic) const;
     bool is_trimmed(const CursorId& id, const state::Cursor& cursor) const;
     bool has_lost_record(TopicId id, const Sample& sample) const;
+    bool is_current(TopicId topic, const Sample& sample, Position at) const;
+    bool is_in_final_gap(const CursorId& id, const state::Cursor& cursor) const;
     uint64_t lag_of(TopicId topic, const state::Cursor& cursor) const;
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const state::Cursor& cursor) const;
@@ -77,7 +86,9 @@ private:
     void search_topic(const CursorId& id, snapshot::TopicQuery query);
     void read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range);
     bool sample_batch(const CursorId& id, Position at, ByteView entries);
+    void store_sample(const CursorId& id, Sample sample);
     void finish_read();
+    bool check_invariants() const;
 
     Context& context_;
     const Replica& replica_;
@@ -90,6 +101,7 @@ private:
     Survey survey_;
     Instant surveyed_at_ = kDistantPast;
     bool is_reading_ = false;
+    Lsn lsn_min_{};             // Sample::lsn_min of the current read
     bool is_draining_ = false;  // read_next() is running
     uint64_t lookup_turn_ = 0;  // the latest turn in which refresh() started a lookup
     size_t lookups_in_turn_ = 0;

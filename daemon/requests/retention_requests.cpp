@@ -614,6 +614,7 @@ uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::Curso
             if (ends_before(topic, id.name)) return examined;
             if (query.of_groups() && !id.name.starts_with(kGroupCursorPrefix)) continue;
             if (!query.in_all_topics() && !query.of_groups()) lag_.refresh(id, at->second);
+            if (query.of_groups()) lag_.refresh_final_gap(id, at->second);
             pb::CursorInfo& info = *page.add_cursors();
             lag_.describe(id, at->second, info);
             if (query.of_groups())

@@ -140,6 +140,11 @@ void TrimFinder::begin_scan(Search& search, Position end) {
     search.scan_end = end;
     search.phase = Phase::scanning;
     search.next = creation_index(search.topic);
+
+    // The topic may have been deleted while its rows were read.
+    const std::optional<state::NamedTopic> topic = state_.topics().describe(search.topic);
+    if (!topic || topic->details.has_gaps == 0) return;
+    search.needs_live_batch = search.cut.before <= state_.keeping().find_start(*topic, state_.trim_point()).first_max;
 }
 
 void TrimFinder::scan(Search& search, Lsn live_begin) {
@@ -148,7 +153,8 @@ void TrimFinder::scan(Search& search, Lsn live_begin) {
         search.next = index_.skip_files(std::max(search.next, search.searched + 1), live_begin);
         if (search.next > search.last) return finish_scan(search);
         is_waiting_ = true;
-        const snapshot::TopicQuery query{search.topic, search.cut.before - 1, search.next};
+        const Position first = search.needs_live_batch ? Position{1} : search.cut.before - 1;
+        const snapshot::TopicQuery query{search.topic, first, search.next};
         return index_.find({query}, [this, &search](TopicRanges found) {
             is_waiting_ = false;
             search.ranges = std::move(found.ranges);
@@ -204,7 +210,7 @@ void TrimFinder::scan_entries(Search& search, ByteView entries) {
 void TrimFinder::on_batch(Search& search, const EntryHeader& batch) {
     TopicCut& cut = search.cut;
     const Position end = batch.position + batch.record_count;
-    if (end < cut.before) return;
+    if (end < cut.before) return note_earlier_batch(search, batch);
     if (batch.position >= cut.before && !search.first_remaining) search.first_remaining = batch;
     if (batch.position >= search.scan_end) return finish_scan(search);
     if (batch.position < cut.before) {
@@ -223,6 +229,16 @@ void TrimFinder::on_batch(Search& search, const EntryHeader& batch) {
         search.scanned.pop_front();
     }
     if (end >= search.scan_end) finish_scan(search);
+}
+
+void TrimFinder::note_earlier_batch(Search& search, const EntryHeader& batch) {
+    if (!search.needs_live_batch) return;
+    const std::optional<state::NamedTopic> topic = state_.topics().describe(search.topic);
+    if (!topic || state::floor_of(*topic, state_.trim_point()).count_dead(batch) == batch.record_count) return;
+
+    search.needs_live_batch = false;
+    search.ranges.clear();  // the next search omits the other earlier batches
+    search.searched = {};
 }
 
 void TrimFinder::finish_scan(Search& search) {
@@ -245,8 +261,7 @@ void TrimFinder::finish_scan(Search& search) {
     const state::TopicDetails& details = topic->details;
     const Lsn highest = details.end_lsn - (topic->record.next_position - search.cut.before);
     const Lsn readable_lsn = remaining ? Lsn{remaining->lsn_first} : details.end_lsn;
-    const GapRule gaps(state_, *topic, state_.trim_point());
-    const bool may_be_live = search.has_skipped || gaps.allows(search.cut.before - 1, readable, readable_lsn);
+    const bool may_be_live = search.has_skipped || (details.has_gaps != 0 && !search.needs_live_batch);
     const Lsn lsn = may_be_live ? readable_lsn - (readable - search.cut.before)
                                 : state::live_range_of(details, state_.trim_point()).begin;
     search.cut.lsn = std::min(lsn, highest);

@@ -64,8 +64,9 @@ private:
         Index last{};                     // the topic's last entry when the search started
         std::deque<IndexRange> ranges{};  // remain to be scanned up to `searched`
         Index searched{};
-        bool has_lsn = false;                          // the scan has met the batch with the last trimmed position
-        bool has_skipped = false;                      // the scan has passed an unreadable file
+        bool has_lsn = false;           // the scan has met the batch with the last trimmed position
+        bool needs_live_batch = false;  // only an earlier live batch can prove that the cut removes live records
+        bool has_skipped = false;       // the scan has passed an unreadable file
         std::optional<EntryHeader> first_remaining{};  // the first batch after the initial cut
         uint32_t failures = 0;
         std::optional<Error> error{};
@@ -81,6 +82,7 @@ private:
     void on_read(Search& search, const wal::ReadResult& result);
     void scan_entries(Search& search, ByteView entries);
     void on_batch(Search& search, const EntryHeader& batch);
+    void note_earlier_batch(Search& search, const EntryHeader& batch);
     void finish_scan(Search& search);
     bool check_invariants() const override;
 

@@ -20,13 +20,6 @@ bool has_record_since(const EntryHeader& batch, ByteView entry, uint64_t trimmed
 
 }  // namespace
 
-bool TopicRead::accepts_gap(Position available, Lsn available_lsn) const {
-    // Clients store the start that a read from the first record reports, so that position must be live.
-    const bool seeks_first = is_start_open && position == floor.position;
-    if (!gaps.is_floor_exact() && (seeks_first || position < dead_end)) return false;
-    return !may_need_unreadable && gaps.allows(position, available, available_lsn);
-}
-
 std::optional<state::NamedTopic> IndexedTail::start_read(TopicRead& read) {
     Clients& clients = shared_.clients;
     const state::TopicRecord* topic = state_.topics().find(read.id);
@@ -46,7 +39,7 @@ std::optional<state::NamedTopic> IndexedTail::refresh(TopicRead& read) {
         return topic;
     }
     read.floor = state::floor_of(*topic, shared_.trim_point());
-    read.gaps = GapRule(state_, *topic, shared_.trim_point());
+    read.start = state_.keeping().find_start(*topic, shared_.trim_point());
     if (shared_.has_later_files() || (read.floor.has_gaps && shared_.has_unswept_files())) {
         end(proto::TailCode::lagging);
         return std::nullopt;
@@ -73,7 +66,8 @@ void IndexedTail::skip_unreadable(std::span<TopicRead> reads) {
 void IndexedTail::search(std::span<const TopicRead> reads, std::function<void()> on_done) {
     TopicIndex::Queries queries;
     for (const TopicRead& read : reads) {
-        const Position first = std::max(read.position, read.floor.position);
+        const bool starts_at_floor = read.position < read.floor.position || (looks_back_ && read.is_in_doubt());
+        const Position first = starts_at_floor ? read.floor.position : read.position;
         queries.push_back({read.id, first, next_, read.by_record_time ? read.time_ms : 0});
     }
     phase_ = Phase::reading;
@@ -94,23 +88,30 @@ IndexedTail::Verdict IndexedTail::judge_batch(TopicRead& read, const EntryHeader
                                               const Frame& frame) {
     const uint64_t trimmed = read.floor.count_dead(header);
     if (header.position <= read.position || trimmed != 0) read.may_need_unreadable = false;
-    if (trimmed != 0) read.dead_end = std::max(read.dead_end, header.position + trimmed);
-    if (header.position + header.record_count <= read.position || trimmed >= header.record_count) return Verdict::skip;
+    const bool is_earlier = header.position + header.record_count <= read.position;
+    if (is_earlier) note_earlier_batch(read, header);
+    if (is_earlier || trimmed >= header.record_count) return Verdict::skip;
     if (read.time_ms != 0) {
         const bool is_late_enough = read.by_record_time ? has_record_since(header, entry, trimmed, read.time_ms)
                                                         : header.timestamp_ms >= read.time_ms;
         if (!is_late_enough) return Verdict::skip;
     }
     const Position available = header.position + trimmed;
-    const Lsn available_lsn{header.lsn_first + trimmed};
     // Within a frame, the client passes the gaps of a compacted topic by itself. It takes the position of the frame
     // only to find the first requested record.
     const bool can_pass_in_frame = trimmed == 0 && read.time_ms == 0 && available < read.stop;
-    if (available > read.position && !(can_pass_in_frame && read.accepts_gap(available, available_lsn))) {
+    if (available > read.position && !(can_pass_in_frame && read.accepts_gap())) {
         if (!frame.batches.empty()) return Verdict::stop;
-        if (!skip_gap(read, available, available_lsn)) return Verdict::stop;
+        if (!skip_gap(read, available)) return Verdict::stop;
     }
     return read.is_finished() ? Verdict::stop : Verdict::take;
+}
+
+/// Records that the batch `header` precedes the position of `read`. If the batch is live, so is that position.
+void IndexedTail::note_earlier_batch(TopicRead& read, const EntryHeader& header) {
+    if (!read.is_in_doubt()) return;
+    read.lsn_min = std::max(read.lsn_min, point_after(header).lsn_next);
+    if (looks_back_ && read.is_live()) found_ = {};  // the next search omits the other earlier batches
 }
 
 void IndexedTail::take_batch(TopicRead& read, const EntryHeader& header, ByteView entry, Frame& frame) {
@@ -125,14 +126,19 @@ void IndexedTail::take_batch(TopicRead& read, const EntryHeader& header, ByteVie
     read.index_min = Index{header.index} + 1;
 }
 
-bool IndexedTail::skip_gap(TopicRead& read, Position available, Lsn available_lsn) {
+bool IndexedTail::skip_gap(TopicRead& read, Position available) {
     const bool is_untrimmed = read.lsn_min >= read.floor.lsn && read.position >= read.floor.position;
-    if (read.accepts_gap(available, available_lsn)) {
+    if (read.accepts_gap()) {
         read.position = std::min(available, read.stop);
         return true;
     }
-    if (read.floor.has_gaps && read.gaps.is_floor_exact() && read.position < read.floor.position) {
+    const bool starts_at_floor = read.start.first_max == read.floor.position;
+    if (read.floor.has_gaps && starts_at_floor && read.position < read.floor.position) {
         end_for(read, proto::TailCode::trimmed, read.floor.position);
+    } else if (read.is_in_doubt() && read.looked_back_to != read.floor.lsn) {
+        read.looked_back_to = read.floor.lsn;
+        looks_back_ = true;
+        search_again(Index{1});  // one pass settles the doubts of all reads
     } else if (read.may_need_unreadable) {
         end_for(read, proto::TailCode::damaged, {});
     } else if (is_untrimmed && read.uses_index) {
@@ -140,7 +146,7 @@ bool IndexedTail::skip_gap(TopicRead& read, Position available, Lsn available_ls
         context_.log(LogLevel::error, "topic_index_wrong")("topic", read.id)("position", read.position);
         ++shared_.topic_index.counts.misses;
         read.uses_index = false;
-        search_again(read);
+        search_again(read.index_min);
     } else if (is_untrimmed) {
         end_for(read, proto::TailCode::damaged, {});
     } else if (!read.is_start_open) {
@@ -152,10 +158,10 @@ bool IndexedTail::skip_gap(TopicRead& read, Position available, Lsn available_ls
     return false;
 }
 
-/// Moves the tail back to the first entry that may have the next record of `read`.
-void IndexedTail::search_again(const TopicRead& read) {
+/// Moves the tail back to the entry `from`.
+void IndexedTail::search_again(Index from) {
     found_ = {};
-    next_ = read.index_min;
+    next_ = from;
 }
 
 }  // namespace raftd::daemon

@@ -3,7 +3,7 @@
 //
 // Such a tail delivers the records at or above each topic's floor, whichever files still contain others. The floor does
 // not tell which position is the first live one. The tail finds that out when the first live record has a higher
-// position than expected. It passes the missing positions of a compacted topic only if GapRule allows that.
+// position than expected. It passes a missing position of a compacted topic only if that position is certainly live.
 //
 // The tail reads on after an unreadable file, and fails only once a position is missing that the file may have had.
 // Loop thread only.
@@ -33,9 +33,9 @@ struct TopicRead {
     Lsn stop_lsn{};
     bool may_need_unreadable =
         false;                  // The record at `position` may be in an unreadable file that the tail has passed.
-    Position dead_end{};        // The tail has seen a dead record just before this position.
-    state::TopicFloor floor{};  // IndexedTail::refresh() updates the floor and `gaps`.
-    GapRule gaps{};
+    Lsn looked_back_to{};       // The tail has looked for a live record before `position` when the floor had this LSN.
+    state::TopicFloor floor{};  // IndexedTail::refresh() updates the floor and `start`.
+    state::StartBounds start{};
 
     bool is_finished() const { return position >= stop; }
     /// Makes the read end at the current end of `topic`.
@@ -43,9 +43,12 @@ struct TopicRead {
         stop = topic.record.next_position;
         stop_lsn = topic.details.end_lsn;
     }
-    /// Returns true if compaction can explain why the positions before `available` have no live record. The LSN of
-    /// `available` is at most `available_lsn`.
-    bool accepts_gap(Position available, Lsn available_lsn) const;
+    /// Returns true if `position` is certainly live, even if it has no record.
+    bool is_live() const { return position >= start.first_max || (position >= floor.position && lsn_min >= floor.lsn); }
+    /// Returns true if the topic has gaps, and only an earlier live record could prove that `position` is live.
+    bool is_in_doubt() const { return floor.has_gaps && position > start.first_min && !is_live(); }
+    /// Returns true if only compaction can have removed the records from `position` on.
+    bool accepts_gap() const { return floor.has_gaps && is_live() && !may_need_unreadable; }
 };
 
 /// The operations on a TopicRead. The subclass owns one TopicRead for each of its topics.
@@ -80,13 +83,15 @@ protected:
     Verdict judge_batch(TopicRead& read, const EntryHeader& header, ByteView entry, const Frame& frame);
     /// Adds the batch `entry` to `frame` and advances `read` past it.
     void take_batch(TopicRead& read, const EntryHeader& header, ByteView entry, Frame& frame);
-    /// Handles missing records between the position of `read` and the position `available`, whose LSN is at most
-    /// `available_lsn`. Returns true if the tail now continues at `available`, or has reached its stop. Otherwise the
-    /// tail has ended or will search again.
-    bool skip_gap(TopicRead& read, Position available, Lsn available_lsn);
+    /// Handles missing records between the position of `read` and the position `available`. Returns true if the tail
+    /// now continues at `available`, or has reached its stop. Otherwise the tail has ended or will search again.
+    bool skip_gap(TopicRead& read, Position available);
 
 private:
-    void search_again(const TopicRead& read);
+    void note_earlier_batch(TopicRead& read, const EntryHeader& header);
+    void search_again(Index from);
+
+    bool looks_back_ = false;  // a search for a read that is in doubt starts at its floor
 };
 
 }  // namespace raftd::daemon

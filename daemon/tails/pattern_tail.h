@@ -3,7 +3,7 @@
 // ranges, but its first scan usually covers only the entries from the first to the last live record of those topics.
 //
 // The tail fails if it would pass a lost record that the client has not accepted. From the gapless point on, it
-// sees every dead record. Before that point, files may omit dead records, so it relies on the topics' floors. The
+// sees every dead record. Before that point, files may omit dead records, so it relies on the topics' loss ends. The
 // records of a matching topic are also lost if the topic is deleted after the read has begun, possibly on another
 // member, and before the tail has sent them. Loop thread only.
 #pragma once

@@ -63,7 +63,7 @@ bool TopicSetTail::check_topics() {
     next_ = shared_.topic_index.skip_files(next_, live_min);
     if (next_ <= last_index_min) return true;
     const Position topic_end = state_.topics().find(ends_first->id)->next_position;
-    if (skip_gap(*ends_first, topic_end, ends_first->floor.end_lsn)) finish_in_gap(*ends_first);
+    if (skip_gap(*ends_first, topic_end)) finish_in_gap(*ends_first);
     return false;
 }
 

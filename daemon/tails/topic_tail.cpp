@@ -73,9 +73,8 @@ void TopicTail::wait_or_end(const state::TopicRecord& topic) {
 /// Handles a tail that has passed the topic's last batch without reaching the topic's end.
 void TopicTail::skip_last_positions(const state::TopicRecord& topic) {
     // The client would take a later start for a trim.
-    const bool is_compacted_away = read_.accepts_gap(topic.next_position, read_.floor.end_lsn);
-    if (!is_announced_ && is_compacted_away && read_.time_ms == 0) send({.position = read_.position});
-    skip_gap(read_, topic.next_position, read_.floor.end_lsn);
+    if (!is_announced_ && read_.accepts_gap() && read_.time_ms == 0) send({.position = read_.position});
+    skip_gap(read_, topic.next_position);
 }
 
 void TopicTail::find_ranges() {

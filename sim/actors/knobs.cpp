@@ -276,6 +276,7 @@ void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.load.has_keys = keys.chance(0.7);  // such runs compact topics
     if (keys.chance(0.4)) limits.compacted_keys_max = keys.between(1, 40);
     if (profile != Profile::kept) return;
+    if (keys.chance(0.25)) knobs.cluster.feature_level = kFirstFeatureLevel;  // until RuleOperator raises it
     // Merges need many small files, and therefore small archives.
     const bool is_steady = random.chance(0.4);
     knobs.sets_holds = !is_steady && random.chance(0.5);
@@ -406,6 +407,7 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
     if (knobs.rules) {
         const state::KeepLimits& limits = knobs.cluster.state.keep;
         number("[rules] every_s", static_cast<double>(knobs.rule_operator_every.ns) / 1e9);
+        number("first_level", knobs.cluster.feature_level == kFirstFeatureLevel);
         number("fixed_default", knobs.fixed_policy.has_value());
         if (knobs.fixed_policy) {
             number("default_age_ms", static_cast<double>(knobs.fixed_policy->age_ms()));

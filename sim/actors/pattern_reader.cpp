@@ -187,7 +187,7 @@ void PatternReader::pass(const client::TailStream& tail, Lsn end) {
         if (topic.times_ms[position - Position{1}] < options_.from.time_ms().value_or(0)) continue;
         const bool is_live = model_.is_live(next_, model_.committed());
         if (is_live ? table_.skip(model_.compaction(), next_, oracle_.committed_time_ms())
-                    : model_.compaction().at(next_).may_be_missing()) {
+                    : !model_.has_died_first(next_)) {
             coverage_.hit(CoveragePoint::gap_read, is_live);
             continue;
         }
@@ -206,15 +206,16 @@ bool PatternReader::may_omit_deleted(const TopicChecker::Topic& topic) const {
     return !has_resumed_ || topic.deleted_at <= *cursor_since_ || next_ < stored_upto_;
 }
 
-/// Returns true if a member may report that the tail has lost records of the topic. A member knows only that the lost
-/// records precede the topic's first remaining record, or its end if none remains.
+/// Returns true if a member may report that the tail has lost records of the topic. Without the marks, a member knows
+/// only that the lost records precede the topic's first remaining record, or its end if none remains.
 bool PatternReader::may_have_lost(const client::TailStream& tail, TopicId id) const {
     const TopicChecker::Topic& topic = oracle_.topics().at(id);
     if (!matches(topic.name) || topic.lsns.empty() || !topic.exists_at(visible_.index)) return false;
     const Lsn unread = std::max(next_, options_.accepted_loss);
     if (topic.deleted_at > tail.as_of()) return topic.lsns.back() >= unread;
     const Position first = model_.first_position(id, model_.committed());
-    if (first == Position{1}) return false;
+    if (topic.position_at(unread) < first) return true;
+    if (!model_.may_lack_marks(id, topic.position_at(unread))) return false;
     const auto is_required = [&](Lsn lsn) { return !model_.may_be_missing(lsn, model_.committed()); };
     const auto remaining = std::ranges::find_if(topic.lsns, is_required);
     return unread < (remaining != topic.lsns.end() ? *remaining : topic.lsns.back() + 1);

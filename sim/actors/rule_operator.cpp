@@ -16,7 +16,11 @@ void RuleOperator::start_operation(Schedule::Event& event) {
     Random random(event.seed);
     request_.Clear();
     const uint64_t choice = patterns_.empty() ? 0 : random.below(20);
-    if (random.chance(0.25)) {
+    const bool can_raise = cluster_.checker().retention->replayed().feature_level() < feature_level_max();
+    if (can_raise && random.chance(0.05)) {
+        event.description = "raise the feature level";
+        request_.mutable_raise_feature();
+    } else if (random.chance(0.25)) {
         event.description = change_settings(random);
     } else if (choice < 10) {
         event.description = change_rule(random);

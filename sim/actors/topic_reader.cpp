@@ -92,7 +92,6 @@ Position TopicReader::skip_gap(Position from, Position end) const {
     const RetentionChecker* model = oracle_.retention();
     for (; model != nullptr && from < std::min(end, topic().next_position()); ++from) {
         const Lsn lsn = topic().lsns[from - Position{1}];
-        if (model->may_vanish(lsn, visible_.index)) continue;
         if (!table_.skip(model->compaction(), lsn, oracle_.committed_time_ms())) break;
         coverage_.hit(CoveragePoint::gap_read);
     }
@@ -110,6 +109,9 @@ void TopicReader::pass(Position from, Position end, std::string_view problem) {
     }
     for (; from < end; ++from) {
         const Lsn lsn = topic().lsns[from - Position{1}];
+        const bool is_known_dead = model->is_dead(lsn, visible_.index) && !model->is_passed_by_trim(lsn);
+        if (is_known_dead || model->has_died_first(lsn))
+            require(false, "did not report the loss of " + model->describe(lsn));
         const CompactionChecker::Record& record = model->compaction().at(lsn);
         if (record.is_tombstone || model->is_dead(lsn, model->committed())) continue;
         successors_end_ = std::max(successors_end_, oracle_.topics().locate(record.next).position + 1);
@@ -179,13 +181,16 @@ void TopicReader::check_end(const client::TailStream& tail) {
                                    ? oracle_.first_position(id_, now)
                                    : std::max(oracle_.first_position(id_, now), topic().position_at(now.first_lsn));
         const Position visible_first = oracle_.first_position(id_, visible_);
-        const bool has_lost = tail.next_position() != Position{} && tail.next_position() < nearest;
+        const Position unread = tail.next_position();
+        const RetentionChecker* model = oracle_.retention();
+        const bool may_be_dead = unread < first || (model != nullptr && model->may_lack_marks(id_, unread));
+        const bool has_lost = unread != Position{} && unread < nearest && may_be_dead;
         const bool is_nearest_right =
             skip_gap(nearest, visible_first) >= visible_first && skip_gap(first, nearest) >= nearest;
         require(has_lost && is_nearest_right,
                 fmt::format("reported at position {} that the records before position {} were trimmed, but the first "
                             "live position is between {} and {}",
-                            tail.next_position(), nearest, visible_first, first));
+                            unread, nearest, visible_first, first));
         coverage_.hit(CoveragePoint::topic_read_trimmed);
     } else if (failure->code == Errc::not_found && failure->reason != Reason::unknown_member) {
         require(options_.from.number() > nearest && nearest + 1 >= topic().position_at(visible_.lsn_end) &&

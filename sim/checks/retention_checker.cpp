@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/compacted_batch.h"
+#include "base/features.h"
 #include "sim/checks/invariant_checker.h"
 
 namespace raftd::sim {
@@ -80,6 +81,7 @@ void RetentionChecker::restore(ByteView entries) {
         if (header->kind == EntryKind::batch) apply_batch(*header, cursor.body());
         if (header->kind == EntryKind::command) apply_command(*header, state::decode_command(cursor.body()).request());
     }
+    for (auto& [id, topic] : tracked_) topic.is_of_first_level = true;
     follow_deletions(committed());
     follow_trim_point();
     is_paused_ = has_limits();
@@ -172,6 +174,7 @@ void RetentionChecker::apply_creation(Index at, const pb::TopicSettings& setting
         const auto& [id, topic] = *next;
         if (creation_index(id) != at) break;
         tracked_[id].settings = settings;
+        tracked_[id].is_of_first_level = replayed_.feature_level() == kFirstFeatureLevel;
         existing_.insert(id);
         for (const TopicId other : earlier)
             if (topics_.at(other).name == without_partition(topic.name))
@@ -194,15 +197,15 @@ void RetentionChecker::apply_trim(Index at, const pb::TrimTopic& trim) {
     if (!existing_.contains(id) || before > tracked_.at(id).next_position()) return;
     const bool is_for_size = trim.bytes_max() != 0;
     if (is_for_size && (is_paused_ || trim.bytes_max() != demands_of(id).bytes_max)) return;
-    const Position first = first_position(id, at);
-    if (before <= first) return;
-    if (before < tracked_.at(id).next_position()) check_trim_lsn(at, trim);
+    const Position end = tracked_.at(id).next_position();
+    for (Position position = before; position < end && lsn_of(id, position) < Lsn{trim.lsn()}; ++position)
+        records_[raw(lsn_of(id, position))].is_passed_by_trim = true;
+    if (before <= first_position(id, at)) return;
+    if (before < end) check_trim_lsn(at, trim);
     if (const uint64_t left = tracked_.at(id).bytes_from(before); left < trim.bytes_max())
         fail_run("entry {} trims topic {} before position {} and leaves {} bytes, expected at least its limit of {}",
                  at, topics_.at(id).name, before, left, trim.bytes_max());
     raise_floor(id, before, at);
-    for (Position position = first; position < before; ++position)
-        records_[raw(lsn_of(id, position))].was_trimmed = true;
     coverage_.hit(is_for_size ? CoveragePoint::size_trimmed : CoveragePoint::topic_trimmed);
 }
 
@@ -238,7 +241,6 @@ void RetentionChecker::allow_compaction(const EntryHeader& header) {
     for (const TopicId id : existing_) {
         const std::span<const Lsn> lsns(topics_.at(id).lsns);
         compaction_.allow_removal(lsns.first(tracked_.at(id).next_position() - Position{1}), demands_of(id), header);
-        if (demands_of(id).is_compacted()) tracked_.at(id).compacted_end = Lsn{records_.size()};
     }
 }
 
@@ -327,6 +329,9 @@ void RetentionChecker::check_plan() const {
             fail_run("I1: round {} of entry {} keeps topic {} from position {} on ({} a row), which omits {}",
                      plan.round, committed(), topic.name, kept_from, row != nullptr ? "with" : "without",
                      describe(lost));
+        const bool sweeps_end = row != nullptr && row->sweep_before > lsn_of(id, tracked_.at(id).next_position() - 1);
+        if (sweeps_end && !tracked_.at(id).is_of_first_level)
+            fail_run("round {} of entry {} lets topic {} lose its last record", plan.round, committed(), topic.name);
     }
 }
 
@@ -406,9 +411,22 @@ bool RetentionChecker::may_be_missing(Lsn lsn, Index at) const {
     return is_dead(lsn, at) || (record.may_be_missing() && record.removable_at <= at);
 }
 
-bool RetentionChecker::may_vanish(Lsn lsn, Index seen) const {
-    if (!is_dead(lsn, committed()) || lsn >= tracked_.at(topics_.locate(lsn).topic).compacted_end) return false;
-    return !records_[raw(lsn)].was_trimmed || !is_dead(lsn, seen);
+bool RetentionChecker::has_died_first(Lsn lsn) const {
+    const Index removable_at = compaction_.at(lsn).removable_at;
+    return is_dead(lsn, removable_at != Index{} ? removable_at : committed());
+}
+
+bool RetentionChecker::may_lack_marks(TopicId id, Position unread) const {
+    constexpr uint64_t kRunsMax = 127, kSpansMin = 60;
+    const TopicChecker::Topic& topic = topics_.at(id);
+    const Position first = first_position(id, committed());
+    if (first == Position{1} || unread >= topic.next_position()) return false;
+    if (tracked_.at(id).is_of_first_level || is_passed_by_trim(lsn_of(id, unread))) return true;
+
+    uint64_t runs = 1;
+    for (size_t at = 1; at < topic.lsns.size(); ++at) runs += topic.lsns[at] != topic.lsns[at - 1] + 1;
+    const uint64_t span_ms = topic.times_ms[raw(unread) - 1] - topic.times_ms[raw(first) - 2];
+    return runs > kRunsMax && span_ms <= (topic.times_ms.back() - topic.times_ms.front()) / kSpansMin;
 }
 
 bool RetentionChecker::is_covered(Lsn lsn, const pb::EraseRequest& request, Index at) const {
@@ -453,7 +471,9 @@ bool RetentionChecker::is_overwritten(Lsn lsn, bool trusts_time) const {
 
 bool RetentionChecker::is_expiring(Lsn lsn, uint64_t tombstone_ms) const {
     if (is_paused_ || !compaction_.at(lsn).is_tombstone || !is_live(lsn, committed())) return false;
-    const Demands demands = demands_of(topics_.locate(lsn).topic);
+    const TopicId id = topics_.locate(lsn).topic;
+    if (replayed_.feature_level() != kFirstFeatureLevel && lsn == topics_.at(id).lsns.back()) return false;
+    const Demands demands = demands_of(id);
     return demands.is_compacted() && demands.tombstone_ms <= tombstone_ms;
 }
 

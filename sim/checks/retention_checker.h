@@ -67,13 +67,19 @@ public:
     bool is_live(Lsn lsn, Index at) const { return topics_.locate(lsn).topic != kNoTopic && !is_dead(lsn, at); }
     /// Returns true if the record is dead as of the entry `at`, or if compaction may have removed it by then.
     bool may_be_missing(Lsn lsn, Index at) const;
-    /// Returns true if a reader that reflects the entry `seen` may pass the record without an error, because the record
-    /// is dead and a plan may have compacted its topic past it. A member cannot always tell it from a superseded one.
-    bool may_vanish(Lsn lsn, Index seen) const;
     /// Returns the current policy of the topic `id`.
     Demands demands_of(TopicId id) const;
     /// Returns true if the erasure that the entry `at` has started for `request` must remove the record.
     bool is_covered(Lsn lsn, const pb::EraseRequest& request, Index at) const;
+    /// Returns true if every member that lacks the record knows it as dead, because the record died before compaction
+    /// could remove it. A reader must not pass such a record without an error.
+    bool has_died_first(Lsn lsn) const;
+    /// Returns true if a trim of the record's topic has left its position live, but has passed its LSN. The leader does
+    /// not know the LSNs of compacted records, and members then do not notice when such a position expires.
+    bool is_passed_by_trim(Lsn lsn) const { return records_.at(raw(lsn)).is_passed_by_trim; }
+    /// Returns true if a member cannot always tell that the live position `unread` has not expired, because the topic's
+    /// marks may lack the runs from its first live position to `unread` (a limit of P13).
+    bool may_lack_marks(TopicId id, Position unread) const;
     /// Describes the record and its fate for a failure message.
     std::string describe(Lsn lsn) const;
 
@@ -103,14 +109,14 @@ private:
     struct Record {
         Index died_at{};
         uint32_t weight = 0;
-        bool was_trimmed = false;  // died by a trim of its topic
+        bool is_passed_by_trim = false;
     };
     struct Topic {
         pb::TopicSettings settings;
         std::map<Position, uint64_t> batch_bytes{};   // the encoded size, by the position after the batch
         std::map<Index, Position> first_positions{};  // by the entry that changed the value
         bool was_compacted = false;
-        Lsn compacted_end{};  // no plan has compacted the topic past this LSN
+        bool is_of_first_level = true;  // the topic was restored, or created at the first feature level
         Position next_position() const { return batch_bytes.empty() ? Position{1} : batch_bytes.rbegin()->first; }
         uint64_t bytes_from(Position first) const;
     };

@@ -216,17 +216,18 @@ class Compaction(OneMember):
         get, log._get = log._get, compact_before_details
         self.assertEqual(log.get("first", topic="moving").data, b"new")
 
-    def test_readers_reach_an_end_that_has_no_record(self):
+    def test_readers_reach_the_end_after_tombstones(self):
         def read():
             log.erase()
             return [record.position for record in log.tail(topic="swept")]
 
         log = self.log()
         log.set_retention_rule("swept", compact=True, tombstone_age="1ms")
-        log.append(raftd.NewRecord("x", "a"), raftd.NewRecord(key="b", is_tombstone=True), topic="swept")
-        until(lambda: read() == [1], "the removal of the tombstone")
+        log.append(raftd.NewRecord("x", "a"), *(raftd.NewRecord(key=key, is_tombstone=True) for key in "bc"),
+                   topic="swept")
+        until(lambda: read() == [1, 3], "the removal of the first tombstone")
         log.consume("reader", lambda record: None, follow=False, topic="swept")
-        self.assertEqual(log.cursor("reader", topic="swept"), 3)
+        self.assertEqual(log.cursor("reader", topic="swept"), 4)
 
     def test_readers_skip_the_gaps(self):
         def read(*arguments, **options):

@@ -180,10 +180,10 @@ class Frameworks(unittest.TestCase):
         return table
 
     def wait_for_compaction(self, topic, partition, keeps_tombstones=True):
-        """Waits until every broker serves only the newest record of each key."""
+        """Waits until every broker serves only the newest record of each key. The last record always stays."""
         written = self.model[topic, partition]
         newest = {record.key: offset for offset, record in enumerate(written)}.values()
-        expected = {n for n in newest if keeps_tombstones or written[n].value is not None}
+        expected = {n for n in newest if keeps_tombstones or written[n].value is not None} | {len(written) - 1}
         self.assertLess(len(expected), len(written))
 
         def is_compacted(address):
@@ -300,7 +300,7 @@ class Frameworks(unittest.TestCase):
             self.restore(topic, partitions)
         # A worker may have obtained its end offset before the records up to that offset were removed.
         end = len(self.model["connect-configs", 0])
-        self.assertEqual(self.read("connect-configs", 0, start=end - 2, end=end - 1), {})
+        self.assertEqual(self.read("connect-configs", 0, start=end - 2, end=end - 1).keys(), {end - 1})
 
     def mirror_topic(self, source, target):
         """Creates or extends the target topic, and copies the settings. Defaults are reset instead of being copied."""

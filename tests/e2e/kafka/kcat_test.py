@@ -203,20 +203,23 @@ class Authentication(unittest.TestCase):
 
 @requires_kcat
 class TrailingGap(unittest.TestCase):
-    def test_consumer_reaches_an_end_that_has_no_record(self):
-        """The last record of the topic and of the log is a tombstone, which compaction removes."""
+    def test_consumer_reaches_the_end_after_tombstones(self):
+        """The topic ends with tombstones, and the log with the records of a deleted topic."""
         with KafkaCluster(1, start=False) as cluster:
             cluster.start_with_quick_cleaning()
             cluster.run("retention", "set", "--topic", "t", "--compact", "--tombstone-age", "1s")
-            cluster.kcat("-P", "-t", "t", "-K", "=", "-Z", stdin="a=1\nb=2\nb=\n")
+            cluster.kcat("-P", "-t", "t", "-K", "=", "-Z", stdin="a=1\nb=2\nb=\nc=\n")
+            cluster.run("append", "--topic", "gone", "x")
+            cluster.run("topic", "delete", "gone", "--erase", "--yes", "--timeout", f"{TIMEOUT}s")
 
             def offsets(start, topic="t"):
                 return cluster.kcat("-C", "-t", topic, "-o", start, *TO_END, "-f", "%o;").stdout
 
-            until(lambda: offsets(0) == "0;", "the tombstone is removed")
-            self.assertEqual([offsets(start, "__all") for start in (0, 1, 2)], ["0;", "", ""])
-            self.assertEqual([offsets(start) for start in (0, 1, 2)], ["0;", "", ""])
-            self.assertIn("offset 3", cluster.kcat("-Q", "-t", "t:0:-1").stdout)
+            until(lambda: offsets(0) == "0;3;", "all tombstones but the last are removed")
+            self.assertEqual([offsets(start, "__all") for start in (0, 1, 4)], ["0;3;", "3;", ""])
+            self.assertIn("offset 4", cluster.kcat("-Q", "-t", "t:0:-1").stdout)
+            cluster.kcat("-G", "g", *FROM_START, *TO_END, "t")
+            self.assertEqual(list_cursors(cluster, "t"), [("kafka/g", 5, 0)])
 
 
 if __name__ == "__main__":

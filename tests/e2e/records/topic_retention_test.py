@@ -281,9 +281,9 @@ class TopicRetention(unittest.TestCase):
 
     @long_tier
     def test_compacted_topic_is_readable_from_a_trim_within_a_gap(self):
-        def has_only_first_value():
+        def has_only_values():
             self.run_("trim", "--erase", "--timeout", f"{TIMEOUT}s")
-            return self.run_("tail", "--topic", "t").stdout == "old\n"
+            return self.run_("tail", "--topic", "t").stdout == "old\nnew\n"
 
         self.start(1)
         append = "append", "--topic", "t", "--key"
@@ -291,10 +291,10 @@ class TopicRetention(unittest.TestCase):
             self.run_(*append, key, "old")
         self.run_("trim", "--yes", "--before", 2)
         self.run_(*append, "c", "--tombstone")
-        self.rule("t", "--compact", "--tombstone-age", "1s", "--yes")
-        until(has_only_first_value, "the removal of positions 3 and 4")
         self.run_("append", stdin=numbers(1, 10))
         self.run_(*append, "d", "new")
+        self.rule("t", "--compact", "--tombstone-age", "1s", "--yes")
+        until(has_only_values, "the removal of positions 3 and 4")
         self.run_("trim", "--yes", "--topic", "t", "--before", 4)
         done = self.run_("tail", "--topic", "t", "--from", 4)
         self.assertEqual((done.stdout, done.stderr), ("new\n", ""))

@@ -43,14 +43,17 @@ Offsets offsets_of(std::string_view batch) {
     return offsets;
 }
 
-sim::ClusterOptions small_limits() {
+sim::ClusterOptions small_limits(uint32_t feature_level) {
     sim::ClusterOptions options;
+    options.feature_level = feature_level;
     options.state.retention = {.cursors_max = 3, .offsets_max = 20, .metadata_bytes_max = 10'000};
     return options;
 }
 
 struct SimKafkaOffsets : testing::Test, KafkaWorld {
-    SimKafkaOffsets() : KafkaWorld(1, small_limits()) { wait_for_coordinator(0); }
+    explicit SimKafkaOffsets(uint32_t level = feature_level_max()) : KafkaWorld(1, small_limits(level)) {
+        wait_for_coordinator(0);
+    }
 
     void set_rule(pb::RuleChange::Op op, uint64_t tombstone_ms = 0) {
         pb::Request request;
@@ -104,7 +107,12 @@ TEST_F(SimKafkaOffsets, ConsumerReachesTheEndOfACompactedTopic) {
     EXPECT_EQ(client.list_offset("t", ListOffsetsRequest::kEarliest).offset, 2);
 }
 
-TEST_F(SimKafkaOffsets, ConsumerPassesTheLastOffsetsIfTheyHaveNoRecord) {
+/// At the first feature level, a topic can lose its last record.
+struct SimKafkaOffsetsAtFirstLevel : SimKafkaOffsets {
+    SimKafkaOffsetsAtFirstLevel() : SimKafkaOffsets(kFirstFeatureLevel) {}
+};
+
+TEST_F(SimKafkaOffsetsAtFirstLevel, ConsumerPassesTheLastOffsetsIfTheyHaveNoRecord) {
     set_rule(pb::RuleChange::SET, 1000);
     client.produce("t", batch_of({{"b"}, {"a"}}));
     client.produce("t", batch_of({{"b", 0, true}}));

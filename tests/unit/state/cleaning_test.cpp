@@ -120,6 +120,23 @@ TEST_F(CleaningState, TombstonesWaitForAllMembersAndThenForTheirTime) {
     EXPECT_FALSE(is_pending(5));
 }
 
+TEST_F(CleaningState, LastRecordIsSweptOnlyOnceAnotherFollows) {
+    const auto sweep = [&] {
+        advance();
+        for (int i = 0; i < 3; ++i) {
+            apply(log.clean(plan().round));
+            log.now_ms += 1000;
+        }
+        EXPECT_FALSE(is_pending(plan().round));
+        return raw(row().sweep_before);
+    };
+    apply(log.raise_feature(state::kLastRecordLevel));
+    apply("change_rule { pattern: 't' tombstone_ms: 100 }");
+    EXPECT_EQ(sweep(), 30u);
+    append("t");
+    EXPECT_EQ(sweep(), 40u);
+}
+
 TEST_F(CleaningState, CompactionRespectsTheLagAndThePause) {
     remove("t");
     change("t", "cleanup: COMPACT compaction_lag_ms: 50");

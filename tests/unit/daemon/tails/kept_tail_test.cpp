@@ -1,236 +1,9 @@
 // Tests tails over cleaned files at the frame level. The result of a read must depend only on the
 // replicated state, whichever files contain the records, and a reader must never pass a lost record without an error.
-#include "base/record_metadata.h"
-#include "snapshot/snapshot_dir.h"
-#include "tests/unit/daemon/topic_fixture.h"
+#include "tests/unit/daemon/tails/kept_tail_fixture.h"
 
 namespace raftd::sim {
 namespace {
-
-using Code = proto::TailCode;
-
-struct KeptTails : TopicFixture {
-    TopicId a = kNoTopic, b = kNoTopic, debug = kNoTopic;
-
-    void SetUp() override {
-        harness.options.settings.log.buffer_bytes = 64u << 10;
-        harness.options.settings.log.scrub_rate = 0;
-        harness.options.settings.snapshot.wal_keep_bytes = 0;
-        start_as_leader();
-        a = create("audit/a"), b = create("audit/b"), debug = create("debug");
-        ASSERT_TRUE(rpc("change_rule { pattern: 'audit/*' }").has_retained());
-    }
-    void TearDown() override { EXPECT_EQ(harness.node().dump().find("alarm=corrupt"), std::string::npos); }
-    /// Each round takes five LSNs: three records of `a` in one batch, one of `debug` and one of `b`.
-    void add_rounds(int rounds, size_t bytes = 1) {
-        for (int i = 0; i < rounds; ++i) add(a, 3, bytes), add(debug, 1, bytes), add(b, 1, bytes);
-    }
-    /// Adds the LSNs 1 to 150 in three archives, and ten more.
-    void fill() {
-        for (int i = 0; i < 3; ++i) add_rounds(10, 4000), take_snapshot();
-        add_rounds(2);
-        ASSERT_TRUE(harness.run_until([&] { return harness.node().state().applied() == last(); }));
-    }
-    /// Waits until the files omit every dead and superseded record. The default delays prevent any other cleaning.
-    void wait_for_files() {
-        const Index requested{rpc("erase {}").retained().erase_index()};
-        const auto is_settled = [&] {
-            if (harness.node().snapshot() == nullptr) return false;
-            const state::CleaningState& cleaning = harness.node().state().cleaning();
-            const snapshot::SnapshotManifest& snapshot = *harness.node().snapshot();
-            return cleaning.erasure().purged_at >= requested && snapshot.at.index >= cleaning.plan()->index &&
-                   snapshot.cleaning.finished == cleaning.plan()->round;
-        };
-        for (int i = 0; i < 100 && !is_settled(); ++i) harness.run_for(milliseconds(200));
-        ASSERT_TRUE(is_settled());
-    }
-    /// Creates a compacted topic.
-    TopicId create_table(uint64_t tombstone_ms = 86'400'000) {
-        EXPECT_TRUE(
-            rpc(fmt::format("change_rule {{ pattern: 'table' tombstone_ms: {} }}", tombstone_ms)).has_retained());
-        return create("table");
-    }
-    /// Appends a batch of one record.
-    void write(TopicId topic, const RecordMetadata& metadata, const std::string& value) {
-        const std::string item = metadata.encode_if_needed();
-        const ByteView items[] = {as_bytes(item)};
-        const std::string block = encode_metadata_block(kNoProducerTime, items);
-        AppendDraft draft = AppendDraft::of(std::vector{value});
-        std::ranges::copy(as_bytes(block), std::back_inserter(draft.body));
-        draft.header = make_batch_header(1, draft.body);
-        draft.header.flags = kEntryHasMetadata;
-        ASSERT_EQ(harness.append_and_wait(draft.with_topic(topic)).code, proto::AppendCode::committed);
-    }
-    /// Appends a batch of one record for each of the keys 0 to 9.
-    void write_keys(TopicId topic) {
-        for (int i = 0; i < 10; ++i) write(topic, {.key = std::to_string(i)}, "value");
-    }
-    /// Creates a compacted topic in which only the positions 1 to 9 of 11 have a record, because key 9 was deleted.
-    TopicId create_swept_table() {
-        const TopicId table = create_table(1);
-        write_keys(table);
-        write(table, {.is_null = true, .key = "9"}, "");
-        for (int round = 0; round < 4; ++round) {
-            wait_for_files();
-            for (const uint64_t id : {2, 3}) {
-                harness.peer(id).extra_trailer.finished_round = harness.node().snapshot()->cleaning.finished;
-                harness.peer(id).extra_trailer.kept_digest = harness.node().snapshot()->cleaning.digest;
-            }
-            harness.run_for(seconds(1));
-        }
-        return table;
-    }
-    void trim_topic(TopicId topic, uint64_t before) {
-        ASSERT_TRUE(rpc(fmt::format("trim_topic {{ topic: {} before: {} }}", topic, before)).has_retained());
-    }
-    /// Sets a cursor of `topic`, which must be the only cursor, and returns whether the member lists it as trimmed.
-    bool is_cursor_trimmed(TopicId topic, uint64_t position) {
-        EXPECT_TRUE(
-            rpc(fmt::format("change_cursor {{ name: 'c' lsn: {} topic: {} }}", position, topic)).has_retained());
-        for (int i = 0; i < 2; ++i) rpc("cursors {}"), harness.run_for(seconds(2));
-        return rpc("cursors {}").retained().cursors(0).is_trimmed();
-    }
-    void grant(uint32_t stream, uint64_t bytes) {
-        send_fixed(proto::FrameType::tail_credit, stream, proto::TailCredit{sizeof(proto::TailCredit), 0, bytes});
-    }
-    uint64_t now_ms() { return rpc("retention {}").retained().time_ms(); }
-
-    void create_640_idle_topics() {
-        for (int request = 0; request < 10; ++request) {
-            std::string names;
-            for (int i = 0; i < 64; ++i) names += fmt::format("names: 'idle/{}/{}' ", request, i);
-            ASSERT_TRUE(rpc("create_topics { " + names + "}").has_topics());
-        }
-    }
-
-    static Slice pattern_frame(uint32_t stream, std::string_view pattern, const TopicRead& read,
-                               uint64_t accepted_loss) {
-        const auto size = static_cast<uint32_t>(sizeof(proto::PatternTailOpen) + pattern.size());
-        const proto::TailOpen open{size,       read.flags | proto::kTailPattern, read.start, 0, read.value, read.to,
-                                   read.credit};
-        ByteWriter request;
-        request.put(proto::PatternTailOpen{{open, 0}, Lsn{accepted_loss}}), request.put_bytes(as_bytes(pattern));
-        return proto::make_frame(proto::FrameType::tail_open, stream, request.view());
-    }
-    uint32_t open_pattern(std::string_view pattern, const TopicRead& read, uint64_t accepted_loss = 0) {
-        const uint32_t stream = new_stream();
-        harness.deliver(harness.client(), pattern_frame(stream, pattern, read, accepted_loss), false);
-        return stream;
-    }
-    uint32_t follow_log(Start start, uint64_t value, uint64_t to_lsn = 0) {
-        const uint32_t stream = new_stream();
-        const proto::TailOpen open{
-            sizeof(proto::TailOpenWithOptions), proto::kTailFollow, start, 0, value, to_lsn, kAmpleCredit};
-        send_fixed(proto::FrameType::tail_open, stream, proto::TailOpenWithOptions{open, 0});
-        return stream;
-    }
-    /// Reads the entire log. Returns the LSNs if the tail is sparse, and otherwise only how the tail has ended.
-    TailResult read_log(const TopicRead& read) {
-        const uint32_t stream = new_stream();
-        send_fixed(
-            proto::FrameType::tail_open, stream,
-            proto::TailOpen{sizeof(proto::TailOpen), read.flags, read.start, 0, read.value, read.to, read.credit});
-        harness.run_for(milliseconds(500));
-        TailResult result;
-        for (const NodeHarness::SentFrame& sent : harness.unhandled) {
-            if (sent.header.stream != stream) continue;
-            const Slice payload = sent.payload();
-            ByteReader fixed(payload.view());
-            if (sent.type() == proto::FrameType::tail_end) {
-                const auto end = fixed.get<proto::TailEnd>();
-                result.code = end.code, result.value = end.lsn;
-            } else if (read.flags == proto::kTailSparse) {
-                const auto data = fixed.get<proto::SparseData>();
-                for (EntryCursor cursor(payload.view().subspan(data.size)); const auto* header = cursor.next();)
-                    for (uint64_t i = fixed.get<proto::PatternBatch>().skipped; i < header->record_count; ++i)
-                        result.positions.push_back(header->lsn_first + i);
-            }
-        }
-        return result;
-    }
-    /// Opens a set of `topics`, each from position 1.
-    uint32_t open_set(const std::vector<TopicId>& topics, uint64_t credit = kAmpleCredit) {
-        const auto size =
-            static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + topics.size() * sizeof(proto::TopicStart));
-        const uint32_t flags = proto::kTailTopicSet | proto::kTailLinearizable, stream = new_stream();
-        ByteWriter request;
-        request.put(proto::TailOpenWithOptions{{size, flags, Start::first, 0, 0, 0, credit}, 0});
-        for (const TopicId topic : topics) request.put(proto::TopicStart{topic, Position{1}});
-        harness.deliver(harness.client(), proto::make_frame(proto::FrameType::tail_open, stream, request.view()),
-                        false);
-        return stream;
-    }
-    /// Returns what a set has received of `topic`. The value is the end that a report of a final gap names, or 0.
-    TailResult collect_from_set(uint32_t stream, TopicId topic) {
-        harness.run_for(milliseconds(500));
-        TailResult result;
-        for (const NodeHarness::SentFrame& sent : harness.unhandled) {
-            if (sent.header.stream != stream) continue;
-            EXPECT_FALSE(result.code) << "a frame after the end";
-            const Slice payload = sent.payload();
-            ByteReader fixed(payload.view());
-            if (sent.type() == proto::FrameType::tail_end) {
-                result.code = fixed.get<proto::TailEnd>().code;
-                continue;
-            }
-            const auto data = fixed.get<proto::TopicSetData>();
-            for (uint32_t i = 0; i < data.gap_count; ++i)
-                if (const auto end = fixed.get<proto::TopicStart>(); end.topic == topic)
-                    result.value = raw(end.position);
-            for (EntryCursor cursor(payload.view().subspan(data.size)); const auto* header = cursor.next();)
-                for (uint64_t i = fixed.get<proto::PatternBatch>().skipped; i < header->record_count; ++i)
-                    if (header->topic == topic) result.positions.push_back(raw(header->position) + i);
-        }
-        return result;
-    }
-    /// Runs enough turns for the member to stop visiting the idle tails.
-    void let_tails_park() {
-        for (int i = 0; i < 20; ++i) run_turn();
-        harness.run_for(milliseconds(1));  // collects the frames of those turns
-    }
-    /// Runs for `time` and returns the LSNs that the tail has received. Stores the last frame in `last_frame`.
-    TailResult collect_lsns(uint32_t stream, Duration time = milliseconds(500)) {
-        harness.run_for(time);
-        TailResult result;
-        frame_count = 0;
-        for (const NodeHarness::SentFrame& sent : harness.unhandled) {
-            if (sent.header.stream != stream) continue;
-            EXPECT_FALSE(result.code) << "a frame after the end";
-            const Slice payload = sent.payload();
-            ByteReader fixed(payload.view());
-            if (sent.type() == proto::FrameType::tail_end) {
-                const auto end = fixed.get<proto::TailEnd>();
-                result.code = end.code, result.value = end.lsn;
-                continue;
-            }
-            last_frame = fixed.get<proto::PatternData>();
-            ++frame_count;
-            for (EntryCursor cursor(payload.view().subspan(last_frame.size)); const auto* header = cursor.next();) {
-                const auto batch = fixed.get<proto::PatternBatch>();
-                EXPECT_TRUE(is_compacted(*header) || header->chain == chain_after(batch.previous_chain, *header));
-                for (uint64_t i = batch.skipped; i < header->record_count; ++i)
-                    result.positions.push_back(header->lsn_first + i);
-            }
-        }
-        return result;
-    }
-    TailResult read_audit(const TopicRead& read, uint64_t accepted_loss = 0) {
-        return collect_lsns(open_pattern("audit/*", read, accepted_loss));
-    }
-    /// Returns the LSNs of the audit topics from `first` to `last`, without those of `a` before `first_of_a`.
-    static Positions audit(uint64_t first, uint64_t last, uint64_t first_of_a = 1) {
-        Positions lsns = range(first, last);
-        std::erase_if(lsns, [&](uint64_t lsn) { return lsn % 5 == 4 || (lsn % 5 != 0 && lsn < first_of_a); });
-        return lsns;
-    }
-    static TailResult ended(Positions lsns) { return {std::move(lsns), Code::end, 160}; }
-    static TailResult trimmed(uint64_t value, Positions positions = {}) {
-        return {std::move(positions), Code::trimmed, value};
-    }
-
-    proto::PatternData last_frame{};
-    uint64_t frame_count = 0;
-};
 
 TEST_F(KeptTails, TopicIsTheSameBeforeAndAfterItsArchivesAreReplaced) {
     add_rounds(5, 4000);
@@ -334,7 +107,27 @@ TEST_F(KeptTails, EndOfATableInASetMovesWhenCompactionPassesIt) {
     EXPECT_EQ(collect_from_set(set, a), (TailResult{{1, 2}, Code::end, 0})) << "the other topic keeps its end";
 }
 
-TEST_F(KeptTails, TableEndsAfterItsLastPositionsWithoutARecord) {
+// A Kafka client that commits the offset after its last record would otherwise have a lag forever.
+TEST_F(KeptTails, TableKeepsItsLastTombstone) {
+    const TopicId table = create_swept_table();
+    EXPECT_EQ(read(table, {Start::lsn, 9}), (TailResult{{9, 11}, Code::end, 11}));
+}
+
+TEST_F(KeptTailsAtFirstLevel, GroupBeforeAFinalGapHasNoLag) {
+    const TopicId table = create_swept_table();
+    const auto find_lag = [&](uint64_t position) {
+        EXPECT_FALSE(
+            rpc(fmt::format("change_cursor {{ name: 'kafka/g' lsn: {} topic: {} }}", position, table)).has_error());
+        for (int i = 0; i < 2; ++i) rpc("cursors { of_groups: true }"), harness.run_for(seconds(2));
+        return rpc("cursors { of_groups: true }").retained().cursors().at(0).lag_records();
+    };
+    EXPECT_EQ(find_lag(9), 3u);
+    EXPECT_EQ(find_lag(10), 0u);
+    write(table, {.key = "new"}, "value");
+    EXPECT_EQ(find_lag(10), 3u);
+}
+
+TEST_F(KeptTailsAtFirstLevel, TableEndsAfterItsLastPositionsWithoutARecord) {
     add(a);
     const TopicId table = create_swept_table();
     add(a);
@@ -385,8 +178,57 @@ TEST_F(KeptTails, ReaderOfATablePassesOnlyTheLivePartOfAGap) {
     EXPECT_EQ(read(table, {Start::lsn, 17}), trimmed(18));
 }
 
+TEST_F(KeptTails, ReaderOfATableIsTrimmedExactlyIfItsPositionHasExpired) {
+    const TopicId table = create_expired_table();
+    for (const bool is_cleaned : {false, true}) {
+        SCOPED_TRACE(is_cleaned);
+        if (is_cleaned) wait_for_files();
+        for (const uint64_t position : {2, 10, 11, 15, 16, 25}) expect_loss_in_table(table, position, position <= 10);
+    }
+}
+
+// Only the first record that is present proves that the later positions are live.
+TEST_F(KeptTailsAtFirstLevel, ReaderOfATableIsTrimmedIfItsPositionMayHaveExpired) {
+    const TopicId table = create_expired_table();
+    for (const bool is_cleaned : {false, true}) {
+        SCOPED_TRACE(is_cleaned);
+        if (is_cleaned) wait_for_files();
+        for (const uint64_t position : {2, 10, 16, 21, 30}) expect_loss_in_table(table, position, position <= 10);
+        EXPECT_EQ(read(table, {Start::lsn, 15}), trimmed(16));
+    }
+
+    trim_topic(table, 9);
+    expect_loss_in_table(table, 9, true);
+    trim_topic(table, 25);
+    EXPECT_EQ(read(table, {Start::lsn, 25}), through(31, 40));
+    EXPECT_EQ(read(table, {Start::lsn, 24}), trimmed(25));
+}
+
+// Both floors fall between two records of their topic: that of `a` by age, and that of `debug` by a trim of the log.
+TEST_F(KeptTails, PatternThatHasMissedNothingIsNotTrimmed) {
+    add(a), add(debug), add(b, 10);
+    harness.run_for(seconds(100));
+    add(a), add(debug);  // the LSNs 13 and 14
+    expire("audit/a"), trim(10);
+    wait_for_files();
+
+    const auto read_from = [&](std::string_view pattern, uint64_t lsn) {
+        return collect_lsns(open_pattern(pattern, {Start::lsn, lsn}));
+    };
+    EXPECT_EQ(read_from("audit/a*", 1), trimmed(2));
+    EXPECT_EQ(read_from("audit/a*", 2), (TailResult{{13}, Code::end, 14}));
+    EXPECT_EQ(read_from("debug*", 2), trimmed(3));
+    EXPECT_EQ(read_from("debug*", 3), (TailResult{{14}, Code::end, 14}));
+
+    for (const uint64_t lsn : {1, 2}) {
+        rpc(fmt::format("change_cursor {{ name: 'p' lsn: {} pattern: 'audit/a*' }}", lsn));
+        rpc("cursors {}"), harness.run_for(seconds(2));
+        EXPECT_EQ(rpc("cursors {}").retained().cursors().at(0).is_trimmed(), lsn == 1);
+    }
+}
+
 // An installed snapshot can be behind the plan. A reader could get a value here, and then miss its tombstone elsewhere.
-TEST_F(KeptTails, MemberThatHasNotFinishedTheSweptRoundReportsLag) {
+TEST_F(KeptTailsAtFirstLevel, MemberThatHasNotFinishedTheSweptRoundReportsLag) {
     const TopicId table = create_swept_table();
     const uint64_t swept_round = harness.node().state().cleaning().plan()->swept_round;
     ASSERT_NE(swept_round, 0u);
