@@ -96,22 +96,80 @@ class RollingUpgrade(unittest.TestCase):
             until(lambda: not any(search(cluster, name, "SECRET") for name in cluster.names), "the erasure")
             return done.stderr
 
-        def upgrade(name):
-            self.new("stop", name)
-            self.new("start", name)
-            self.new("wait", "healthy", "--timeout", f"{TIMEOUT}s")
-
         with using(OLD):
             self.cluster = cluster = self.enterContext(Cluster(2))
-        upgrade("n1")
+        self.upgrade("n1")
         for leader, culprit in ("n2", "the leader"), ("n1", "member n2"):
             self.new("transfer-leader", leader)
             self.assertIn(f"{culprit} runs version 0.4.0", delete_and_erase(self.new, check=7))
             delete_and_erase(self.old)
 
-        upgrade("n2")
+        self.upgrade("n2")
         delete_and_erase(self.new)
         delete_and_erase(self.old)
+
+    def test_both_versions_expire_and_compact_alike(self):
+        """Level 5 adds position marks to the state and keeps a topic's last tombstone. Neither may begin earlier."""
+        self.start_old_cluster(flags=[])
+        self.old("retention", "set", "--topic", "short", "--compact", "--age", "1s", "--yes")
+        self.upgrade("n1")
+        for leader in "n1", "n2":
+            self.new("transfer-leader", leader)
+            self.expire_and_compact(f"table-{leader}", survivors=[4])
+            until(self.have_same_files, "the members have finished a round with the same files")
+            self.new("verify", "--deep")
+            self.assertNotIn("state_mismatch", "".join(map(self.log_of, self.cluster.names)))
+
+        self.upgrade("n2")
+        self.upgrade("n3")
+        self.new("feature", "raise")
+        self.expire_and_compact("table", survivors=[4, 6])
+        self.old("tail", "--topic", "table", "--from", 2, "--strict", check=6)
+        self.assertEqual(self.old("tail", "--topic", "table", "--from", 3, "--strict").stdout, "new\n\n")
+
+    def upgrade(self, name):
+        self.old("stop", name)
+        self.new("start", name)
+        self.new("wait", "healthy", "--timeout", f"{TIMEOUT}s")
+
+    def expire_and_compact(self, table, survivors):
+        """A trim of the log removes the positions 1 and 2 of the new `table`. Position 4 supersedes 3, and 5 and 6 are
+        tombstones. The records in between expire."""
+        def append(*arguments):
+            self.old("append", "--topic", table, "--key", *arguments)
+            self.old("append", "--topic", "short", "--key", table, "expires")
+
+        def positions(topic, name):
+            done = self.old("tail", "--topic", topic, "-n", "all", "--member", name, "-o", "jsonl", check=False)
+            return [json.loads(line)["position"] for line in done.stdout.splitlines()] if done.returncode == 0 else None
+
+        append("a", "trimmed")
+        append("b", "trimmed")
+        between = self.old("append", "between").stdout.strip()
+        append("c", "old")
+        self.old("trim", "--before", between, "--yes")
+        self.old("retention", "set", "--topic", table, "--compact", "--tombstone-age", "1ms", "--yes")
+        append("c", "new")
+        append("d", "--tombstone")
+        append("e", "--tombstone")
+        for name in self.cluster.names:
+            until(lambda name=name: positions("short", name) == [], f"the expiry on {name}")
+            until(lambda name=name: positions(table, name) == survivors, f"the compaction on {name}")
+
+    def have_same_files(self):
+        def read_files(name):
+            manifest = self.read_manifest(name)
+            return manifest and (manifest["cleaning"]["finished"], manifest["archives_kept"])
+
+        first, *others = map(read_files, self.cluster.names)
+        return first and all(other == first for other in others)
+
+    def read_manifest(self, name):
+        """Returns None if the cleaner is replacing the manifest."""
+        directory = self.cluster.dir / name / "data/snapshot"
+        with contextlib.suppress(FileNotFoundError):
+            return json.loads((directory / (directory / "CURRENT").read_text().split()[0]).read_text())
+        return None
 
     def check_upgrade(self, flags):
         self.start_old_cluster(flags)
@@ -321,10 +379,7 @@ class RollingUpgrade(unittest.TestCase):
     def check_old_member_is_refused(self):
         """The raise ends the open archive, so a manifest stops the old programs without a requested snapshot."""
         def has_manifest_of_new_level():
-            directory = self.cluster.dir / "n3/data/snapshot"
-            with contextlib.suppress(FileNotFoundError):  # The cleaner has replaced the manifest.
-                manifest = directory / (directory / "CURRENT").read_text().split()[0]
-                return json.loads(manifest.read_text())["feature_level"] == NEW_LEVEL
+            return (self.read_manifest("n3") or {}).get("feature_level") == NEW_LEVEL
 
         until(has_manifest_of_new_level, "n3 has a manifest of the new level")
         self.new("stop", "n3")
