@@ -225,6 +225,11 @@ std::optional<Result<Report>> confirm_trim(const Context& context, const Cluster
                                            const ConfirmOptions& confirm_options, const Result<TrimEffect>& effect,
                                            Json details) {
     if (!effect) return confirm(context, connection, confirm_options, effect.error());
+    // Cleaning raises the gapless point past the records, and a restore needs the complete log up to its point.
+    if (effect->topic_end != Lsn{})
+        print_note(context,
+                   "for all topics, later backups may be unable to restore a point before these records left the "
+                   "disks; only earlier or continuous backups keep such points");
     return confirm(context, connection.cluster, confirm_options, effect->loss, "y",
                    details.add("overtaken_cursors", overtaken_cursors_json(effect)));
 }

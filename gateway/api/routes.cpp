@@ -137,7 +137,8 @@ const std::vector<Route> kRoutes{
      Operation::delete_topic,
      Permission::admin,
      "Deletes a topic and its cursors, and aborts its readers. Its records leave [gaps](#gaps) in the log later. "
-     "Readers and cursors of [patterns](#patterns) that have not read them fail as after a trim.",
+     "Readers and cursors of [patterns](#patterns) that have not read them fail as after a trim. Later backups may "
+     "be unable to [restore](../guides/backups.md#how-far-back-a-restore-reaches) any earlier point.",
      {kTopicId},
      "-X DELETE URL/v1/topics/orders"},
     {"POST",
