@@ -63,6 +63,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         retention/expirer.cpp
         retention/planner.cpp
         retention/trim_finder.cpp
+        retention/waste.cpp
         shutdown.cpp
         startup.cpp
         storage/divergence_detector.cpp

@@ -74,6 +74,7 @@ private:
     void wait_for_each(const std::set<uint32_t>& members, const std::function<std::string(uint32_t)>& find_problem);
     void check_cleaning(const std::set<uint32_t>& all);
     void remove_obstacles();
+    void check_paused_erasure(const std::set<uint32_t>& all);
     void trim_topics();
     void request_erasure(const std::set<uint32_t>& all);
     void check_limits(const std::set<uint32_t>& all);
@@ -95,6 +96,7 @@ private:
     std::set<std::string> skipped_checks_;
     Schedule schedule_;
     Instant started_at_{};  // when the schedule started
+    Index restored_at_{};   // the last entry before the log of a restored cluster
     SimContext context_;
     Kernel& kernel_ = context_.kernel;
     Coverage& coverage_ = context_.coverage;
@@ -174,6 +176,7 @@ void Simulation::set_up() {
 void Simulation::set_up_retention() {
     cluster_->add_retention_checker();
     if (source_) source_->replay(*cluster_->checker().retention);
+    restored_at_ = cluster_->checker().retention->committed();
     file_checker_.emplace(context_, *cluster_, *oracle_);
     erasure_waiter_.emplace(context_, *cluster_, *file_checker_, 193);
     if (!knobs_.has_mixed_clean_delays) return;
@@ -481,6 +484,12 @@ void Simulation::check_cleaning(const std::set<uint32_t>& all) {
     for (uint32_t i : all) cluster_->set_clean_delay(i, kFinalCleanDelay);
     if (kernel_.random.chance(0.3)) request_erasure(all);
     remove_obstacles();
+    if (cluster_->checker().retention->is_paused()) {
+        if (!knobs_.time) check_paused_erasure(all);  // the deadline is in log time
+        pb::Request resume;
+        resume.mutable_change_rule()->set_op(pb::RuleChange::RESUME);
+        call(resume, "cannot resume the rules");
+    }
     check_limits(all);
     check_erasure(all);
     if (knobs_.load.has_keys) check_compaction(all);
@@ -489,7 +498,7 @@ void Simulation::check_cleaning(const std::set<uint32_t>& all) {
     check_full_reads(all);
 }
 
-/// Removes the holds and the checkpoints, and resumes retention.
+/// Removes the holds and the checkpoints.
 void Simulation::remove_obstacles() {
     const RetentionChecker& model = *cluster_->checker().retention;
     std::vector<pb::Request> requests;
@@ -499,10 +508,25 @@ void Simulation::remove_obstacles() {
         change.set_op(pb::CursorChange::REMOVE);
         change.set_name(name);
     }
-    if (model.is_paused()) requests.emplace_back().mutable_change_rule()->set_op(pb::RuleChange::RESUME);
     for (const auto& [id, checkpoint] : model.replayed().retention().checkpoints())
         requests.emplace_back().mutable_delete_checkpoint()->set_id(id);
     for (const pb::Request& request : requests) call(request, "cannot execute " + request.ShortDebugString());
+}
+
+/// Requires that the records that have died since the restore leave the disks without a request, although the rules are
+/// paused. Those that were dead in the backup may stay if an alarm says so.
+void Simulation::check_paused_erasure(const std::set<uint32_t>& all) {
+    const RetentionChecker& model = *cluster_->checker().retention;
+    if (kernel_.random.chance(0.5)) trim_topics();
+    const Index at = model.committed();
+    const auto is_due = [&](Lsn lsn) { return model.is_erasable(lsn, at) && !model.is_dead(lsn, restored_at_); };
+    wait_for_each(all, [&](uint32_t i) { return file_checker_->find_record(i, is_due); });
+
+    const std::string alarm = fmt::format("alarm={} rules=paused", alarm_name(AlarmKind::retention_held));
+    const auto has_alarm = [&](uint32_t i) { return cluster_->dump(i).find(alarm) != std::string::npos; };
+    wait_for_each(all, [&](uint32_t i) {
+        return std::ranges::any_of(all, has_alarm) ? std::string() : file_checker_->find_erasable(i, at);
+    });
 }
 
 /// Trims a few of the oldest live records of each topic, usually within a batch.

@@ -76,9 +76,6 @@ std::string describe_erasure_outlook(ClusterConnection& connection, Lsn before) 
     const Result<pb::RetentionInfo> info = query_leader(connection, raw(before));
     if (const auto obstacles = info ? find_erasure_obstacles(*info) : std::vector<Error>(); !obstacles.empty())
         return fmt::format("{} ({})", obstacles.front().message, obstacles.front().hint);
-    if (info && info->is_expiry_paused())
-        return "the records may stay on disk while the rules are paused after the restore (run raftctl trim --erase, "
-               "or raftctl retention set --resume)";
     const bool are_obstacles_known = info && info->has_erasure();  // the leader hides them from limited clients
     return are_obstacles_known ? promise : promise + ", unless a hold or a checkpoint keeps them";
 }

@@ -58,7 +58,7 @@ struct Cleaner::StepJob {
     std::unique_ptr<snapshot::CleaningRound> round;
 
     std::vector<snapshot::Replacement> replacements;  // not published yet
-    uint64_t source_bytes = 0;                        // of `replacements`
+    uint64_t source_bytes = 0, new_bytes = 0;         // of `replacements`
 
     // The outcome of the last step
     snapshot::CleaningRound::Step step;
@@ -79,8 +79,10 @@ struct Cleaner::StepJob {
     }
     void collect(snapshot::Replacement replacement) {
         for (const snapshot::ArchiveInfo& source : replacement.sources) source_bytes += source.content_bytes;
-        if (replacement.file && !snapshot::contains_archive(replacement.sources, *replacement.file))
+        if (replacement.file && !snapshot::contains_archive(replacement.sources, *replacement.file)) {
             new_names.push_back(replacement.file->name());
+            new_bytes += replacement.file->content_bytes;
+        }
         replacements.push_back(std::move(replacement));
     }
 };
@@ -151,7 +153,7 @@ void Cleaner::add_alarms(std::vector<std::string>& alarms) const {
 
 CleanerReport Cleaner::report() const {
     const snapshot::CleaningProgress progress = files_.cleaning();
-    return {progress.finished, progress.digest, blocked_errno_.has_value(), last_duration_, last_written_bytes_};
+    return {progress.finished, progress.digest, blocked_errno_.has_value(), last_duration_, recurring_bytes_};
 }
 
 bool Cleaner::is_writing(const std::string& name) const {
@@ -279,6 +281,8 @@ bool Cleaner::is_revision_due() const {
     if (round_->is_complete && !round_->is_finished && !round_->error) return true;
     if (job.replacements.empty()) return false;
     if (job.step.must_publish || !round_->has_more_steps()) return true;
+    // New files take space in addition to their sources, and the bound on disk use (P7) has little room for that.
+    if (job.new_bytes >= state_.limits().archive.bytes / 2) return true;
     if (!is_disk_tight()) return job.source_bytes >= kRevisionBytes;
     // Free the sources before another file takes space. Files that are only removed share a revision.
     const bool has_written = !round_->unpublished.empty() || job.step.written_bytes != 0;
@@ -290,6 +294,7 @@ void Cleaner::publish() {
     change.note_cleaning(round_->plan->round, round_->plan->index);
     change.cleaned = {round_->plan, std::exchange(round_->job->replacements, {}), round_->is_complete};
     round_->job->source_bytes = 0;
+    round_->job->new_bytes = 0;
     round_->is_publishing = true;
     files_.publish(std::move(change), [this](const Result<void>& result) {
         round_->is_publishing = false;
@@ -323,7 +328,10 @@ void Cleaner::end_round() {
     if (round->has_last_step) unblock();
     if (!round->is_finished) return;
     last_duration_ = context_.now - round->started_at;
-    last_written_bytes_ = round->written_bytes;
+    if (round->plan->round > state_.cleaning().erasure().purged_round) {
+        recurring_bytes_ = std::min(last_written_bytes_, round->written_bytes);
+        last_written_bytes_ = round->written_bytes;
+    }
     context_.log(LogLevel::info, "cleaned")("round", round->plan->round)("files", round->written_files)(
         "read_bytes", round->read_bytes)("written_bytes", round->written_bytes)("ms", last_duration_.ns / 1'000'000);
 }

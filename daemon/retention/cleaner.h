@@ -80,8 +80,9 @@ private:
     std::unique_ptr<Round> round_;
     state::SharedPlan waiting_plan_;  // waits for its snapshot
     Attempt last_attempt_;
-    Duration last_duration_{};  // of the last finished round
-    uint64_t last_written_bytes_ = 0;
+    Duration last_duration_{};         // of the last finished round
+    uint64_t last_written_bytes_ = 0;  // by the last finished round that was not a purge
+    uint64_t recurring_bytes_ = 0;     // see CleanerReport
 
     std::optional<int> blocked_errno_;  // set while the cleaner is blocked; 0 if no system call failed
     Backoff backoff_;

@@ -13,9 +13,10 @@ namespace raftd::daemon {
 struct CleanerReport {
     uint64_t finished = 0, digest = 0;  // see snapshot::CleaningProgress
     bool is_blocked = false;            // the current round lacks space or a readable source
-    // The cost of the last round that this process has finished, or zeros.
-    Duration duration{};
-    uint64_t written_bytes = 0;
+    Duration duration{};                // of the last round that this process has finished, or 0
+    /// What the next round is expected to write: the lesser amount of the last two rounds, apart from purges. A single
+    /// deletion or a purge can rewrite the entire log, which says nothing about the next round.
+    uint64_t recurring_bytes = 0;
 };
 
 /// Returns true if a disk with `available_bytes` above `disk_free_min` is *tight*: it has room for only a few archives.

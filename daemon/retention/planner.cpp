@@ -77,6 +77,7 @@ Planner::Planner(Context& context, Replica& replica, const state::State& state, 
 }
 
 void Planner::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
+    waste_.on_applied(header, effects);
     if (effects.has_new_plan) round_changed_at_ = context_.now;
     if (effects.ends_archive) dirty_at_ = {};
     const bool is_open_archive_dirty =
@@ -108,6 +109,7 @@ Instant Planner::deadline() const {
 }
 
 void Planner::end_turn() {
+    waste_.catch_up();
     note_own_round();
     const Term term = can_decide_retention(context_, replica_, state_) ? replica_.core().term() : Term{};
     if (findings_.term != term) {
@@ -156,6 +158,23 @@ std::optional<pb::Command> Planner::decide() {
     return end_purge();
 }
 
+/// Returns an LSN that follows the records that are to be removed without a request. After a restore, the operator may
+/// have to set holds again, so only a deletion raises the gapless points until the rules are resumed.
+Lsn Planner::find_removable_end() const {
+    const Lsn dirty_end = state_.cleaning().record().dirty_end;
+    return state_.keeping().is_paused() ? std::min(dirty_end, waste_.deleted_end()) : dirty_end;
+}
+
+/// Returns true if the pause may keep records that were dead in the backup, and their purge would have been due.
+bool Planner::does_pause_delay_erasure() const {
+    if (!state_.keeping().is_paused() || !waste_.may_precede_genesis()) return false;
+    const snapshot::Genesis& genesis = context_.dir.genesis;
+    const Lsn end = std::min(state_.cleaning().record().dirty_end, genesis.lsn_next);
+    if (end <= std::max(state_.gapless_boundary().lsn, find_removable_end())) return false;
+    const Duration erase_delay = CleaningDelays(context_.options.settings.snapshot.clean_delay).erase;
+    return replica_.read_clock(context_).time() >= genesis.timestamp_ms + whole_ms_of(erase_delay);
+}
+
 /// Returns the first boundary after the records before `lsn`, or the start of the open archive if there is none.
 Index Planner::find_boundary_after(Lsn lsn) const {
     const auto& marks = state_.archives().marks();
@@ -181,13 +200,12 @@ bool Planner::is_older_than(LogTime time, Index index, Duration age) const {
 
 std::optional<pb::Command> Planner::advance() {
     const Lsn complete_from = state_.gapless_boundary().lsn;
-    const Lsn dirty_end = state_.cleaning().record().dirty_end;
+    const Lsn removable_end = find_removable_end();
     Index first{};
-    if (dirty_end > complete_from && !state_.keeping().is_paused())
-        first = std::min(find_boundary_after(dirty_end), find_old_boundary());
+    if (removable_end > complete_from) first = std::min(find_boundary_after(removable_end), find_old_boundary());
     if (erasure().is_erase_pending() && erasure().erase_before > complete_from)
         first = std::max(first, find_boundary_after(erasure().erase_before));
-    findings_.held_alarm.clear();
+    findings_.held_alarm = does_pause_delay_erasure() ? format_held_alarm("rules", "paused") : "";
     if (first <= state_.gapless_index()) return std::nullopt;
     const state::RetentionState& retention = state_.retention();
     const state::Advance possible = retention.plan_advance(first, state_.archives());
@@ -210,7 +228,7 @@ std::optional<pb::Command> Planner::end_dirty_archive() {
     const bool is_erasing = erasure().is_erase_pending() && erasure().erase_before > open.lsn_first;
     const bool is_urgent = is_erasing && !findings_.has_ended_archive && can_start_round();
     const bool is_old = is_older_than(record.dirty_ms, dirty_at_, delay(&CleaningDelays::open_archive));
-    if (!is_urgent && (!is_old || state_.keeping().is_paused())) return std::nullopt;
+    if (!is_urgent && (!is_old || find_removable_end() <= open.lsn_first)) return std::nullopt;
     // Another small archive is useless while the gapless points cannot even reach this one.
     const state::Advance possible = state_.retention().plan_advance(open.first, state_.archives());
     if (!possible.hold.empty() || possible.checkpoint != 0) return std::nullopt;
@@ -222,11 +240,15 @@ std::optional<pb::Command> Planner::end_dirty_archive() {
 std::optional<pb::Command> Planner::clean() {
     const bool is_purge = is_purge_due();
     if (!can_start_round()) return std::nullopt;
-    const uint64_t worthwhile_bytes = std::max(state_.limits().archive.bytes, cleaner_.report().written_bytes);
+    const uint64_t worthwhile_bytes = std::max(state_.limits().archive.bytes, cleaner_.report().recurring_bytes);
     const bool is_large = would_pass(worthwhile_bytes, SIZE_MAX);
-    if (!is_purge && !is_large && !is_round_due()) return std::nullopt;
-    if (!is_large && context_.now < findings_.next_probe_at) return std::nullopt;
+    // The trim point can also pass files that a plan has covered already.
+    const bool is_worthwhile = is_large || waste_.trimmed_bytes() >= worthwhile_bytes;
+    if (!is_purge && !is_worthwhile && !is_round_due()) return std::nullopt;
+    if (context_.now < findings_.next_probe_at) return std::nullopt;
     findings_.next_probe_at = context_.now + delay(&CleaningDelays::tight);
+    const bool can_wait = can_wait_for_purge();
+    if (can_wait && !is_purge) return std::nullopt;
 
     pb::Command command;
     pb::Clean& step = *command.mutable_request()->mutable_keep()->mutable_clean();
@@ -283,6 +305,13 @@ bool Planner::is_round_due() const {
     if (findings_.has_deletion && (is_any_blocked() || is_any_tight())) return true;
     const Duration pause = std::max(cleaner_.report().duration * kRoundPauseFactor, delay(&CleaningDelays::round_min));
     return context_.now >= *round_changed_at_ + std::min(pause, delay(&CleaningDelays::round_max));
+}
+
+/// Returns true if a round would cost much and free almost nothing, and a purge is coming that will do its work.
+bool Planner::can_wait_for_purge() {
+    const bool is_negligible = waste_.is_negligible(reader_);  // must see each deletion before a plan covers it
+    const bool is_needed_soon = is_any_blocked() || is_any_tight();
+    return is_negligible && !is_needed_soon && erasure().death_ms != LogTime{};
 }
 
 /// Returns true if the next plan would newly cover at least `bytes` bytes, or at least this many `archives`.

@@ -6,7 +6,8 @@
 // A plan is also a purge if an erasure is requested or due. A request skips the delays. Without a plan, a cluster only
 // gets purges.
 //
-// Every step follows from the applied state, so a new leader simply continues. Loop thread only.
+// Every step follows from the applied state and from estimates that all members keep (daemon/retention/waste.h), so a
+// new leader simply continues. Loop thread only.
 #pragma once
 
 #include <map>
@@ -17,6 +18,7 @@
 #include "daemon/retention/cleaner.h"
 #include "daemon/retention/cleaner_report.h"
 #include "daemon/retention/expirer.h"
+#include "daemon/retention/waste.h"
 
 namespace raftd::daemon {
 
@@ -49,7 +51,7 @@ public:
     void on_applied(const EntryHeader& header, const state::ApplyResult& effects) override;
     void end_turn() override;
     Instant deadline() const override;
-    /// Adds `retention_held` for a hold or a checkpoint that keeps dead records on disk, and `cleaning_diverged`.
+    /// Adds `retention_held` for an obstacle that keeps dead records on disk, and `cleaning_diverged`.
     void add_alarms(std::vector<std::string>& alarms) const override;
     /// Returns true if the member `id` has finished a round with other files than this member.
     bool has_diverged(NodeId id) const { return comparison_.diverged().contains(id); }
@@ -74,12 +76,15 @@ private:
     std::optional<pb::Command> advance();
     std::optional<pb::Command> end_dirty_archive();
     std::optional<pb::Command> clean();
+    Lsn find_removable_end() const;
+    bool does_pause_delay_erasure() const;
     Index find_boundary_after(Lsn lsn) const;
     Index find_old_boundary() const;
     bool is_older_than(LogTime time, Index index, Duration age) const;
     bool is_purge_due();
     bool can_start_round() const;
     bool is_round_due() const;
+    bool can_wait_for_purge();
     bool would_pass(uint64_t bytes, size_t archives) const;
     bool is_any_blocked() const;
     bool is_any_tight() const;
@@ -95,6 +100,7 @@ private:
     const Expirer& expirer_;
     const Cleaner& cleaner_;
     Findings findings_;
+    Waste waste_{state_, context_.dir.genesis.at.index};
     RoundComparison comparison_;
     uint64_t finished_round_;
     std::optional<Instant> round_changed_at_;  // when this process last saw a round start or finish

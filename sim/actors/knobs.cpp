@@ -245,8 +245,6 @@ void randomize_cleaning(Knobs& knobs, Profile profile, uint64_t seed) {
     if (!knobs.rules && random.chance(0.3)) return;
     knobs.cluster.clean_delay = knobs.random_clean_delay(random);
     knobs.has_mixed_clean_delays = random.chance(0.3);
-    // The documented size of a disk grows by two archives with cleaning.
-    if (profile == Profile::bounded) knobs.cluster.disk_bytes += 2 * knobs.cluster.state.archive.bytes;
     if (!knobs.rules) return;
     randomize_default(random, knobs);
     knobs.load.has_slow_tails = random.chance(0.5);

@@ -14,7 +14,15 @@ void TopicOperator::start_operation(Schedule::Event& event) {
         if (const auto response = client_.take_response(); response && response->has_topics())
             check_response(response->topics());
     Random random(event.seed);
+    // Only runs with sized disks erase here, because they have no rules and therefore no RuleOperator.
+    const bool is_erasure = cluster_.has_sized_disks() && request_.has_delete_topics() && random.chance(0.5);
     request_.Clear();
+    if (is_erasure) {
+        event.description = "erase";
+        request_.mutable_erase();
+        return send_request();
+    }
+
     const bool is_deletion = random.chance(0.6), is_list = !is_deletion && random.chance(0.4);
     if (is_deletion)
         event.description = "delete";
@@ -30,6 +38,10 @@ void TopicOperator::start_operation(Schedule::Event& event) {
         else
             request_.mutable_create_topics()->add_names(name);
     }
+    send_request();
+}
+
+void TopicOperator::send_request() {
     sent_at_ = cluster_.checker().commit_mark();
     client_.restart(cluster_.committed_addresses());
     client_.send(request_);

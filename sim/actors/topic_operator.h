@@ -19,6 +19,7 @@ public:
     void start_operation(Schedule::Event& event);
 
 private:
+    void send_request();
     void check_response(const pb::Topics& response) const;
 
     Cluster& cluster_;

@@ -28,8 +28,12 @@ def listed(cluster, name):
     return [file["hash"][:32] for file in document(cluster, "snapshot", "list", name)["kept_files"]]
 
 
+def alarms_of(cluster):
+    return cluster.status()["members"][0]["alarms"]
+
+
 def is_blocked(cluster):
-    return any(alarm.startswith("cleaning_blocked") for alarm in cluster.status()["members"][0]["alarms"])
+    return any(alarm.startswith("cleaning_blocked") for alarm in alarms_of(cluster))
 
 
 def read_audit(cluster, *flags):
@@ -118,17 +122,43 @@ class KeptFiles(unittest.TestCase):
             cluster.run("trim", "--erase", *PATIENT)
             self.assertEqual(search(cluster, "n1", "SECRET"), [])
 
-    def test_deletion_promises_no_deadline_while_the_rules_are_paused(self):
+    def test_deletion_names_its_deadline_and_its_cost_while_the_rules_are_paused(self):
         with Cluster(1) as cluster:
             cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
             cluster.run("append", "--topic", "gone", "noise")
             cluster.run("snapshot", "save", "../backup.tar")
             start_restored(cluster, "../backup.tar", "new")
-            self.assertRegex(cluster.run("topic", "delete", "gone", "--yes").stdout,
-                             "may stay on disk while the rules are paused.*run raftctl trim --erase")
+            for line in "trim --topic gone --before 2 --dry-run", "topic delete gone --yes":
+                done = cluster.run(*line.split())
+                self.assertIn("later backups may be unable to restore a point", done.stderr)
+            self.assertIn("leave the disks within a day", done.stdout)
             self.assertNotEqual(search(cluster, "n1", "noise"), [])
             cluster.run("trim", "--erase", *PATIENT)
             self.assertEqual(search(cluster, "n1", "noise"), [])
+
+    @long_tier
+    def test_pause_spares_the_place_of_a_dropped_hold_until_a_deletion(self):
+        with Cluster(1) as cluster:
+            cluster.run("retention", "set", "--topic", "audit", *AGE_LIMIT)
+            cluster.run("cursor", "set", "reader", 1, "--hold")
+            for topic in "earlier", "later", "audit":
+                cluster.run("append", "--topic", topic, f"value of {topic}")
+            cluster.run("topic", "delete", "earlier", "--yes")
+            cluster.run("snapshot", "save", "../backup.tar")
+            start_restored(cluster, "../backup.tar", "new", "--to", 3, "--yes")
+            cluster.configure("n1", "snapshot", clean_delay="100ms")
+            cluster.signal("n1", signal.SIGHUP)
+
+            until(lambda: "retention_held rules=paused" in alarms_of(cluster), "the alarm")
+            why = cluster.run("why", check=False)
+            self.assertIn("may be keeping deleted records on disk because the rules", why.stdout + why.stderr)
+            cluster.run("cursor", "set", "reader", 1, "--hold")
+            cluster.run("cursor", "delete", "reader", "--yes")
+
+            cluster.run("topic", "delete", "later", "--yes")
+            until(lambda: not search(cluster, "n1", "value of later"), "the erasure")
+            self.assertEqual(alarms_of(cluster), [])
+            self.assertEqual(read_audit(cluster), ["value of audit"])
 
     def test_restore_to_a_point_before_a_rule_has_the_kept_records_and_names_the_losses(self):
         with Cluster(1) as cluster:

@@ -321,24 +321,101 @@ struct SimKeepingOnFullDisks : SimKeeping {
         load.is_incompressible = true;
         load.follow = false;
     }
+    /// Appends until the disks are full, and returns the number of acknowledged records.
+    uint64_t fill_disks() {
+        writer->set_appending(true);
+        run_until([&] { return manifest(1).archives.size() >= 108; });
+        for (uint32_t member = 1; member <= 3; ++member)
+            cluster.storage(member).set_free_bytes(options().segment_bytes * 2);
+        // Each snapshot frees a segment, so appends trickle for a while before they stop.
+        uint64_t acked = 0;
+        for (int i = 0; i < 20 && writer->acked() != acked; ++i) {
+            acked = writer->acked();
+            run_for(seconds(30));
+        }
+        EXPECT_EQ(writer->acked(), acked);
+        return acked;
+    }
 };
 
 // If each archive needed a snapshot of its own, the time would grow quadratically and exceed 400 s here.
 TEST_F(SimKeepingOnFullDisks, AppendsResumeSoonAfterATrim) {
-    writer->set_appending(true);
-    run_until([&] { return manifest(1).archives.size() >= 108; });
-    for (uint32_t member = 1; member <= 3; ++member)
-        cluster.storage(member).set_free_bytes(options().segment_bytes * 2);
-    // Each snapshot frees a segment, so appends trickle for a while before they stop.
-    uint64_t acked = 0;
-    for (int i = 0; i < 20 && writer->acked() != acked; ++i) {
-        acked = writer->acked();
-        run_for(seconds(30));
-    }
-    ASSERT_EQ(writer->acked(), acked);
+    const uint64_t acked = fill_disks();
     for (const char* name : {"t1", "t2"}) trim_topic(name, records_of(name).next_position());
     run_until([&] { return writer->acked() > acked + 500; }, seconds(60));
     EXPECT_EQ(cluster.checker().first_lsn(), Lsn{1});
+}
+
+TEST_F(SimKeepingOnFullDisks, AppendsResumeAfterADeletionWhileTheRulesArePaused) {
+    set_rule("t*", {.age_ms = 36'000'000});
+    run_for(seconds(1));
+    // Only a restore pauses the rules. All members are at the same entry.
+    for (uint32_t member = 1; member <= 3; ++member) const_cast<state::State&>(state(member)).pause_retention();
+    const uint64_t acked = fill_disks();
+    ASSERT_TRUE(state(1).keeping().is_paused());
+
+    for (const char* name : {"t1", "t2"}) delete_topic(name);
+    run_until([&] { return writer->acked() > acked + 500; }, seconds(60));
+}
+
+/// The members have the default delays and ample disks, and all topics follow a default policy with a size limit.
+struct SimKeepingWithSizeLimit : SimKeeping {
+    static constexpr uint64_t kLimitInArchives = 30, kSpareArchives = 7;  // see the formula in operations.md
+
+    SimKeepingWithSizeLimit() : SimKeeping(small_archives()) {
+        load.bytes_max = 400;
+        load.is_incompressible = true;
+        load.follow = false;
+    }
+    uint64_t archive_bytes() { return state(1).limits().archive.bytes; }
+    /// Runs until `is_done`, and returns the most space that any member has used for archives and kept files meanwhile.
+    uint64_t measure_peak(const std::function<bool()>& is_done) {
+        uint64_t peak = 0;
+        run_until([&] {
+            for (uint32_t member = 1; member <= 3; ++member) {
+                uint64_t bytes = 0;
+                for (const std::string& path : cluster.storage(member).paths())
+                    if (path.ends_with(".zst")) bytes += cluster.storage(member).size_of(path);
+                peak = std::max(peak, bytes);
+            }
+            return is_done();
+        });
+        return peak;
+    }
+    /// Appends until the trim point has passed the records that exist now.
+    uint64_t measure_turnover() {
+        const Lsn end = cluster.checker().committed_lsn_end();
+        writer->set_appending(true);
+        const uint64_t peak = measure_peak([&] { return cluster.checker().first_lsn() >= end; });
+        writer->set_appending(false);
+        return peak;
+    }
+    uint64_t measure_erasure() {
+        const Index requested_after = model().committed();
+        erase();
+        return measure_peak([&] {
+            const auto has_erased = [&](uint32_t i) { return cluster.node(i)->erased_index() > requested_after; };
+            return has_erased(1) && has_erased(2) && has_erased(3);
+        });
+    }
+};
+
+// Each erasure rewrites the entire log. The files would double if their sources stayed until the end of the round, or
+// if the next round waited for as many bytes.
+TEST_F(SimKeepingWithSizeLimit, ErasuresStayWithinTheBound) {
+    const uint64_t bound = (kLimitInArchives + kSpareArchives) * archive_bytes();
+    remove_rule("t*");
+    pb::Request limit;
+    limit.mutable_change_retention()->set_bytes(kLimitInArchives * archive_bytes());
+    call(limit);
+    measure_turnover();
+    cluster.disk(follower()).archive_delay = milliseconds(2);  // makes the steps of a round visible
+
+    for (int i = 0; i < 2; ++i) {
+        delete_topic("t2");
+        EXPECT_LE(measure_erasure(), bound);
+        EXPECT_LE(measure_turnover(), bound);
+    }
 }
 
 /// A cluster in which the isolated member `absent` needs the leader's snapshot, but lacks room even for its kept files.

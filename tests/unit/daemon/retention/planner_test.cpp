@@ -138,6 +138,117 @@ TEST_F(Planning, TombstonesWaitForEveryMemberAndThenTheLogRests) {
     EXPECT_EQ(last(), end);
 }
 
+/// The rules are paused, as after a restore. The first archive has the topic `t`, and the second a compacted topic.
+struct PlanningWhilePaused : Planning {
+    void SetUp() override {
+        Planning::SetUp();
+        ASSERT_TRUE(rpc("change_rule { pattern: 'table' tombstone_ms: 1 }").has_retained());
+        const_cast<state::State&>(state()).pause_retention();
+        add(topic, 3), take_snapshot();
+        add(create("table"), 3);
+    }
+    /// Expects a purge of the first archive alone, so that a hold can still start in the second one.
+    void expect_purge_of_first_archive() {
+        harness.run_for(seconds(20));
+        EXPECT_TRUE(state().keeping().is_paused());
+        EXPECT_EQ(state().cleaning().erasure().purged_upto.lsn, Lsn{4});
+        EXPECT_EQ(state().gapless_lsn(), Lsn{4});
+    }
+};
+
+TEST_F(PlanningWhilePaused, GaplessPointStaysUntilATopicIsDeleted) {
+    harness.run_for(seconds(20));
+    EXPECT_EQ(state().gapless_lsn(), Lsn{1});
+    ASSERT_FALSE(rpc(deletion_of(topic)).has_error());
+    expect_purge_of_first_archive();
+}
+
+TEST_F(PlanningWhilePaused, TrimOfTheLogIsPurged) {
+    trim(2);
+    expect_purge_of_first_archive();
+}
+
+TEST_F(PlanningWhilePaused, DeletionIsPurgedAfterARestart) {
+    ASSERT_TRUE(rpc("change_cursor { name: 'reader' lsn: 1 hold: true }").has_retained());
+    ASSERT_FALSE(rpc(deletion_of(topic)).has_error());
+    take_snapshot(), restart();
+    rpc("change_cursor { op: REMOVE name: 'reader' }");
+    expect_purge_of_first_archive();
+}
+
+TEST_F(PlanningWhilePaused, TrimOfATopicIsPurgedAfterARestart) {
+    ASSERT_TRUE(rpc("change_cursor { name: 'reader' lsn: 1 hold: true }").has_retained());
+    trim_topic(2);
+    take_snapshot(), restart();
+    rpc("change_cursor { op: REMOVE name: 'reader' }");
+    expect_purge_of_first_archive();
+}
+
+/// A log at rest, in which the small topics `t` and `table` share their files with much larger records.
+struct PlanningInLargeLog : Planning {
+    TopicId table = kNoTopic, large = kNoTopic;
+    uint64_t round = 0;
+
+    void SetUp() override {
+        harness.options.state_limits.archive.bytes = 256u << 10;
+        Planning::SetUp();
+        ASSERT_TRUE(rpc("change_rule { pattern: 'table' tombstone_ms: 1 }").has_retained());
+        table = create("table");
+        large = create("large");
+        for (int i = 0; i < 4; ++i) add(topic), add(table), add(large, 1, 100'000);
+        harness.run_for(seconds(30));
+        round = plan().round;
+    }
+    /// Returns true if a round starts well before the purge, which is due after 7.2 seconds.
+    bool has_early_round() {
+        harness.run_for(seconds(4));
+        return plan().round != round;
+    }
+    void expect_only_a_purge() {
+        EXPECT_FALSE(has_early_round());
+        harness.run_for(seconds(10));
+        EXPECT_GT(state().cleaning().erasure().purged_round, round);
+    }
+};
+
+TEST_F(PlanningInLargeLog, FewUpdatesWaitForThePurge) {
+    add(table, 8, 8);
+    expect_only_a_purge();
+    EXPECT_EQ(plan().find(table)->compact_before, state().point().lsn_next);
+}
+
+TEST_F(PlanningInLargeLog, TrimOfASmallTopicWaitsForThePurge) {
+    trim_topic(4);
+    expect_only_a_purge();
+}
+
+TEST_F(PlanningInLargeLog, DeletionOfASmallTopicWaitsForThePurge) {
+    ASSERT_FALSE(rpc(deletion_of(topic)).has_error());
+    expect_only_a_purge();
+}
+
+TEST_F(PlanningInLargeLog, RequestForErasureDoesNotWait) {
+    add(table, 8, 8);
+    ASSERT_FALSE(rpc("erase {}").has_error());
+    EXPECT_TRUE(has_early_round());
+}
+
+TEST_F(PlanningInLargeLog, ManyUpdatesDoNotWait) {
+    add(table, 100, 1000);
+    EXPECT_TRUE(has_early_round());
+}
+
+TEST_F(PlanningInLargeLog, TrimOfALargeTopicDoesNotWait) {
+    topic = large;
+    trim_topic(4);
+    EXPECT_TRUE(has_early_round());
+}
+
+TEST_F(PlanningInLargeLog, DeletionOfALargeTopicDoesNotWait) {
+    ASSERT_FALSE(rpc(deletion_of(large)).has_error());
+    EXPECT_TRUE(has_early_round());
+}
+
 using PlanningWithLogTimeAhead = TopicFixture;
 
 TEST_F(PlanningWithLogTimeAhead, DelaysEndAlthoughTheyExceedTheIdleTimeOfProducers) {
