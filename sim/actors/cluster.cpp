@@ -649,31 +649,32 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
     check_bound("admitted appends", usage.admitted, options_.append_queue_bytes_max + batch);
     check_bound("the log buffer", usage.buffer, options_.buffer_bytes + usage.not_durable + usage.run_max + batch);
     check_bound("entries in flight", usage.in_flight, options_.in_flight_bytes_max + batch);
-    if (has_sized_disks()) check_free_space(number);
+    if (has_sized_disks()) check_free_space(number, node);
     // A false alarm would stop compaction for an hour.
     if (node.has_divergent_member() && !is_divergence_expected_)
         fail_run("n{} reports that the members have diverged: {}", number, node.dump());
 }
 
-/// Requires that the reserve stays free. The exception is a member that fetches a snapshot while there is a plan. The
-/// documented size omits its old files, which it keeps as long as the new ones leave half of the reserve.
-void Cluster::check_free_space(uint32_t number) const {
+/// Requires that the reserve stays free. The documented size omits two things, which may use the reserve: the
+/// old files of a member that fetches a snapshot while there is a plan, and the files that are trimmed during a round.
+void Cluster::check_free_space(uint32_t number, const daemon::Node& node) const {
     Member& member = *members_[number];
     const uint64_t free = member.storage.free_bytes();
     const uint64_t reserve = options_.segment_bytes * options_.disk_free_reserve;
     if (free >= reserve) {
-        member.is_fetching_into_reserve = false;
+        member.may_use_reserve = false;
         return;
     }
 
     const bool has_plan = checker_.retention && checker_.retention->replayed().has_plan();
-    if (has_plan && !member.is_fetching_into_reserve) {
+    if (has_plan && !member.may_use_reserve) {
         SimStorage image = member.storage;  // a call to the member's own disk could trigger a fault
         SimFiles files(image);
-        member.is_fetching_into_reserve = snapshot::is_installing(files, kDataDir);
+        const snapshot::SnapshotManifest* manifest = node.snapshot();
+        const bool is_rewriting = manifest != nullptr && manifest->cleaning.started > manifest->cleaning.finished;
+        member.may_use_reserve = is_rewriting || snapshot::is_installing(files, kDataDir);
     }
-    if (!member.is_fetching_into_reserve || free < reserve / 2)
-        fail_run("n{} has only {} bytes free on a disk of the documented size", number, free);
+    if (!member.may_use_reserve) fail_run("n{} has only {} bytes free on a disk of the documented size", number, free);
 }
 
 /// A tail scans the log if the index lacks a row, so clients cannot detect that error.

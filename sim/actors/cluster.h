@@ -225,7 +225,7 @@ private:
         daemon::Node::RepairCounts repaired;       // by the current process
         daemon::TopicSearchCounts topic_searches;  // by the current process
         bool had_holes = false;                    // after the previous turn
-        bool is_fetching_into_reserve = false;     // see check_free_space()
+        bool may_use_reserve = false;              // see check_free_space()
         bool retired = false, sync_failure_expected = false, corruption_expected = false, stopping = false;
         bool readdressed = false;       // set_peer_address() has overridden the address
         bool stale = false;             // runs on an old disk image or the wrong backup
@@ -254,7 +254,7 @@ private:
     void on_killed_inside_job(uint32_t number);
     void record_exit(uint32_t number, Member& member, ExitCode code);
     void check_resource_use(uint32_t number, const daemon::Node& node) const;
-    void check_free_space(uint32_t number) const;
+    void check_free_space(uint32_t number, const daemon::Node& node) const;
     void count_recoveries(Member& member, const daemon::Node& node);
     void check_topic_searches(uint32_t number, const daemon::TopicSearchCounts& counts);
     void trace(uint32_t number, std::string_view text);
