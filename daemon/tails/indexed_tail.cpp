@@ -66,7 +66,7 @@ void IndexedTail::skip_unreadable(std::span<TopicRead> reads) {
 void IndexedTail::search(std::span<const TopicRead> reads, std::function<void()> on_done) {
     TopicIndex::Queries queries;
     for (const TopicRead& read : reads) {
-        const bool starts_at_floor = read.position < read.floor.position || (looks_back_ && read.is_in_doubt());
+        const bool starts_at_floor = read.position < read.floor.position || (looks_back_ && read.may_have_missed());
         const Position first = starts_at_floor ? read.floor.position : read.position;
         queries.push_back({read.id, first, next_, read.by_record_time ? read.time_ms : 0});
     }
@@ -109,7 +109,7 @@ IndexedTail::Verdict IndexedTail::judge_batch(TopicRead& read, const EntryHeader
 
 /// Records that the batch `header` precedes the position of `read`. If the batch is live, so is that position.
 void IndexedTail::note_earlier_batch(TopicRead& read, const EntryHeader& header) {
-    if (!read.is_in_doubt()) return;
+    if (!read.may_have_missed()) return;
     read.lsn_min = std::max(read.lsn_min, point_after(header).lsn_next);
     if (looks_back_ && read.is_live()) found_ = {};  // the next search omits the other earlier batches
 }
@@ -135,7 +135,7 @@ bool IndexedTail::skip_gap(TopicRead& read, Position available) {
     const bool starts_at_floor = read.start.first_max == read.floor.position;
     if (read.floor.has_gaps && starts_at_floor && read.position < read.floor.position) {
         end_for(read, proto::TailCode::trimmed, read.floor.position);
-    } else if (read.is_in_doubt() && read.looked_back_to != read.floor.lsn) {
+    } else if (read.may_have_missed() && read.looked_back_to != read.floor.lsn) {
         read.looked_back_to = read.floor.lsn;
         looks_back_ = true;
         search_again(Index{1});  // one pass settles the doubts of all reads

@@ -46,7 +46,7 @@ struct TopicRead {
     /// Returns true if `position` is certainly live, even if it has no record.
     bool is_live() const { return position >= start.first_max || (position >= floor.position && lsn_min >= floor.lsn); }
     /// Returns true if the topic has gaps, and only an earlier live record could prove that `position` is live.
-    bool is_in_doubt() const { return floor.has_gaps && position > start.first_min && !is_live(); }
+    bool may_have_missed() const { return floor.has_gaps && position > start.first_min && !is_live(); }
     /// Returns true if only compaction can have removed the records from `position` on.
     bool accepts_gap() const { return floor.has_gaps && is_live() && !may_need_unreadable; }
 };
