@@ -491,8 +491,8 @@ bool Cluster::is_exit_expected(const Member& member, const ProcessExit& status,
                                const std::optional<Error>& start_error) const {
     if (status.code == ExitCode::ok) return true;
     if (status.code == ExitCode::sync_failed) return member.sync_failure_expected || member.corruption_expected;
-    if (start_error && start_error->code == Errc::io && member.storage.has_capacity_limit())
-        return is_start_refusal_expected(member.storage, *start_error);
+    const bool may_lack_space = start_error && start_error->code == Errc::io && member.storage.has_capacity_limit();
+    if (may_lack_space && is_start_refusal_expected(member.storage, *start_error)) return true;
     if (member.stale && status.code == ExitCode::directory_in_use) return true;
     return member.corruption_expected &&
            (status.code == ExitCode::damaged || status.code == ExitCode::directory_in_use ||
