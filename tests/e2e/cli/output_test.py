@@ -33,7 +33,8 @@ class Inspection(unittest.TestCase):
         self.assertEqual((status["first_lsn"], status["commit_lsn"]), (1, 2))
         self.assertEqual(set(status), {"schema", "cluster", "cluster_id", "state", "summary", "details", "leader",
                                        "term", "first_lsn", "commit_lsn", "last_lsn", "commit_index", "config",
-                                       "members", "gateways", "data_bytes"})
+                                       "members", "gateways", "data_bytes",
+                                       "records_max"})
         retention = json.loads(self.cluster.run("retention", "show", "-o", "json").stdout)
         self.assertEqual(status["data_bytes"], retention["data_bytes"])
         self.assertEqual(status["config"]["voters"], ["n1", "n2", "n3"])

@@ -9,7 +9,7 @@ struct SimErasure : SimKeeping {
     pb::EraseRequest erasure_request;
     pb::Erasure erasure;
 
-    SimErasure() : SimKeeping(SimCompactionWithLongLog::long_log()) {}
+    SimErasure() : SimKeeping(long_log_options()) {}
 
     pb::Response send_erase(const pb::EraseRequest& params) {
         pb::Request request;

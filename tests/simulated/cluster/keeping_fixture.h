@@ -18,6 +18,12 @@ inline ClusterOptions cleaning_options(Duration clean_delay = kRoundDelay) {
     return options;
 }
 
+inline ClusterOptions long_log_options() {
+    ClusterOptions options = cleaning_options(seconds(2));  // an earlier erasure would delete the segments
+    options.wal_keep_bytes = 64u << 20;
+    return options;
+}
+
 inline std::string path_of(const snapshot::ArchiveInfo& file) { return "/data/snapshot/" + file.name(); }
 
 /// A cluster with several archives and no default policy, in which a rule keeps the topics t1 and t2 forever.

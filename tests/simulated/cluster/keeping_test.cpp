@@ -526,12 +526,7 @@ TEST_F(SimCompaction, SlowReadOfATableGetsEveryKey) {
 }
 
 struct SimCompactionWithLongLog : SimCompaction {
-    static ClusterOptions long_log() {
-        ClusterOptions options = cleaning_options(seconds(2));  // an earlier erasure would delete the segments
-        options.wal_keep_bytes = 64u << 20;
-        return options;
-    }
-    SimCompactionWithLongLog() : SimCompaction(long_log()) {}
+    SimCompactionWithLongLog() : SimCompaction(long_log_options()) {}
 };
 
 // A new member that replayed these entries would have values whose tombstones the other members may have removed.
