@@ -332,6 +332,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
     retention.policy = replayed.retention().policy();
     for (const auto& [name, cursor] : replayed.retention().cursors())
         if (cursor.hold) retention.holds.emplace(name, cursor);
+    retention.has_earlier_records = state::has_earlier_records(replayed.topics(), replayed.trim_point());
     retention.needs_pause = replayed.keeping().can_remove_records(replayed.topics());
     retention.clock_history = replayed.clock_history();
     retention.tokens =

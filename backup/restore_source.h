@@ -33,6 +33,7 @@ struct RestoreSource {
     snapshot::ClusterConfig config;          // This is the newest configuration, committed or not.
     Lsn first_lsn{};                         // This is the trim point.
     Lsn gapless_lsn{};                       // The source has every record from this LSN on.
+    bool has_earlier_records = false;        // Topics have records before `first_lsn`; see SourceRetention.
     NodeId next_id{};                        // This is higher than every member ID ever used.
     std::vector<std::string> warnings;       // These describe problems that do not prevent a restore.
     /// The tokens and revoked keys at the end of the backup. Null unless the restore may end earlier.
@@ -80,10 +81,11 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const Rest
 struct SourceRetention {
     Lsn first_lsn{}, gapless_lsn{};
     state::RetentionPolicy policy;
-    state::CursorMap holds;           // These cursors have a hold.
-    bool has_had_policy = false;      // A policy was set in the snapshot or anywhere in the log.
-    bool needs_pause = false;         // The new cluster could delete records of topics unless that is paused.
-    state::TopicLosses topic_losses;  // This is empty unless the restore ends within the archives.
+    state::CursorMap holds;            // These cursors have a hold.
+    bool has_had_policy = false;       // A policy was set in the snapshot or anywhere in the log.
+    bool has_earlier_records = false;  // Topics with their own age may have records before `first_lsn`.
+    bool needs_pause = false;          // The new cluster could delete records of topics unless that is paused.
+    state::TopicLosses topic_losses;   // This is empty unless the restore ends within the archives.
     state::ClockHistory clock_history;
     /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;

@@ -57,7 +57,7 @@ struct Context {
     LogPoint committed{};          // the highest known commit point; readers may see up to here
     Duration sync_time{};          // total time spent writing and syncing the log since startup
     std::set<NodeId> divergent{};  // members whose log or state differs from this member's
-    /// What the Eraser has for the fields of proto::Trailer with these names. It is built after their sender.
+    /// The Eraser sets these fields for proto::Trailer, because HealthMonitor is constructed before the Eraser.
     Index erased_index{};
     uint64_t erasure_progress = 0;
     std::vector<Component*> components{};

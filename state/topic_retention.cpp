@@ -139,6 +139,15 @@ bool is_position_floor_exact(const TopicDetails& details, Lsn trim_point) {
 
 Lsn loss_end_of(const NamedTopic& topic, Lsn trim_point) { return find_loss_end(topic.details, trim_point); }
 
+bool has_earlier_records(const TopicTable& topics, Lsn trim_point) {
+    bool has_any = false;
+    topics.visit({}, [&](const NamedTopic& topic) {
+        const LsnRange live = live_range_of(topic.details, trim_point);
+        has_any |= !live.empty() && live.begin < trim_point;
+    });
+    return has_any;
+}
+
 uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point) {
     const TopicDetails& details = topic.details;
     const LsnRange live = live_range_of(details, trim_point);

@@ -74,6 +74,8 @@ bool is_position_floor_exact(const TopicDetails& details, Lsn trim_point);
 /// Returns an LSN such that `topic` has lost no record at or after it. Returns 0 if the topic has lost nothing. Readers
 /// need the lower value of TopicRetention::find_start().
 Lsn loss_end_of(const NamedTopic& topic, Lsn trim_point);
+/// Returns true if a topic may have live records before `trim_point`. Takes time for each topic.
+bool has_earlier_records(const TopicTable& topics, Lsn trim_point);
 /// Estimates the encoded size of the topic's live records. Assumes that records are of equal size and evenly spread.
 uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point);
 /// Records in `details` that `batch` was appended to their topic.

@@ -510,13 +510,13 @@ Json to_json(const pb::InstallStatus& install) {
         .add("percent", install_percent(install));
 }
 
-/// Returns the size of the member's records, or std::nullopt if the size is unknown. A restarted member knows the
-/// size only after it has learned the commit index.
 std::optional<uint64_t> known_records(const pb::Status* status) {
     if (status == nullptr || !has_known_commit(*status)) return std::nullopt;
     return count_records(*status);
 }
 
+/// Returns the size of the member's records, or std::nullopt if the size is unknown. A restarted member knows the
+/// size only after it has learned the commit index.
 std::optional<uint64_t> known_data_bytes(const pb::Status* status) {
     if (status == nullptr || !status->has_data_bytes() || !has_known_commit(*status)) return std::nullopt;
     return status->data_bytes();

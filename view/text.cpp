@@ -22,10 +22,14 @@ std::string format_record_range(uint64_t first_lsn, uint64_t next_lsn) {
     return fmt::format("{} (LSN {} to {})", text, first_lsn, next_lsn - 1);
 }
 
-std::string format_log_range(uint64_t first_lsn, uint64_t gapless_lsn, uint64_t next_lsn) {
+std::string format_log_range(uint64_t first_lsn, uint64_t gapless_lsn, uint64_t next_lsn, bool has_earlier_records) {
+    if (has_earlier_records && first_lsn >= next_lsn)
+        return fmt::format("the records that topics have kept up to LSN {}", next_lsn - 1);
+
+    const char* earlier = has_earlier_records ? " and the earlier records that topics have kept" : "";
     const uint64_t gaps_end = std::min(gapless_lsn, next_lsn);
-    if (gaps_end <= first_lsn) return format_record_range(first_lsn, next_lsn);
-    return fmt::format("LSN {} to {} (possibly with gaps before LSN {})", first_lsn, next_lsn - 1, gaps_end);
+    if (gaps_end <= first_lsn) return format_record_range(first_lsn, next_lsn) + earlier;
+    return fmt::format("LSN {} to {} (possibly with gaps before LSN {}){}", first_lsn, next_lsn - 1, gaps_end, earlier);
 }
 
 std::string format_bytes(uint64_t bytes) {

@@ -19,7 +19,8 @@ std::string format_bytes(uint64_t bytes);
 /// Describes the half-open range [first_lsn, next_lsn), such as "3 records (LSN 5 to 7)" or "0 records".
 std::string format_record_range(uint64_t first_lsn, uint64_t next_lsn);
 /// Like format_record_range(), but states no count if LSNs before `gapless_lsn` may lack their record.
-std::string format_log_range(uint64_t first_lsn, uint64_t gapless_lsn, uint64_t next_lsn);
+/// Pass true for `has_earlier_records` if topics have kept records before `first_lsn`.
+std::string format_log_range(uint64_t first_lsn, uint64_t gapless_lsn, uint64_t next_lsn, bool has_earlier_records);
 /// Formats a duration in a suitable unit, such as "150 ms", "1.5 s" or "4 d 4 h".
 std::string format_duration(Duration duration);
 

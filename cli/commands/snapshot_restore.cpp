@@ -412,6 +412,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     if (retention.last_deletion && source.bucket == nullptr) warn_about_deletion(source, *retention.last_deletion);
     source.first_lsn = std::max(source.first_lsn, retention.first_lsn);
     source.gapless_lsn = std::max(source.gapless_lsn, retention.gapless_lsn);
+    source.has_earlier_records = retention.has_earlier_records;
     suspended.feature_level = retention.feature_level;
     suspended.had_tokens = retention.has_token_command;
     suspended.had_kafka_groups = retention.has_kafka_groups;
@@ -524,8 +525,8 @@ Report report_restore(const RestoreSource& source, const RestoredCluster& cluste
         report.note(fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
                                 cluster.dir, format_names_with_ids(cluster.spec)),
                     Formats::all);
-    const std::string range =
-        format_log_range(raw(source.first_lsn), raw(source.gapless_lsn), raw(source.last.lsn_next));
+    const std::string range = format_log_range(raw(source.first_lsn), raw(source.gapless_lsn),
+                                               raw(source.last.lsn_next), source.has_earlier_records);
     report.note(fmt::format("created {}: new cluster {} with members {} and {} from {} ({})", cluster.dir,
                             to_hex(cluster.spec.id), format_names_with_ids(cluster.spec), range,
                             source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));

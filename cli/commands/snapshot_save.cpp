@@ -63,7 +63,8 @@ Json backup_to_json(const std::string& path, const pb::BackupStarted& info, uint
 std::string format_backup(const std::string& path, const pb::BackupStarted& info, uint64_t bytes) {
     std::string archives = format_count(count_backup_archives(info), "archive");
     if (info.kept_files() != 0) archives += " including " + format_count(info.kept_files(), "kept file");
-    const std::string range = view::format_log_range(info.first_lsn(), info.gapless_lsn(), info.lsn() + 1);
+    const std::string range =
+        view::format_log_range(info.first_lsn(), info.gapless_lsn(), info.lsn() + 1, info.has_earlier_records());
     return fmt::format("{}: {}, index {}, {}, {}, from {}", path, range, info.index(), archives, format_bytes(bytes),
                        info.member());
 }

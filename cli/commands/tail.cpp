@@ -414,7 +414,7 @@ private:
 
     /// Returns true if a trimmed start is an error. `first` means whatever is left, and so does -n without a topic.
     bool is_strict() const {
-        const bool cannot_warn = options_.strict || DataOutputGuard::is_discarding();
+        const bool cannot_warn = options_.strict || (DataOutputGuard::is_discarding() && !options_.from.empty());
         return cannot_warn && options_.from != "first" && (range_.scope.is_topic() || !options_.from.empty());
     }
 

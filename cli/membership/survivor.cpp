@@ -10,6 +10,7 @@
 #include "cli/files/owner.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
+#include "conf/address_file.h"
 #include "conf/config_index.h"
 #include "conf/load.h"
 #include "io/asio/tls.h"
@@ -124,25 +125,41 @@ std::string describe_effect_on_old_members(const RestoreSource& source, const Re
         gets_new_ca ? " of version 0.5.0 or later" : "");
 }
 
-/// Updates the members of a backup from `spec`, if that is newer. Old members dial the addresses that they know last.
-void adopt_newer_members(const conf::ClusterSpec& spec, RestoreSource& source) {
-    if (conf::has_config_index(spec) && Index{spec.config_index} <= source.config.index) return;
+/// Returns the members of `cluster` as far as this machine knows them better than a backup at `config_index`.
+std::vector<conf::MemberSpec> find_newer_members(const LocatedCluster& cluster, Index config_index) {
+    if (conf::has_config_index(*cluster.spec))
+        return Index{cluster.spec->config_index} > config_index ? cluster.spec->members
+                                                                : std::vector<conf::MemberSpec>();
 
-    snapshot::MemberInfos& infos = source.config.infos;
-    for (const conf::MemberSpec& listed : spec.members) {
-        const auto namesake =
-            std::ranges::find(infos, listed.name, [](const auto& entry) { return entry.second.name; });
-        NodeId id = listed.id;
-        if (namesake != infos.end()) {
-            if (id == NodeId{}) id = namesake->first;
-            infos.erase(namesake);
-        }
-        if (id == NodeId{}) continue;  // the member may never have joined
+    // A file without a base may be stale or unapplied, but its local members have recorded the addresses that they use.
+    std::vector<conf::MemberSpec> members;
+    for (const ListedMember& listed : locate_listed_members(cluster))
+        if (const auto used = listed.refusal ? std::nullopt : conf::read_addresses(listed.member.dir))
+            members.push_back({.id = used->id,
+                               .name = listed.member.spec.name,
+                               .peer = used->peer,
+                               .client = used->client,
+                               .data = {}});
+    return members;
+}
 
-        snapshot::MemberInfo& info = infos[id];
-        info.name = listed.name;
-        info.peer = listed.peer;
-        info.client = listed.client;
+/// Updates the members of the backup in `source`, because old members dial only the addresses that they knew last.
+void adopt_newer_members(const LocatedCluster& cluster, RestoreSource& source) {
+    for (const conf::MemberSpec& newer : find_newer_members(cluster, source.config.index)) {
+        if (newer.id == NodeId{}) continue;  // the member may never have joined
+
+        // Nothing on this machine tells an edit that was applied from one that was not.
+        if (const snapshot::MemberInfo* saved = source.find_member(newer.name); saved && saved->peer != newer.peer)
+            source.warnings.push_back(
+                fmt::format("{0} has the peer address {1} in {2}, but {3} in the backup. The recovery assumes that {0} "
+                            "has moved; if it has not, correct the file first, or the old members will not stop",
+                            newer.name, newer.peer, cluster.dir, saved->peer));
+
+        std::erase_if(source.config.infos, [&](const auto& entry) { return entry.second.name == newer.name; });
+        snapshot::MemberInfo& info = source.config.infos[newer.id];
+        info.name = newer.name;
+        info.peer = newer.peer;
+        info.client = newer.client;
     }
 }
 
@@ -162,7 +179,7 @@ void locate_survivor(const Context& context, RestoreSource& source) {
     const auto cluster = load_cluster_file(context);
     if (!cluster || cluster->spec->id != source.dir.genesis.cluster_id) return;
     source.cluster_dir = cluster->dir;
-    adopt_newer_members(*cluster->spec, source);
+    adopt_newer_members(*cluster, source);
 
     // A member that has lost its data still has its settings and its key, but one that has data is preferred.
     std::vector<LocalMember> candidates = scan_member_dirs(*cluster);
@@ -244,9 +261,9 @@ Json survivor_to_json(const RestoreSource& source) {
 
 std::string format_survivor(const RestoreSource& source) {
     const uint64_t first = raw(source.first_lsn), next = raw(source.last.lsn_next);
-    const std::string line =
-        fmt::format("{} of {}: term {}, last entry {}, {}", name_source(source), source.dir.genesis.cluster_name,
-                    source.last.term, source.last.index, view::format_log_range(first, raw(source.gapless_lsn), next));
+    const std::string line = fmt::format(
+        "{} of {}: term {}, last entry {}, {}", name_source(source), source.dir.genesis.cluster_name, source.last.term,
+        source.last.index, view::format_log_range(first, raw(source.gapless_lsn), next, source.has_earlier_records));
     const auto committed = known_commit_index(source);
     if (!committed) return line + ", commit index unknown\n";
     return fmt::format("{}, committed at least up to entry {}\n", line, *committed);

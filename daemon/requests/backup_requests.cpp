@@ -274,6 +274,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, Job& job) {
     begun.set_member(context_.dir.identity.name);
     begun.set_files(file_count(backup));
     begun.set_kept_files(static_cast<uint32_t>(backup.snapshot->kept.size()));
+    begun.set_has_earlier_records(state::has_earlier_records(state_.topics(), state_.trim_point()));
     begun.set_bytes(bytes);
     if (backup.complete_at) {
         begun.mutable_complete_at()->set_index(raw(backup.complete_at->index));

@@ -153,7 +153,7 @@ ErasureJudge::Verdict ErasureJudge::judge(const pb::ErasureTicket& ticket, Detai
     }
     erasure.set_state(erasure.obstacles().empty() ? pb::Erasure::RUNNING : pb::Erasure::BLOCKED);
 
-    // A client waits while the members erase what they can, unless the obstacle keeps nearly everything.
+    // A client waits while members are erasing, except for a checkpoint, an upload or a diverged member.
     if (has_obstacle(erasure, proto::kObstacleMemberTooOld)) wait_ms = proto::kWaitForOperatorMs;
     if (!is_any_working) erasure.set_wait_ms(wait_ms);
     for (const char* kind : {proto::kObstacleCheckpoint, proto::kObstacleUpload, proto::kObstacleMemberDiverged})

@@ -11,6 +11,7 @@
 
 namespace raftd::daemon {
 
+/// Estimates what the next round of cleaning would free, and which records commands have deleted.
 class Waste {
 public:
     /// Takes time for each topic. `genesis` is the entry after which this cluster's own log begins.
@@ -18,7 +19,7 @@ public:
 
     /// Must be called after each entry.
     void on_applied(const EntryHeader& header, const state::ApplyResult& effects);
-    /// Starts again if an installation has replaced the state.
+    /// Resets the estimates if an installation has replaced the state.
     void catch_up();
 
     /// Returns an LSN that follows the records that commands have deleted since the genesis.

@@ -65,7 +65,7 @@ protected:
     /// Implements locate() for the location `text`. Returns 0 if `text` is empty.
     std::optional<Result<Position>> look_up(const std::string& text);
 
-    /// Like the above, for a location that is already parsed.
+    /// Returns the position of `location`, or std::nullopt while the lookup runs.
     std::optional<Result<Position>> look_up(const Location& location);
 
     /// Sends an encoded request on behalf of the caller. Concatenating protobuf messages merges their fields.

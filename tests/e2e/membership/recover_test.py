@@ -445,7 +445,18 @@ class Survivor(unittest.TestCase):
             cluster.run("snapshot", "save", "../backup.tar")
             cluster.run("member", "set", "n1", "--peer", f"127.0.0.1:{BASE_PORT + 49}")
             cluster.run("stop")
-            cluster.run("recover", "--force-new-cluster", "../backup.tar", "--yes")
+            recover = ("recover", "--force-new-cluster", "../backup.tar", "--yes")
+
+            # A file without a base is no evidence of a move.
+            file = cluster.dir / "cluster.toml"
+            original = file.read_text()
+            edited = original.replace(f':{BASE_PORT + 49}"', f':{BASE_PORT + 48}"')
+            file.write_text(re.sub(r"config_index = .*", "", edited))
+            cluster.run(*recover, "--into", "../unmoved")
+            self.assertNotIn(f':{BASE_PORT + 48}"', (cluster.work / "unmoved/cluster.toml").read_text())
+            file.write_text(original)
+
+            self.assertIn("assumes that n1 has moved", cluster.run(*recover).stderr)
             old, cluster.dir = cluster.dir, cluster.work / "demo-recovered"
             cluster.run("tls", "init")
             cluster.run("start")

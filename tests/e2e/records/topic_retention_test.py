@@ -63,6 +63,9 @@ class TopicRetention(unittest.TestCase):
                 self.assertIn("add --topic '*'", self.run_("tail", *flags).stderr)
             self.run_("trim", "--erase", "--yes")
         self.assertEqual(len(self.run_("tail", "--topic", "*", "-n", "all").stdout.split()), 1000)
+        for command in (("save", "../backup.tar"), ("restore", "../backup.tar", "../restored")):
+            done = self.run_("snapshot", *command)
+            self.assertIn("the records that topics have kept up to LSN 6000", done.stdout + done.stderr)
         self.run_("append", "new")
         self.assertEqual(self.run_("tail", "-n", 1).stderr, "")
 

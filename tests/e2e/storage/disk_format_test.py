@@ -219,7 +219,8 @@ class DiskFormat(unittest.TestCase):
                 cluster.run("--credentials", "reader-tls", "topic", "describe", "audit/login")
                 cluster.run("--credentials", "reader-tls", "topic", "describe", "plans", check=9)
                 self.assertIn("revoked", cluster.run("--credentials", "thief-tls", "topic", "list", check=9).stderr)
-                cluster.run("tls", "revoke", "reader")  # finds the key in the list of issued keys
+                # The list of issued keys has the key, but is a copy that may lack others.
+                self.assertIn("revoked 1 key of reader", cluster.run("tls", "revoke", "reader", check=7).stderr)
                 cluster.run("tls", "renew")
                 self.check_limited_client(cluster, issued)
                 freeze.await_known_jump(cluster, issued["inside_jump_s"])
