@@ -15,6 +15,8 @@ constexpr Duration kLagReadInterval = seconds(1), kCursorSurveyInterval = second
 constexpr Duration kLagSampleLifetime = seconds(120);
 constexpr uint64_t kIdleMsMax = 365 * uint64_t{86'400'000};  // a wrong clock must not overflow a Duration
 constexpr uint64_t kTopicLagReadBytes = 256u << 10;
+constexpr int64_t kScanPauseFactor =
+    10;  // a scan that has found nothing is repeated after this many times its duration
 constexpr uint64_t kTopicWorkPerLookup = 256;  // one turn visits about 30,000 topics, or those of one pattern
 
 }  // namespace
@@ -39,7 +41,13 @@ bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) cons
     if (cursor.has_loss()) return true;
     const Lsn next = as_lsn(cursor.position);
     if (cursor.read().pattern.empty()) return next < state_.trim_point();
-    if (next >= state_.gapless_lsn()) return false;
+    if (next < state_.gapless_lsn()) return is_before_loss_end(cursor);
+    const auto scan = scans_.find(id);
+    return scan != scans_.end() && scan->second.is_for(cursor) && scan->second.dead >= next;
+}
+
+/// Returns true if the cursor of a pattern has neither passed nor accepted the latest known loss end of that pattern.
+bool CursorLag::is_before_loss_end(const state::Cursor& cursor) const {
     const auto loss = losses_.find(cursor.read().pattern);
     return loss != losses_.end() && cursor.would_lose(loss->second.end);
 }
@@ -58,6 +66,15 @@ bool CursorLag::is_current(TopicId topic, const Sample& sample, Position at) con
     if (topic == kNoTopic || sample.found == at) return true;
     if (sample.found == Position{} && sample.end != state_.topics().find(topic)->next_position) return false;
     return sample.lsn_min == Lsn{} || sample.lsn_min >= floor_of(topic).lsn;
+}
+
+/// Returns true if another lookup for a cursor at `at` may change the report.
+bool CursorLag::needs_lookup(TopicId topic, const Sample& sample, Position at) const {
+    if (!is_current(topic, sample, at)) return true;
+    if (topic == kNoTopic || !floor_of(topic).has_gaps) return false;
+
+    // Compaction can remove the record that proves that the position is live, and a reader then fails.
+    return at < start_of(topic).first_max && !has_lost_record(topic, sample);
 }
 
 /// Returns true if compaction is known to have removed all records from the cursor on.
@@ -119,8 +136,10 @@ bool CursorLag::needs_sample(TopicId topic, const state::Cursor& cursor) const {
 void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
     if (lookup_turn_ != context_.counters.turns) lookups_in_turn_ = 0;
     lookup_turn_ = context_.counters.turns;
-    if (!cursor.read().pattern.empty() && as_lsn(cursor.position) < state_.gapless_lsn())
+    if (!cursor.read().pattern.empty() && lag_of(id.topic, cursor) != 0) {
         refresh_loss(cursor.read().pattern);
+        refresh_scan(id, cursor);
+    }
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
     const state::RetentionState& retention = state_.retention();
     // The sample of an existing cursor stays, because it may be the only evidence of a loss.
@@ -129,7 +148,8 @@ void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
         std::erase_if(samples_,
                       [&](const auto& item) { return !retention.find_cursor(item.first.topic, item.first.name); });
     Sample& sample = samples_[id];
-    if (is_current(id.topic, sample, cursor.position) || context_.now < sample.requested_at + kLagReadInterval) return;
+    if (context_.now < sample.requested_at + kLagReadInterval) return;
+    if (!needs_lookup(id.topic, sample, cursor.position)) return;
     sample.requested_at = context_.now;
     ++lookups_in_turn_;
     queue_.push_back(id);
@@ -151,12 +171,87 @@ void CursorLag::refresh_loss(const std::string& pattern) {
     lookups_in_turn_ += extent.work / kTopicWorkPerLookup;
 }
 
+/// Starts a scan for the cursor of a pattern, if only a dead record in the log can tell whether its reader fails.
+void CursorLag::refresh_scan(const CursorId& id, const state::Cursor& cursor) {
+    const Lsn at = as_lsn(cursor.position);
+    if (at < state_.gapless_lsn() || !is_before_loss_end(cursor) || is_trimmed(id, cursor)) return;
+    if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax) return;
+    if (scans_.size() > 2 * state_.retention().cursor_count())
+        std::erase_if(scans_, [&](auto& item) { return !state_.retention().find_cursor(kNoTopic, item.first.name); });
+
+    Scan& scan = scans_[id];
+    if (scan.is_running() || context_.now < scan.due_at) return;
+    const bool can_resume = scan.is_for(cursor) && scan.begin <= at;
+    const Lsn next = can_resume ? std::max(at, scan.clear) : at;
+    const state::PatternRead& read = cursor.read();
+    scan = {read.pattern, read.accepted_loss, Lsn{}, at, next, next, losses_.at(read.pattern).end, context_.now};
+    ++lookups_in_turn_;
+
+    // Only the first part comes from memory, which limits the work of a turn.
+    std::vector<Slice> entries;
+    if (const std::optional<Index> first = replica_.buffer().index_of(next); first && scan.is_running())
+        reader_.read_from_memory(*first, state_.applied(), kTopicLagReadBytes, entries);
+    for (const Slice& slice : entries) scan_entries(scan, slice.view());
+    continue_scan(id, scan);
+    read_next();
+}
+
+/// Queues the next read of `scan`, or schedules its repetition. Other lookups therefore never wait for a long scan.
+void CursorLag::continue_scan(const CursorId& id, Scan& scan) {
+    if (scan.is_running()) return queue_.push_back(id);
+    scan.due_at = context_.now + std::max(kLagReadInterval, (context_.now - scan.started_at) * kScanPauseFactor);
+}
+
+void CursorLag::read_scan(const CursorId& id, const Scan& scan) {
+    auto on_read = [this, id, from = scan.next](const wal::ReadResult& result) {
+        const auto found = scans_.find(id);
+        if (found == scans_.end() || found->second.next != from) return finish_read();
+
+        Scan& current = found->second;
+        const bool is_complete = result.code == wal::ReadCode::ok && from >= state_.gapless_lsn();
+        if (is_complete) scan_entries(current, result.entries.view());
+        if (current.next == from) current.end = from;  // the read has failed
+        continue_scan(id, current);
+        finish_read();
+    };
+    is_reading_ = true;
+    const Index upto = std::min(state_.applied(), reader_.durable());
+    reader_.read_from_files({wal::ReadRequest::By::lsn, raw(scan.next), kTopicLagReadBytes, upto}, ReadFrom::any_file,
+                            on_read);
+}
+
+/// Advances `scan` through `entries`. Ends it at the first record at which PatternTail::add_batch() fails a reader.
+void CursorLag::scan_entries(Scan& scan, ByteView entries) const {
+    const Pattern pattern = Pattern::parse(scan.pattern).value();
+    for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
+        const Lsn end = point_after(*header).lsn_next;
+        if (!scan.is_running() || end <= scan.next) continue;
+        const Lsn wanted = scan.next;
+        scan.next = end;
+
+        const std::optional<state::NamedTopic> topic = state_.topics().describe(header->topic);
+        if (!topic || !pattern.covers(topic->name)) {
+            if (scan.clear == wanted) scan.clear = end;
+            continue;
+        }
+
+        const Lsn live = Lsn{header->lsn_first} + floor_of(header->topic).count_dead(*header);
+        if (live <= wanted || start_of(header->topic).loss_end <= scan.accepted_loss) continue;
+        scan.dead = live - 1;
+        scan.end = scan.next;
+    }
+}
+
 /// Starts the queued lookups, until one of them has to wait for the disk.
 void CursorLag::read_next() {
     if (is_draining_) return;
     is_draining_ = true;
     while (!is_reading_ && !queue_.empty() && !context_.stopping) {
         const CursorId id = *take_first(queue_);
+        if (const auto scan = scans_.find(id); scan != scans_.end() && scan->second.is_running()) {
+            read_scan(id, scan->second);
+            continue;
+        }
         const state::Cursor* cursor = state_.retention().find_cursor(id.topic, id.name);
         if (cursor == nullptr || !needs_sample(id.topic, *cursor)) continue;
         is_reading_ = true;
@@ -253,14 +348,18 @@ void CursorLag::store_sample(const CursorId& id, Sample sample) {
 /// Otherwise returns the time of the latest lookup for the cursor, or kDistantPast if there was none.
 std::optional<Instant> CursorLag::find_doubt(const CursorId& id, const state::Cursor& cursor) const {
     if (id.topic == kNoTopic) {
-        if (cursor.read().pattern.empty() || as_lsn(cursor.position) >= state_.gapless_lsn()) return std::nullopt;
+        if (cursor.read().pattern.empty()) return std::nullopt;
+        if (is_before_loss_end(cursor)) {
+            const auto scan = scans_.find(id);
+            return scan != scans_.end() ? scan->second.started_at : kDistantPast;
+        }
         const auto loss = losses_.find(cursor.read().pattern);
         return loss != losses_.end() ? loss->second.found_at : kDistantPast;
     }
 
     const auto sample = samples_.find(id);
     if (sample == samples_.end()) return kDistantPast;
-    if (is_current(id.topic, sample->second, cursor.position)) return std::nullopt;
+    if (!needs_lookup(id.topic, sample->second, cursor.position)) return std::nullopt;
     return sample->second.requested_at;
 }
 

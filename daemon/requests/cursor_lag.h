@@ -1,6 +1,7 @@
 // Computes consumer lag. The lag in time needs the timestamp of the record at the cursor. If that record is no
 // longer in memory, the timestamp is read from disk in the background and reported by later requests, so a
 // request never waits for the disk. For the cursor of a topic, the same read reveals whether the record was trimmed.
+// For the cursor of a pattern, a background scan looks for the dead record at which its reader would fail.
 // Loop thread only.
 #pragma once
 
@@ -62,6 +63,22 @@ private:
         Lsn end{};
         Instant found_at = kDistantPast;
     };
+    /// The search for a dead record after the cursor of a pattern. PatternExtent::loss_end is only an upper bound, and
+    /// while the log after the cursor is complete, a reader fails only if it finds such a record.
+    struct Scan {
+        std::string pattern;
+        Lsn accepted_loss{};
+        Lsn dead{};            // the dead record that was found; 0 if there is none
+        Lsn begin{}, clear{};  // the pattern has no records, whether live or dead, in [begin, clear)
+        Lsn next{}, end{};     // the LSNs that remain to be read; the scan is running while there are some
+        Instant started_at = kDistantPast, due_at = kDistantPast;
+
+        bool is_running() const { return next < end; }
+        /// Returns true if the scan was made for the pattern and the accepted loss of `cursor`.
+        bool is_for(const state::Cursor& cursor) const {
+            return pattern == cursor.read().pattern && accepted_loss == cursor.read().accepted_loss;
+        }
+    };
     /// The cursors that the status reports.
     struct Survey {
         std::vector<CursorId> slowest, trimmed;
@@ -74,11 +91,17 @@ private:
     bool is_trimmed(const CursorId& id, const state::Cursor& cursor) const;
     bool has_lost_record(TopicId id, const Sample& sample) const;
     bool is_current(TopicId topic, const Sample& sample, Position at) const;
+    bool needs_lookup(TopicId topic, const Sample& sample, Position at) const;
     bool is_in_final_gap(const CursorId& id, const state::Cursor& cursor) const;
     uint64_t lag_of(TopicId topic, const state::Cursor& cursor) const;
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const state::Cursor& cursor) const;
     void refresh_loss(const std::string& pattern);
+    bool is_before_loss_end(const state::Cursor& cursor) const;
+    void refresh_scan(const CursorId& id, const state::Cursor& cursor);
+    void read_scan(const CursorId& id, const Scan& scan);
+    void scan_entries(Scan& scan, ByteView entries) const;
+    void continue_scan(const CursorId& id, Scan& scan);
     std::optional<Instant> find_doubt(const CursorId& id, const state::Cursor& cursor) const;
     std::vector<Candidate> find_trimmed(const std::vector<Candidate>& all);
     Survey survey_cursors();
@@ -97,6 +120,7 @@ private:
     TopicIndex& topic_index_;
     std::map<CursorId, Sample> samples_;
     std::map<std::string, Loss> losses_;
+    std::map<CursorId, Scan> scans_;
     std::deque<CursorId> queue_;  // cursors that are waiting for a read
     Survey survey_;
     Instant surveyed_at_ = kDistantPast;

@@ -227,6 +227,54 @@ TEST_F(KeptTails, PatternThatHasMissedNothingIsNotTrimmed) {
     }
 }
 
+// Until cleaning removes the dead records, a reader fails only if it finds one. Without marks, the state cannot tell
+// that the last one has the LSN 12.
+TEST_F(KeptTailsAtFirstLevel, PatternCursorAgreesWithItsReaderBeforeCleaning) {
+    add(b);
+    for (int i = 0; i < 10; ++i) add(debug, 1, 40'000);
+    add(a), add(debug, 10);
+    harness.run_for(seconds(100));
+    add(a);
+
+    const auto expect_loss = [&](uint64_t lsn, uint64_t accepted_loss, bool is_lost) {
+        SCOPED_TRACE(fmt::format("LSN {}, accepted loss {}", lsn, accepted_loss));
+        EXPECT_EQ(read_audit({Start::lsn, lsn}, accepted_loss).code, is_lost ? Code::trimmed : Code::end);
+        rpc(fmt::format("change_cursor {{ name: 'p' lsn: {} pattern: 'audit/*' accepted_loss: {} }}", lsn,
+                        accepted_loss));
+        for (int i = 0; i < 2; ++i) rpc("cursors {}"), harness.run_for(seconds(2));
+        EXPECT_EQ(rpc("cursors {}").retained().cursors().at(0).is_trimmed(), is_lost);
+    };
+    expect_loss(1, 0, false);
+    expire("audit/a");
+    for (const uint64_t lsn : {1, 13, 12, 22}) expect_loss(lsn, 0, lsn <= 12);
+    expect_loss(1, 23, false);
+    EXPECT_EQ(harness.node().state().gapless_lsn(), Lsn{1});
+}
+
+TEST_F(KeptTails, StatusNamesAPatternCursorBehindAnAgeLimit) {
+    add(a, 2);
+    rpc("change_cursor { name: 'p' lsn: 1 pattern: 'audit/*' }");
+    harness.run_for(seconds(100));
+    expire("audit/a");
+    EXPECT_EQ(rpc("status { with_metrics: true }").status().trimmed_cursor_count(), 1u);
+    EXPECT_EQ(harness.node().state().gapless_lsn(), Lsn{1});
+}
+
+// The record at the cursor is the only proof that its position is live, until compaction removes that record.
+TEST_F(KeptTailsAtFirstLevel, CursorOfATableAgreesWithItsReaderAfterCompaction) {
+    const TopicId table = create_table();
+    write(table, {.key = "old"}, "value"), add(a, 20);
+    harness.run_for(seconds(100));
+    for (int i = 0; i < 2; ++i) write(table, {.key = "new"}, "value"), add(a, 20);
+    expire("table", "tombstone_ms: 86400000");
+    EXPECT_EQ(read(table, {Start::lsn, 2}), through(2, 3));
+    EXPECT_FALSE(is_cursor_trimmed(table, 2));
+
+    wait_for_files();
+    EXPECT_EQ(read(table, {Start::lsn, 2}), trimmed(3));
+    EXPECT_TRUE(is_cursor_trimmed(table, 2));
+}
+
 // An installed snapshot can be behind the plan. A reader could get a value here, and then miss its tombstone elsewhere.
 TEST_F(KeptTailsAtFirstLevel, MemberThatHasNotFinishedTheSweptRoundReportsLag) {
     const TopicId table = create_swept_table();
