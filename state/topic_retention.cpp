@@ -248,7 +248,13 @@ void TopicRetention::mark_batch(const TopicDetails& details, const EntryHeader& 
     if (first == details.end_lsn) return;
 
     mark_first_run(batch.topic, details);
-    marks_.add(batch.topic, {details.end_lsn, first, batch.position, LogTime{batch.timestamp_ms}}, live.begin);
+
+    // A trim within a gap raises the LSN of the floor past live positions, whose marks find_start() still needs.
+    const std::span<const PositionMark> marks = marks_.of(batch.topic);
+    const auto next = std::ranges::lower_bound(marks, details.first_position, {}, &PositionMark::position);
+    const bool is_next_live = next != marks.end() && is_position_floor_exact(details, trim_point);
+    const Lsn floor = is_next_live ? std::min(live.begin, next->previous_end) : live.begin;
+    marks_.add(batch.topic, {details.end_lsn, first, batch.position, LogTime{batch.timestamp_ms}}, floor);
 }
 
 // After the trim, the details no longer tell which position is at their `begin_lsn`.

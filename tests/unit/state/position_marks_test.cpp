@@ -63,6 +63,22 @@ TEST_F(MarkedTopic, TrimOfTheFirstRunKeepsTheStartExact) {
     EXPECT_EQ(expire(Lsn{7}), 0u);
 }
 
+// Compaction has left position 6 as the first record after the trim, so the LSN of the floor passes live positions.
+TEST_F(MarkedTopic, TrimWithinAGapKeepsTheLossEndWhenRunsAreAdded) {
+    raise_level();
+    const auto add_run = [&] {
+        daemon::apply(state, log.topic_records(topic("t").record, 1));
+        daemon::apply(state, log.batch(0, 0, 0, 3));
+    };
+    for (int i = 0; i < 10; ++i) add_run();
+    ASSERT_TRUE(trim_topic("t", "before: 2 lsn: 21"));
+
+    for (int i = 0; i < 3; ++i) {
+        EXPECT_EQ(state.keeping().find_start(topic("t"), state.trim_point()).loss_end, Lsn{2}) << i;
+        add_run();
+    }
+}
+
 TEST_F(MarkedTopic, BusyTopicKeepsTheMarksOfItsPauses) {
     raise_level();
     Random random(2);
