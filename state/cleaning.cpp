@@ -14,8 +14,8 @@ namespace {
 
 constexpr size_t kPlanRowsPerBlock = 256;
 
-/// Returns the LSN from which on tombstones stay. A topic keeps its last record, because many Kafka clients commit only
-/// the offset after a record that they have received, and would otherwise never reach the end.
+/// Returns the LSN at which the removal of tombstones stops. A topic keeps its last record, because many Kafka clients
+/// commit only the offset after a record that they have received, and would otherwise never reach the end.
 Lsn find_sweep_end(const State& state, const TopicFloor& floor) {
     return state.feature_level() >= kLastRecordLevel ? floor.end_lsn - 1 : Lsn{UINT64_MAX};
 }

@@ -698,10 +698,8 @@ void add_tail(Command& raftctl) {
                                   "read from a member without contacting the leader; results may be stale");
     command.add_duration("--max-lag DUR", options.max_lag,
                          "with --stale, exit with code 4 if the member may be lagging by more than this duration");
-    Flag strict = command.add_flag(
-        "--strict", options.strict,
-        "fail if the start of the range was trimmed, or at a gap in the entire log; in a compacted topic, "
-        "records that have expired or were trimmed with the log can pass for compacted ones");
+    Flag strict = command.add_flag("--strict", options.strict,
+                                   "fail if the start of the range was trimmed, or at a gap in the entire log");
     Flag cursor =
         command.add_string("--cursor CURSOR", options.cursor, "start at this cursor, which only --exec advances");
     Flag exec = command.add_string(
