@@ -85,15 +85,12 @@ Result<GroupOffsets> read_idle_offsets(Client& client, const std::string& name) 
     return std::move(group.offsets);
 }
 
-/// Returns the error for a failure after `done` of `total` offsets have been changed. The codes for an unavailable
-/// cluster would promise that nothing was changed.
+/// Returns the error for a failure after `done` of `total` offsets have been changed. The code of `cause` could
+/// promise that nothing was changed.
 Error partial_change_error(const Error& cause, size_t done, size_t total) {
-    const bool is_in_doubt = cause.code == Errc::unavailable || cause.code == Errc::unreachable;
-    const Errc code = is_in_doubt ? Errc::unknown : cause.code;
-    const char* const bound = code == Errc::unknown ? "at least" : "only";
     const std::string progress = done == total ? "changed all offsets, but cannot check whether a consumer joined"
-                                               : fmt::format("changed {} {} of {} offsets", bound, done, total);
-    return wrap_error(cause, code, progress + ": " + (is_interrupted() ? "interrupted" : cause.message),
+                                               : fmt::format("changed at least {} of {} offsets", done, total);
+    return wrap_error(cause, Errc::unknown, progress + ": " + (is_interrupted() ? "interrupted" : cause.message),
                       "raftctl group list; then repeat the command");
 }
 
