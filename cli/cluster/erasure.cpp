@@ -3,12 +3,14 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/kafka_numbers.h"
 #include "base/shell_quote.h"
 #include "client/erasure.h"
 #include "proto/erasure.h"
 #include "proto/errors.h"
 #include "view/erasure.h"
 #include "view/location.h"
+#include "view/text.h"
 
 namespace raftd::cli {
 namespace {
@@ -36,7 +38,7 @@ std::string format_hold_hint(const std::string& name, Duration timeout) {
 
 /// Describes `erasure`, which is the one of all dead records that `info` reports.
 std::string describe_erasure(const pb::RetentionInfo& info, const pb::Erasure& erasure) {
-    if (erasure.state() == pb::Erasure::DONE) return "complete";
+    if (erasure.state() == pb::Erasure::DONE) return "complete for deleted records";
     if (const Error cause = client::unfinished_erasure_error(erasure); cause.code == Errc::conflict)
         return cause.message;
 
@@ -106,6 +108,27 @@ Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection&
     if (info.erasable_before() != 0 && info.erasable_before() <= info.last_lsn() + 1)
         outcome.erasable_before = Lsn{info.erasable_before()};
     return outcome;
+}
+
+Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names) {
+    std::vector<std::string> found;
+    for (const std::string& name : names) {
+        const auto topic = client.topic(name);
+        if (!topic && topic.error().reason != Reason::no_topic) return topic.error();
+        if (topic) found.push_back(name);
+
+        TRY(others, client.topics(name + ":"));
+        for (const TopicInfo& other : others)
+            if (partition_of(other.name).first == name) found.push_back(other.name);
+    }
+    return found;
+}
+
+Error remaining_partitions_error(const std::vector<std::string>& partitions, const std::string& hint) {
+    return error(
+        Errc::conflict,
+        fmt::format("cannot erase a topic without its partitions {}; nothing was done", format_short_list(partitions)),
+        hint);
 }
 
 Result<void> check_may_erase(Client& client) {

@@ -50,6 +50,11 @@ struct ErasureOutcome {
 /// fails.
 Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection& connection, const ErasureScope& scope);
 
+/// Returns the existing topics among `names` and their partitions, regardless of gaps between the partitions.
+Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names);
+/// Returns the refusal to erase a topic whose further `partitions` would keep their records.
+Error remaining_partitions_error(const std::vector<std::string>& partitions, const std::string& hint);
+
 /// Fails if the credential is limited to patterns. Such a credential may trim or delete its topics, but cannot erase.
 Result<void> check_may_erase(Client& client);
 

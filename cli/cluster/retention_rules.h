@@ -18,6 +18,8 @@ inline bool has_topic_policies(const RetentionInfo& retention) {
 }
 /// Returns true if the default and trims of the log delete the records of `topic`.
 inline bool follows_default(const TopicInfo& topic) { return !topic.policy || topic.policy->follows_default; }
+/// Returns true if the current policy of `topic` removes superseded records.
+inline bool is_compacted(const TopicInfo& topic) { return topic.policy && topic.policy->compact; }
 /// Returns the names of the topics that follow the default.
 Result<std::vector<std::string>> find_default_topics(Client& client);
 

@@ -9,6 +9,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
 #include "cli/records/batcher.h"
 #include "cli/records/input_files.h"
@@ -606,6 +607,16 @@ Result<void> check_append_input(const AppendFlags& options) {
     return {};
 }
 
+/// Warns unless the topic `name` is compacted, because the user expects a tombstone to remove the values of its key.
+/// The append has succeeded, so a failed query is ignored.
+void warn_if_tombstone_removes_nothing(Client& client, const std::string& name) {
+    if (name.empty()) return print_important_warning("the tombstone removes nothing, because it has no topic");
+
+    const Result<TopicInfo> topic = client.topic(name);
+    if (topic && !is_compacted(*topic))
+        print_important_warning(fmt::format("the tombstone removes nothing, because topic {} is not compacted", name));
+}
+
 Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     TRY_VOID(check_append_input(given));
     AppendFlags only_resolve;
@@ -636,7 +647,10 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     if (options.records.empty() && options.files.empty() && ::isatty(STDIN_FILENO) == 1)
         print_note(context, "enter one record per line; press Ctrl-D to finish");
     TRY(exit, AppendCommand(context, options, connection, bytes).run());
-    if (exit == ExitCode::success) warn_if_record_is_filename(context, options.records);
+    if (exit != ExitCode::success) return exit;
+
+    warn_if_record_is_filename(context, options.records);
+    if (options.metadata.tombstone) warn_if_tombstone_removes_nothing(connection.client, options.topic);
     return exit;
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/data_output.h"
 #include "cli/framework/flags.h"
 #include "cli/records/location_argument.h"
@@ -54,6 +55,13 @@ Error with_nearest_hint(Client& client, const Scope& scope, Position nearest, bo
     if (!first || !end || *first != *end) return failure;
     failure.message = fmt::format("all records were trimmed; the next record will get {} {}", scope.unit(), *end);
     failure.hint = "raftctl retention show";
+    if (!scope.is_log()) return failure;
+
+    const auto log = client.retention();
+    if (!log || !has_topic_policies(*log)) return failure;
+    failure.message = fmt::format(
+        "the log is trimmed before LSN {}, but topics with their own retention may have earlier records", *end);
+    failure.hint = "raftctl tail --topic '*' --from first --with-lsn";
     return failure;
 }
 

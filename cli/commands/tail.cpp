@@ -245,7 +245,7 @@ Result<void> note_earlier_topics(const Context& context, Client& client, const T
     if (reaches_start && has_kept_topics && log->first_lsn > Lsn{1})
         print_note(context,
                    fmt::format("the log starts at LSN {}, but topics with their own retention may have earlier "
-                               "records; to read those too, add --topic '*'",
+                               "records; to read those, run raftctl tail --topic '*' --from first",
                                log->first_lsn));
     return {};
 }

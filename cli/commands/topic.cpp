@@ -356,21 +356,6 @@ Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Cli
     return topics;
 }
 
-/// Returns the existing topics among `names` and their partitions, regardless of gaps between the partitions.
-Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names) {
-    std::vector<std::string> found;
-    for (const std::string& name : names) {
-        const auto topic = client.topic(name);
-        if (!topic && topic.error().reason != Reason::no_topic) return topic.error();
-        if (topic) found.push_back(name);
-
-        TRY(others, client.topics(name + ":"));
-        for (const TopicInfo& other : others)
-            if (partition_of(other.name).first == name) found.push_back(other.name);
-    }
-    return found;
-}
-
 /// Fails if the deletion of `selected` would leave a partition of one of `names`, whose records would seem erased.
 Result<void> check_no_partition_remains(Client& client, const std::vector<std::string>& names,
                                         const std::vector<TopicInfo>& selected) {
@@ -378,10 +363,15 @@ Result<void> check_no_partition_remains(Client& client, const std::vector<std::s
     std::erase_if(remaining,
                   [&](const auto& name) { return std::ranges::count(selected, name, &TopicInfo::name) != 0; });
     if (remaining.empty()) return {};
-    return error(
-        Errc::conflict,
-        fmt::format("cannot erase a topic without its partitions {}; nothing was done", format_short_list(remaining)),
-        "add --all-partitions, or name these partitions too");
+    return remaining_partitions_error(remaining, "add --all-partitions, or name these partitions too");
+}
+
+/// Returns `failure` with a hint for a user who repeats a command that deleted the topic but could not erase it.
+Error with_erasure_hint(Error failure) {
+    if (failure.reason != Reason::no_topic) return failure;
+    const std::string erasure = "if the topic is already deleted, run raftctl trim --erase";
+    failure.hint = failure.hint.empty() ? erasure : erasure + "; otherwise: " + failure.hint;
+    return failure;
 }
 
 /// Deletes the `confirmed` topics, unless one of them has been deleted or replaced since, for example during a prompt.
@@ -446,7 +436,9 @@ Result<Report> topic_delete(const Context& context, const TopicOptions& options)
     TRY(given, check_topic_arguments(options));
     TRY(connection, connect(context));
     if (options.erase) TRY_VOID(check_may_erase(connection.client));
-    TRY(selected, select_deleted_topics(context, connection.client, given, options));
+    const auto found = select_deleted_topics(context, connection.client, given, options);
+    if (!found) return options.erase ? with_erasure_hint(found.error()) : found.error();
+    const std::vector<TopicInfo>& selected = *found;
     if (options.erase) TRY_VOID(check_no_partition_remains(connection.client, given, selected));
 
     auto effect = preview_topic_deletion(connection.client, selected);

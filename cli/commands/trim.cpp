@@ -13,7 +13,8 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kErasedSummary = "all members have erased the records that were due\n";
+constexpr const char* kErasedSummary =
+    "all members have erased the records that were due; only compacted topics lose superseded values\n";
 constexpr const char* kWholeFilesNote =
     "a trim may free less disk space than it removes, or none, because records stay on disk while they share a file "
     "with records that are kept";
@@ -39,8 +40,9 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     return effect;
 }
 
-/// Notes the tombstones that an erasure can leave in the topic `only_topic`, or in any topic if that is empty.
-void note_tombstones(Report& report, Client& client, const std::string& only_topic) {
+/// Names the tombstones and superseded values that a finished erasure can leave in the topic `only_topic`, or in any
+/// topic if that is empty.
+void note_remaining_keys(Report& report, Client& client, const std::string& only_topic) {
     constexpr const char* kTombstones = "compacted topics may still have tombstones, which contain their keys";
     const auto topics = client.topics(only_topic);
     if (!topics) {
@@ -48,17 +50,27 @@ void note_tombstones(Report& report, Client& client, const std::string& only_top
         return;
     }
 
-    std::vector<std::string> names;
+    std::vector<std::string> compacted, no_longer_compacted;
     for (const TopicInfo& topic : *topics) {
         const bool is_selected = only_topic.empty() || topic.name == only_topic;
         const bool has_records = topic.end_lsn != Lsn{};
-        if (is_selected && has_records && topic.has_gaps) names.push_back(topic.name);
+        if (!is_selected || !has_records || !topic.has_gaps) continue;
+        if (is_compacted(topic))
+            compacted.push_back(topic.name);
+        else
+            no_longer_compacted.push_back(topic.name);
     }
 
-    if (!names.empty())
+    // The leader blocks the erasure of a single topic in this case.
+    if (only_topic.empty() && !no_longer_compacted.empty())
+        print_important_warning(fmt::format(
+            "topics that are no longer compacted keep their superseded values, even after a tombstone: {}; to erase "
+            "those values, compact the topics again and run raftctl trim --erase",
+            format_short_list(no_longer_compacted)));
+    if (!compacted.empty())
         report.note(fmt::format("{}: {}; to erase them, run raftctl trim --erase again now, and once more after the "
                                 "tombstone age; a topic keeps its last record",
-                                kTombstones, format_short_list(names)),
+                                kTombstones, format_short_list(compacted)),
                     Formats::all);
 }
 
@@ -77,8 +89,7 @@ Result<ErasureOutcome> erase_trimmed(const Context& context, ClusterConnection& 
     Lsn before = std::max(trimmed.end_lsn, Lsn{1});
     if (!scope.is_topic()) return erase_and_wait(context, connection, {before});
     TRY(topic, client::find_topic(connection.client, scope));
-    const bool is_compacted = topic.policy && topic.policy->compact;
-    if (is_compacted) before = std::max(before, topic.end_lsn);
+    if (is_compacted(topic)) before = std::max(before, topic.end_lsn);
     return erase_and_wait(context, connection, {.before = before, .topic = topic.id});
 }
 
@@ -94,7 +105,7 @@ Result<Report> report_erasure(Client& client, const Result<ErasureOutcome>& eras
     if (erasure->failure) return report.fail(explain_failure(*erasure->failure, prefix), Formats::all);
 
     report.summary(kErasedSummary);
-    note_tombstones(report, client, topic);
+    note_remaining_keys(report, client, topic);
     return report.warning(describe_paused_rules(client), Formats::all);
 }
 
@@ -117,6 +128,14 @@ Result<Position> resolve_trim_point(const Context& context, Client& client, cons
     return position;
 }
 
+/// Fails if the topic `name` has further partitions, whose records would seem erased.
+Result<void> check_single_partition(Client& client, const std::string& name) {
+    TRY(others, find_with_partitions(client, {name}));
+    std::erase(others, name);
+    if (others.empty()) return {};
+    return remaining_partitions_error(others, "trim each partition without --erase, and then run raftctl trim --erase");
+}
+
 Error held_error(const TrimResult& result) {
     return error(
         Errc::conflict,
@@ -132,6 +151,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     Client& client = connection.client;
     if (options.erase) TRY_VOID(check_may_erase(client));
     TRY(scope, find_scope(context, client, options.topic));
+    if (options.erase && scope.is_topic()) TRY_VOID(check_single_partition(client, options.topic));
     TRY(position, resolve_trim_point(context, client, scope, given, options.before));
 
     const Lsn before = as_lsn(position);

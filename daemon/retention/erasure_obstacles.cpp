@@ -18,9 +18,12 @@ ObstacleText describe_checkpoint(const state::State& state, const state::Checkpo
                 fmt::format("the incomplete upload for LSN {} keeps deleted records on disk", upto), deletion};
 
     // Without a plan, a newer checkpoint does not release the archives of an older one.
+    const bool is_at_end = checkpoint.upto + 1 >= state.point().lsn_next;
+    const std::string replacement = is_at_end ? "append any record and then store a checkpoint for it"
+                                              : "store a checkpoint for the end of the log";
     return {proto::kObstacleCheckpoint, upto,
             fmt::format("the checkpoint for LSN {} keeps deleted records on disk", upto),
-            state.has_plan() ? "store a checkpoint for the end of the log, or run " + deletion : deletion};
+            state.has_plan() ? replacement + ", or run " + deletion : deletion};
 }
 
 ObstacleText describe_hold(const std::string& cursor) {
@@ -54,9 +57,10 @@ uint64_t add_topic_obstacle(const state::State& state, const state::NamedTopic& 
     const std::string name(topic.name);
     const state::TopicPolicy& policy = topic.details.policy;
     if (!policy.is_compacted()) {
-        add_obstacle(erasure, {proto::kObstacleCompactionOff, name,
-                               fmt::format("topic {} is no longer compacted, and may keep superseded records", name),
-                               "compact the topic again, or start a new erasure, which does not cover these records"});
+        add_obstacle(erasure,
+                     {proto::kObstacleCompactionOff, name,
+                      fmt::format("topic {} is no longer compacted, and may keep superseded records", name),
+                      "compact the topic again, or run raftctl trim --erase, which does not cover these records"});
         return proto::kWaitForOperatorMs;
     }
     if (state.keeping().is_paused()) {
@@ -82,7 +86,11 @@ uint64_t add_topic_obstacle(const state::State& state, const state::NamedTopic& 
 }  // namespace
 
 bool UncompactedTopic::keeps_records_of(const pb::ErasureTicket& ticket, Index policies_changed) const {
-    const bool is_selected = ticket.topic() == 0 || TopicId{ticket.topic()} == id;
+    // Records that are appended after compaction has ended do not extend a ticket, so its LSN says nothing here.
+    const bool is_named = TopicId{ticket.topic()} == id;
+    if (is_named && !is_compacted) return true;
+
+    const bool is_selected = ticket.topic() == 0 || is_named;
     const bool was_compacted = is_compacted || policies_changed > Index{ticket.index()};
     return is_selected && was_compacted && from < Lsn{ticket.before()};
 }

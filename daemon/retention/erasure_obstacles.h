@@ -17,8 +17,9 @@ struct UncompactedTopic {
     Lsn from{};  // the plan removes only the records that a record before this LSN supersedes
     bool is_compacted = false;
 
-    /// Returns true if the topic may keep records that `ticket` covers. The state does not say when a topic was last
-    /// compacted, so any change of policies after the request, as of `policies_changed`, counts as the one that did it.
+    /// Returns true if the topic may keep records that `ticket` covers. A ticket for all topics omits those whose
+    /// compaction had ended before the request. The state does not say when it ended, so any change of policies after
+    /// the request, as of `policies_changed`, counts as the one that ended it.
     bool keeps_records_of(const pb::ErasureTicket& ticket, Index policies_changed) const;
 };
 /// Returns all such topics. Visits each topic once.

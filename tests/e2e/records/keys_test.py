@@ -184,6 +184,35 @@ class Keys(unittest.TestCase):
         self.assertEqual((self.tail(), self.tail(topic="u")), ("old\nnew\n", "new\n"))
 
     @long_tier
+    def test_erasure_reports_a_topic_that_is_no_longer_compacted(self):
+        erase_topic = "trim", "--topic", "t", "--before", 1, "--erase", "--timeout", "60s", "-o", "json"
+        self.rule("t", "--compact")
+        self.append("--key", "k", "SECRET")
+        self.append("--key", "k", "--tombstone")
+        self.rule("t", "--age", "30d", "--yes")
+        self.assertIn('"erased":false,"obstacles":[{"kind":"compaction_off","subject":"t"',
+                      self.run_(*erase_topic, check=7).stdout)
+        self.assertRegex(self.run_("trim", "--erase", "--timeout", "60s", "-q", "-o", "json").stderr,
+                         "no longer compacted keep their superseded values.*: t;")
+        self.assertEqual(self.tail(), "SECRET\n\n")
+
+        self.rule("t", "--compact", "--yes")
+        self.assertNotIn("no longer", self.run_(*erase_topic).stderr)
+        self.assertEqual(self.tail(), "\n")
+
+        # A topic without records keeps nothing.
+        self.rule("t", "--age", "30d", "--yes")
+        self.run_("trim", "--topic", "t", "--before", "end", "--erase", "--yes", "--timeout", "60s")
+
+    @long_tier
+    def test_tombstone_outside_a_compacted_topic_causes_a_warning(self):
+        tombstone = "--key", "k", "--tombstone", "-q"
+        self.rule("users/*", "--compact")
+        self.assertIn("topic users is not compacted", self.append(*tombstone, topic="users").stderr)
+        self.assertIn("the tombstone removes nothing", self.run_("append", *tombstone).stderr)
+        self.assertEqual(self.append(*tombstone, topic="users/eu").stderr, "")
+
+    @long_tier
     def test_trim_and_restore_account_for_the_settings_of_topics(self):
         self.create_topic("t", cleanup=wire.COMPACT)
         self.append("--key", "k", *["x" * 1000] * 100)

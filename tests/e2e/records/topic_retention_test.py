@@ -60,7 +60,9 @@ class TopicRetention(unittest.TestCase):
             self.assertIn(status["data_bytes"], range(90_000, 120_000), stage)
             self.assertIn('raftd_records{cluster="demo",member="n1"} 1000\n', self.run_("debug", "metrics").stdout)
             for flags in ([], ["-n", "all"]):
-                self.assertIn("add --topic '*'", self.run_("tail", *flags).stderr)
+                self.assertIn("raftctl tail --topic '*' --from first", self.run_("tail", *flags).stderr)
+            self.assertIn("topics with their own retention may have", self.run_("get", 1, check=6).stderr)
+            self.assertIn("; retention rules keep", self.run_("retention", "show").stderr)
             self.run_("trim", "--erase", "--yes")
         self.assertEqual(len(self.run_("tail", "--topic", "*", "-n", "all").stdout.split()), 1000)
         for command in (("save", "../backup.tar"), ("restore", "../backup.tar", "../restored")):

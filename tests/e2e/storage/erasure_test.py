@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
 from tests.harness.corruption import FILLER, active_log
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def read_contents(file):
@@ -160,6 +160,35 @@ class Erasure(unittest.TestCase):
             erasure = pool.submit(cluster.run, "trim", "--erase", "--timeout", "60s")
             cluster.run("cursor", "set", "reader", "end", "--hold")
             erasure.result()
+            self.expect_erased(cluster, "SECRET")
+
+    @long_tier
+    def test_hints_lead_past_a_checkpoint_at_the_end_of_the_log(self):
+        deletion = "topic", "delete", "t", "--erase", "--yes", "--timeout", "60s"
+        with Cluster(1) as cluster:
+            cluster.run("append", "--topic", "t", secret("deleted"))
+            cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
+            self.assertIn("hint: append any record and then store a checkpoint", cluster.run(*deletion, check=7).stderr)
+            self.assertTrue(search(cluster, "n1", "SECRET"))
+
+            cluster.run("append", "any")
+            cluster.run("checkpoint", "put", "-", "--upto", 2, stdin="state")
+            self.assertIn("run raftctl trim --erase", cluster.run(*deletion, check=6).stderr)
+            cluster.run("trim", "--erase", "--timeout", "60s")
+            self.expect_erased(cluster, "SECRET")
+
+    @long_tier
+    def test_trim_refuses_to_erase_a_topic_without_its_partitions(self):
+        with Cluster(1) as cluster:
+            for topic in "p", "p:1":
+                cluster.run("append", "--topic", topic, secret(topic))
+            refused = cluster.run("trim", "--topic", "p", "--before", "end", "--erase", "--yes", check=7)
+            self.assertIn("without its partitions p:1; nothing was done", refused.stderr)
+            self.assertEqual(cluster.run("get", "--topic", "p", 1).stdout, secret("p"))
+
+            for topic in "p", "p:1":
+                cluster.run("trim", "--topic", topic, "--before", "end", "--yes")
+            cluster.run("trim", "--erase", "--timeout", "60s")
             self.expect_erased(cluster, "SECRET")
 
     def test_trim_without_topics_reports_the_records_that_a_racing_append_keeps(self):
