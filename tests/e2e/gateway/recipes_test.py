@@ -208,6 +208,7 @@ class Recipes(unittest.TestCase):
 
         self.log.set_retention_rule("prices", compact=True, tombstone_age="1s")
         self.run_example("newest_values.py delete cake")
+        self.run_example("newest_values.py set tea 3")  # A topic keeps its last record, even if that is a tombstone.
         until(is_tombstone_gone, "compaction removes the tombstone")
         self.assertEqual(look_up("tea", "cake"), ["3", "(none)"])
 
