@@ -151,7 +151,10 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     Client& client = connection.client;
     if (options.erase) TRY_VOID(check_may_erase(client));
     TRY(scope, find_scope(context, client, options.topic));
-    if (options.erase && scope.is_topic()) TRY_VOID(check_single_partition(client, options.topic));
+
+    // Any other position belongs to one partition, so the user cannot have meant the others.
+    const bool erases_whole_topic = options.erase && scope.is_topic() && given == Location::end();
+    if (erases_whole_topic) TRY_VOID(check_single_partition(client, options.topic));
     TRY(position, resolve_trim_point(context, client, scope, given, options.before));
 
     const Lsn before = as_lsn(position);

@@ -362,7 +362,7 @@ class OldMembers(unittest.TestCase):
             raftctl("tls", "init", cwd=recovered)
             raftctl("start", cwd=recovered)
             try:
-                cluster.run("start", "n2", "n3")
+                cluster.run("start", "n2", "n3", check=False)  # The new n1 may deny its query.
                 until(lambda: "old_member peer=127.0.0.1 verified=false" in raftctl("status", cwd=recovered).stdout,
                       "the new cluster raises the alarm")
             finally:
