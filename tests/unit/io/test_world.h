@@ -12,6 +12,7 @@
 #include <fstream>
 #include <functional>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -119,10 +120,12 @@ inline uint64_t kernel_send_bytes(const std::string& address) {
     const auto port = static_cast<unsigned>(std::stoi(address.substr(address.rfind(':') + 1)));
     std::ifstream table("/proc/net/tcp");
     uint64_t total = 0;
+    std::set<unsigned> seen;  // the table repeats lines if other processes open sockets while it is being read
     for (std::string line; std::getline(table, line);) {
-        unsigned local_port = 0, state = 0, bytes = 0;
-        const int fields = std::sscanf(line.c_str(), "%*u: %*x:%x %*x:%*x %x %x", &local_port, &state, &bytes);
-        if (fields == 3 && local_port == port) total += bytes;
+        unsigned local_port = 0, remote_port = 0, bytes = 0;
+        const int fields = std::sscanf(line.c_str(), "%*u: %*x:%x %*x:%x %*x %x", &local_port, &remote_port, &bytes);
+        if (fields != 3 || local_port != port) continue;
+        if (seen.insert(remote_port).second) total += bytes;
     }
     return total;
 }
