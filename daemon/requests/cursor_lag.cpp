@@ -43,7 +43,8 @@ bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) cons
     if (cursor.read().pattern.empty()) return next < state_.trim_point();
     if (next < state_.gapless_lsn()) return is_before_loss_end(cursor);
     const auto scan = scans_.find(id);
-    return scan != scans_.end() && scan->second.is_for(cursor) && scan->second.dead >= next;
+    if (scan == scans_.end() || !scan->second.is_for(cursor)) return false;
+    return scan->second.dead >= next && state_.topics().find(scan->second.dead_topic) != nullptr;
 }
 
 /// Returns true if the cursor of a pattern has neither passed nor accepted the latest known loss end of that pattern.
@@ -238,6 +239,7 @@ void CursorLag::scan_entries(Scan& scan, ByteView entries) const {
         const Lsn live = Lsn{header->lsn_first} + floor_of(header->topic).count_dead(*header);
         if (live <= wanted || start_of(header->topic).loss_end <= scan.accepted_loss) continue;
         scan.dead = live - 1;
+        scan.dead_topic = header->topic;
         scan.end = scan.next;
     }
 }

@@ -72,6 +72,7 @@ private:
         Lsn begin{}, clear{};  // the pattern has no records, whether live or dead, in [begin, clear)
         Lsn next{}, end{};     // the LSNs that remain to be read; the scan is running while there are some
         Instant started_at = kDistantPast, due_at = kDistantPast;
+        TopicId dead_topic{};  // the topic of `dead`
 
         bool is_running() const { return next < end; }
         /// Returns true if the scan was made for the pattern and the accepted loss of `cursor`.

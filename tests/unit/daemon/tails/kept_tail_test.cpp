@@ -258,6 +258,12 @@ TEST_F(KeptTails, StatusNamesAPatternCursorBehindAnAgeLimit) {
     expire("audit/a");
     EXPECT_EQ(rpc("status { with_metrics: true }").status().trimmed_cursor_count(), 1u);
     EXPECT_EQ(harness.node().state().gapless_lsn(), Lsn{1});
+
+    // The records of a deleted topic stop no reader.
+    ASSERT_FALSE(rpc(fmt::format("delete_topics {{ topics {{ id: {} }} }}", a)).has_error());
+    rpc("change_cursor { op: REMOVE name: 'p' }");
+    rpc("change_cursor { name: 'p' lsn: 1 pattern: 'audit/*' }");
+    EXPECT_EQ(rpc("status { with_metrics: true }").status().trimmed_cursor_count(), 0u);
 }
 
 // The record at the cursor is the only proof that its position is live, until compaction removes that record.
