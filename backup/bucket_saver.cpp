@@ -20,7 +20,7 @@ constexpr int kRepairsMax = 2;           // A bucket that keeps losing objects m
 constexpr uint64_t kObjectNameBytesMax = 1024;
 constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // The rest waits for the next round.
 
-uint64_t to_millis(Duration duration) { return static_cast<uint64_t>(duration.ns / 1'000'000); }
+uint64_t to_millis(Duration duration) { return static_cast<uint64_t>(duration.ms()); }
 
 Error replaced_cluster_error() {
     return error(Errc::conflict, "another cluster has replaced the cluster that was being saved");

@@ -55,7 +55,7 @@ Result<pb::RetentionInfo> client::await_erasure(Client& client, pb::EraseRequest
 
         if (progress != erasure.progress()) deadline = impl.now() + timeout;
         progress = erasure.progress();
-        const bool is_futile = erasure.wait_ms() > static_cast<uint64_t>(timeout.ns / 1'000'000);
+        const bool is_futile = erasure.wait_ms() > static_cast<uint64_t>(timeout.ms());
         const bool must_stop = is_futile || impl.now() >= deadline || impl.is_canceled();
         if (erasure.state() == pb::Erasure::DONE || must_stop) return info;
 

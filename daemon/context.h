@@ -71,7 +71,7 @@ struct Context {
         // A stall within the turn must not look like a jump. Shorter delays are left in, so that a timestamp does not
         // precede its request.
         const Duration stall = world.clock.now() - now;
-        if (stall > milliseconds(100)) wall_reading = wall_time_at(unix_ms(wall_reading) - stall.ns / 1'000'000);
+        if (stall > milliseconds(100)) wall_reading = wall_time_at(unix_ms(wall_reading) - stall.ms());
         return wall_reading;
     }
     /// Returns a new ID for a linearizable read. IDs are unique across restarts, as the Raft core requires,

@@ -10,8 +10,6 @@
 namespace raftd::daemon {
 namespace {
 
-int64_t to_milliseconds(Duration duration) { return duration.ns / 1'000'000; }
-
 /// Returns `a` minus `b` in milliseconds. A timestamp in the log may have any value.
 int64_t signed_difference(LogTime a, LogTime b) {
     const auto ms = static_cast<int64_t>(std::min<uint64_t>(std::max(a, b) - std::min(a, b), INT64_MAX));
@@ -46,7 +44,7 @@ std::optional<int64_t> LogClock::offset_of(NodeId voter) const {
     if (voter == self_) return 0;
     for (const Reading& reading : readings_)
         if (reading.from == voter && now_ - reading.at <= reading_age_max_)
-            return reading.wall_ms + to_milliseconds(now_ - reading.at) - unix_ms(wall_);
+            return reading.wall_ms + (now_ - reading.at).ms() - unix_ms(wall_);
     return std::nullopt;
 }
 
@@ -75,7 +73,7 @@ void LogClock::compare_clocks() {
     highest_offset_ms_ = high->ms;
     has_majority_ =
         has_recent_majority(members_.current) && (!members_.is_joint() || has_recent_majority(members_.incoming));
-    if (high->ms - low->ms > to_milliseconds(skew_max_))
+    if (high->ms - low->ms > skew_max_.ms())
         agreement_ = Agreement::skewed;
     else
         agreement_ = has_majority_ ? Agreement::agreed : Agreement::no_quorum;
@@ -122,7 +120,7 @@ bool LogClock::can_continue_log() const {
     const LogTime own = log_time_if_in_sync(wall_);
     const bool has_seen_jump = lead_ms() - lowest_lead_ms_ > kJumpMsMin;
     const bool is_log_behind = signed_difference(own, anchor_.extrapolate(now_)) > kJumpMsMin;
-    const bool is_log_ahead = signed_difference(newest_, own) > to_milliseconds(skew_max_);
+    const bool is_log_ahead = signed_difference(newest_, own) > skew_max_.ms();
     return clocks_agree() && !is_log_ahead && !(has_seen_jump && is_log_behind);
 }
 
@@ -146,14 +144,14 @@ void LogClock::watch_clocks() {
     if (has_jumped || !clocks_agree()) calm_since_ = now_;
     // Skew is certain once it has raised the alarm. A fast clock is certain at once, because a delayed response can
     // only look like a slow clock.
-    const bool is_skew_certain = alarm_ || highest_offset_ms_ > to_milliseconds(skew_max_);
+    const bool is_skew_certain = alarm_ || highest_offset_ms_ > skew_max_.ms();
     if (phase_ == Phase::steady && (has_jumped || is_skew_certain)) phase_ = Phase::note_due;
     const int64_t drift_ms = signed_difference(time(), even_since_.extrapolate(now_));
     if (std::abs(drift_ms) > kJumpMsMin) even_since_ = {time(), now_};
 }
 
 LogTime LogClock::Anchor::extrapolate(Instant now) const {
-    return time + std::min(static_cast<uint64_t>(to_milliseconds(now - at)), kEndOfTime - time);
+    return time + std::min(static_cast<uint64_t>((now - at).ms()), kEndOfTime - time);
 }
 
 LogTime LogClock::time() const {
@@ -183,7 +181,7 @@ LogClock::Note LogClock::open(Index index) {
     const LogTime continued = std::min(anchor_.extrapolate(now_), log_time_if_in_sync(wall_));
     newest_ = std::max({newest_, continued, log_time_if_in_sync(steady)});
     after_note_ = newest_ + (newest_ != kEndOfTime ? 1 : 0);
-    const Note note{newest_, steady, static_cast<uint64_t>(to_milliseconds(now_ - last_entry_at_))};
+    const Note note{newest_, steady, static_cast<uint64_t>((now_ - last_entry_at_).ms())};
     phase_ = Phase::open;
     opened_by_ = index;
     opened_at_ = calm_since_ = last_entry_at_ = now_;

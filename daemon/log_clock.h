@@ -97,7 +97,7 @@ public:
     WallTime earliest_clock() const { return wall_time_at(unix_ms(wall_) + lowest_offset_ms_); }
     /// Returns the local clock without its forward jumps since startup or since settle().
     WallTime steady_clock() const { return wall_time_at(unix_ms(wall_) - (lead_ms() - lowest_lead_ms_)); }
-    uint64_t skew_max_ms() const { return static_cast<uint64_t>(skew_max_.ns / 1'000'000); }
+    uint64_t skew_max_ms() const { return static_cast<uint64_t>(skew_max_.ms()); }
 
     /// Asserts the invariants in the class comment, and returns true.
     bool check_invariants() const;
@@ -135,7 +135,7 @@ private:
     bool has_recent_majority(const std::vector<Member>& voter_set) const;
     ClockSkew outlier() const;
     /// Returns the local wall clock minus the monotonic clock, which changes only if the wall clock jumps.
-    int64_t lead_ms() const { return unix_ms(wall_) - now_.ns / 1'000'000; }
+    int64_t lead_ms() const { return unix_ms(wall_) - now_.ms(); }
     void begin_term(Term led_term);
     bool can_continue_log() const;
     void update_alarm();

@@ -82,7 +82,6 @@ int main() {
         step(to, {now, raft::ev::Message{packet.from, packet.send.message, packet.entries}}, packet.entries);
     }
     std::printf("leader n%llu (term %llu) after %lld ms\n", static_cast<unsigned long long>(raw(leader()->id)),
-                static_cast<unsigned long long>(raw(leader()->core.term())),
-                static_cast<long long>(now.ns / 1'000'000));
+                static_cast<unsigned long long>(raw(leader()->core.term())), static_cast<long long>(now.ms()));
     return 0;
 }

@@ -150,7 +150,7 @@ int main(int argc, char** argv) {
     Elector elector{id, argv[2], addresses, udp, disk, raft::Core({}, id, restart, seed, Elector::now())};
     for (;;) {
         elector.turn();
-        const int64_t wait_ms = (elector.core.deadline() - Elector::now()).ns / 1'000'000 + 1;
+        const int64_t wait_ms = (elector.core.deadline() - Elector::now()).ms() + 1;
         pollfd ready{udp, POLLIN, 0};
         poll(&ready, 1, static_cast<int>(std::clamp<int64_t>(wait_ms, 0, 1000)));
         elector.receive();

@@ -141,7 +141,7 @@ Deployment::Deployment(SimContext& context, const SimulationOptions& options, Si
     network_.delay_lookups(kNoHost, milliseconds(5), true);
     result_.members = initial_count_;
     result_.knobs = fmt::format("initial={} total={} loses_several={} protected={} length={}ms", initial_count_,
-                                total_count_, loses_several_, protected_number_, length_.ns / 1'000'000);
+                                total_count_, loses_several_, protected_number_, length_.ms());
 }
 
 void Deployment::run() {

@@ -657,7 +657,7 @@ MemberResponse to_member_response(const std::string& endpoint, proto::Reply repl
     result.failure = std::move(reply.failure);
     result.cluster_name = std::move(reply.cluster_name);
     result.node_id = raw(reply.member);
-    result.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;
+    result.rtt_ms = reply.rtt.fractional_ms();
     result.is_wrong_cluster = reply.code == Errc::conflict;
     result.is_denied = reply.code == Errc::denied;
     result.reason = reply.reason;

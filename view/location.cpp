@@ -250,7 +250,7 @@ Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
         return error(Errc::bad_input, message + ": a relative time must be in the form -30s, -2h or -7d",
                      kLocationHint);
     if (ago && !is_all_digits(text)) {
-        const auto time_ms = static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0));
+        const auto time_ms = static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ms(), 0));
         return ParsedLocation{Location::unix_ms(time_ms), false, true, static_cast<uint64_t>(now_ms)};
     }
     if (is_all_digits(text) && text.size() < 19 && text.find_first_not_of('0') != std::string_view::npos)

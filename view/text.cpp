@@ -56,7 +56,7 @@ static std::string format_long_duration(int64_t seconds) {
 }
 
 std::string format_duration(Duration duration) {
-    const double ms = static_cast<double>(duration.ns) / 1e6;
+    const double ms = duration.fractional_ms();
     if (ms < 1) return fmt::format("{:.0f} us", ms * 1000);
     if (ms < 1000) return fmt::format("{:.4g} ms", ms);
     if (ms < 120'000) return fmt::format("{:.3g} s", ms / 1000);

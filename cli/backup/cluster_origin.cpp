@@ -71,7 +71,7 @@ Result<void> ClusterOrigin::report(const backup::SaverProgress& progress) {
         report.mutable_followed()->set_term(raw(progress.restorable->end().term));
         report.mutable_followed()->set_lsn(raw(progress.restorable->end().lsn_next) - 1);
         report.mutable_followed()->set_time_ms(progress.complete_until_ms);
-        report.set_evidence_age_ms(static_cast<uint64_t>(progress.evidence_age.ns / 1'000'000));
+        report.set_evidence_age_ms(static_cast<uint64_t>(progress.evidence_age.ms()));
         report.set_is_stored(true);
     }
     if (progress.problem) {

@@ -14,7 +14,8 @@ constexpr const char* kResumeRulesCommand = "raftctl retention set --resume";
 
 std::string format_retention_command(const state::RetentionPolicy& policy) {
     // The API accepts larger values than the flags do. Such values are never reached.
-    constexpr uint64_t kBytesMax = INT64_MAX, kAgeMsMax = kBytesMax / 1'000'000, kRecordsMax = 999'999'999'999'999'999;
+    constexpr uint64_t kBytesMax = INT64_MAX, kAgeMsMax = Duration{INT64_MAX}.ms(),
+                       kRecordsMax = 999'999'999'999'999'999;
     const Duration age = milliseconds(static_cast<int64_t>(std::min(policy.age_ms, kAgeMsMax)));
     std::string flags;
     if (policy.bytes != 0) flags += " --bytes " + conf::format_bytes(std::min(policy.bytes, kBytesMax));

@@ -148,7 +148,7 @@ void wait_for_activity(Client& client, int input_fd, bool& input_ready, bool& ou
                      {interrupt_fd(), POLLIN, 0},
                      {output_closed ? -1 : STDOUT_FILENO, kStdoutHangupEvents, 0},
                      {input_fd, POLLIN, 0}};
-    int count = ::poll(fds, 4, static_cast<int>(timeout.ns / 1'000'000));  // poll() ignores descriptor -1
+    int count = ::poll(fds, 4, static_cast<int>(timeout.ms()));  // poll() ignores descriptor -1
     input_ready = count > 0 && fds[3].revents != 0;
     output_closed |= count > 0 && fds[2].revents != 0;
 }

@@ -30,7 +30,7 @@ const pb::Times::Follower& find_follower_times(const pb::Times& times, uint64_t 
 
 void add_quantiles(Json& json, const std::string& step, const Histogram<3>& times) {
     for (const auto& [suffix, fraction] : {std::pair{"_p50_ms", 0.5}, std::pair{"_p99_ms", 0.99}}) {
-        const double ms = static_cast<double>(times.quantile(fraction).ns) / 1e6;
+        const double ms = times.quantile(fraction).fractional_ms();
         json.add(step + suffix, times.count() == 0 ? std::nullopt : std::optional(ms));
     }
 }

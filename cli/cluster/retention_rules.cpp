@@ -265,7 +265,7 @@ Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::st
 
 Result<std::chrono::milliseconds> parse_age_limit(const std::string& text, const char* alternative) {
     const std::optional<Duration> age = conf::parse_duration(text);
-    if (age && age->ns >= 1'000'000) return std::chrono::milliseconds(age->ns / 1'000'000);
+    if (age && *age >= milliseconds(1)) return std::chrono::milliseconds(age->ms());
     return error(Errc::bad_input, fmt::format("invalid value `{}` for --age: expected a duration{}", text, alternative),
                  "--age 7d");
 }

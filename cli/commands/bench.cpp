@@ -160,8 +160,6 @@ private:
     Instant next_due_{}, measure_from_{}, last_ack_{};
 };
 
-double to_milliseconds(Duration duration) { return static_cast<double>(duration.ns) / 1e6; }
-
 Json bench_stats_to_json(const BenchStats& stats, const BenchAppendOptions& options) {
     double time = std::max(to_seconds(stats.time), 1e-9), count = static_cast<double>(stats.committed);
     Json json = Json::object();
@@ -174,11 +172,11 @@ Json bench_stats_to_json(const BenchStats& stats, const BenchAppendOptions& opti
     json.add("refused", stats.refused).add("unknown", stats.unknown);
     json.add("appends_per_s", count / time).add("records_per_s", count * options.batch / time);
     json.add("bytes_per_s", count * options.batch * options.record_bytes / time);
-    json.add("p50_ms", to_milliseconds(stats.latency.quantile(0.5)))
-        .add("p99_ms", to_milliseconds(stats.latency.quantile(0.99)));
-    json.add("p99_9_ms", to_milliseconds(stats.latency.quantile(0.999)))
-        .add("max_ms", to_milliseconds(stats.latency.max()));
-    json.add("longest_silence_ms", to_milliseconds(stats.longest_gap));
+    json.add("p50_ms", stats.latency.quantile(0.5).fractional_ms())
+        .add("p99_ms", stats.latency.quantile(0.99).fractional_ms());
+    json.add("p99_9_ms", stats.latency.quantile(0.999).fractional_ms())
+        .add("max_ms", stats.latency.max().fractional_ms());
+    json.add("longest_silence_ms", stats.longest_gap.fractional_ms());
     json.add("client_cpu_us_per_append", count == 0 ? 0 : static_cast<double>(stats.cpu.ns) / 1e3 / count);
     return json;
 }

@@ -76,7 +76,7 @@ Result<pb::Request> make_fault_request(const FaultOptions& options) {
                      fmt::format("raftctl fault {} {} 20", fault_kind_name(fault.kind()), options.node));
     if (is_probabilistic) fault.set_per_million(static_cast<uint32_t>(std::lround(options.percent * 1e4)));
     fault.set_delay_us(static_cast<uint64_t>(options.delay.ns / 1000));
-    fault.set_for_ms(static_cast<uint64_t>(options.duration.ns / 1'000'000));
+    fault.set_for_ms(static_cast<uint64_t>(options.duration.ms()));
     return request;
 }
 

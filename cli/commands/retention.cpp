@@ -91,7 +91,7 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     if (options.compact)
         change.rule.tombstone_age = options.tombstone_age == Duration{}
                                         ? std::chrono::days(1)
-                                        : std::chrono::milliseconds(options.tombstone_age.ns / 1'000'000);
+                                        : std::chrono::milliseconds(options.tombstone_age.ms());
 
     TRY(bytes, parse_size_limit("--bytes", options.bytes));
     if (bytes == 0u)

@@ -89,7 +89,7 @@ SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_
     }
     ::close(pipe_fds[1]);
     if (child < 0) times.failure = std::strerror(errno);
-    const int wait_ms = static_cast<int>(hang_timeout.ns / 1'000'000);
+    const int wait_ms = static_cast<int>(hang_timeout.ms());
     while (child > 0 && !is_interrupted()) {
         pollfd fds{pipe_fds[0], POLLIN, 0};
         const int ready = ::poll(&fds, 1, wait_ms);

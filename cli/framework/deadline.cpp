@@ -36,7 +36,7 @@ Duration Deadline::remaining() const {
 }
 
 int Deadline::remaining_ms() const {
-    int64_t ms = (remaining().ns + 999'999) / 1'000'000;
+    int64_t ms = remaining().ms_rounded_up();
     return ms > 3'600'000 ? 3'600'000 : static_cast<int>(ms);
 }
 

@@ -16,7 +16,7 @@ Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow) {
     if (!stale)
         return error(Errc::bad_input, "--max-lag requires --stale; other reads are always up to date",
                      "raftctl tail --stale --max-lag 500ms");
-    int64_t ms = max_lag.ns / 1'000'000;
+    int64_t ms = max_lag.ms();
     if (ms < 1 || ms > UINT32_MAX) return error(Errc::bad_input, "--max-lag must be between 1ms and 1193h");
     return static_cast<uint32_t>(ms);
 }

@@ -102,7 +102,7 @@ void Supervisor::wait(Duration timeout, int other_fd) {
     std::vector<pollfd> events;
     for (const int fd : {interrupt_fd(), child_signal_pipe[0], daemon().output, gateway().output, listener_, other_fd})
         events.push_back({fd, POLLIN, 0});  // poll() ignores descriptor -1
-    ::poll(events.data(), events.size(), static_cast<int>((timeout.ns + 999'999) / 1'000'000));
+    ::poll(events.data(), events.size(), static_cast<int>(timeout.ms_rounded_up()));
     reap();
     exit_if_directory_is_lost();
     handle_signals();

@@ -94,7 +94,7 @@ void LimitMonitor::on_applied(const EntryHeader& header, const state::ApplyResul
     const std::optional<uint64_t> used = effects.retention ? usage_of(effects.retention->rejection) : std::nullopt;
     if (!used) return;
     // A member that restarts or catches up also applies refusals from long ago.
-    const LogTime forgotten_at = LogTime{header.timestamp_ms} + uint64_t{kCursorRefusalMemory.ns / 1'000'000};
+    const LogTime forgotten_at = LogTime{header.timestamp_ms} + uint64_t{kCursorRefusalMemory.ms()};
     if (log_time_if_in_sync(context_.wall_time()) > forgotten_at) return;
     refusals_[effects.retention->rejection] = {context_.now, *used};
 }

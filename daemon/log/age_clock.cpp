@@ -56,9 +56,7 @@ state::IdleLimit AgeClock::idle_limit(uint64_t age_ms) const {
     return idle;
 }
 
-uint64_t AgeClock::elapsed_ms_since(Instant at) const {
-    return static_cast<uint64_t>((context_.now - at).ns / 1'000'000);
-}
+uint64_t AgeClock::elapsed_ms_since(Instant at) const { return static_cast<uint64_t>((context_.now - at).ms()); }
 
 /// While log time does not advance, only the order of the entries shows when a producer was used or an archive ended.
 /// Followers also record the progress, so that an election does not restart the wait.
@@ -149,7 +147,7 @@ bool AgeClock::is_history_outdated() const {
 /// Any time that this member has not measured itself counts as part of the jump.
 void AgeClock::settle() {
     const LogClock& clock = context_.log_clock;
-    const int64_t elapsed_ms = (context_.now - opened_seen_at_).ns / 1'000'000;
+    const int64_t elapsed_ms = (context_.now - opened_seen_at_).ms();
     const int64_t expected_ms = unix_ms(history().clock_reached(state_.point().timestamp_ms)) + elapsed_ms;
     const int64_t jump_ms = unix_ms(clock.own_clock()) - expected_ms;
     const bool has_jumped = std::abs(jump_ms) > LogClock::kJumpMsMin;

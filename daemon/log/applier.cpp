@@ -122,7 +122,7 @@ bool Applier::turn(Index upto) {
 void Applier::mark_caught_up() {
     caught_up_ = true;
     context_.log(LogLevel::info, "state_current")("applied", raw(state_.applied()))(
-        "producers", state_.producer_count())("ms", (context_.now - context_.started_at).ns / 1'000'000);
+        "producers", state_.producer_count())("ms", (context_.now - context_.started_at).ms());
 }
 
 void Applier::apply_from_memory() {

@@ -14,8 +14,6 @@ constexpr Duration kSlowLogInterval = seconds(10);
 /// Reads run at a low priority, so a busy machine can delay them for longer than a short election timeout.
 constexpr Duration kReadStallMin = seconds(1);
 
-int64_t ms_of(Duration time) { return time.ns / 1'000'000; }
-
 /// Opens a file for writing. That causes no I/O, but fails once the file system has shut down or become read-only,
 /// which an idle member would otherwise not notice.
 struct DiskCheckJob {
@@ -87,7 +85,7 @@ void DiskMonitor::on_durable(WriteId upto) {
         return;
     }
     slow_logged_at_ = context_.now;
-    context_.log(LogLevel::warn, "disk_slow")("ms", ms_of(slowest))("more", std::exchange(slow_suppressed_, 0));
+    context_.log(LogLevel::warn, "disk_slow")("ms", slowest.ms())("more", std::exchange(slow_suppressed_, 0));
 }
 
 void DiskMonitor::check_stall() {
@@ -98,12 +96,12 @@ void DiskMonitor::check_stall() {
     if (stalled) {
         stalled_since_ = context_.now;
         longest_stall_ = oldest_unsynced_age();
-        context_.log(LogLevel::warn, "disk_stalled")("ms", ms_of(longest_stall_))(
-            "full", is_out_of_space(wal_.failure_errno()));
+        context_.log(LogLevel::warn, "disk_stalled")("ms", longest_stall_.ms())("full",
+                                                                                is_out_of_space(wal_.failure_errno()));
         return;
     }
     const Duration duration = std::max(longest_stall_, context_.now - stalled_since_);
-    context_.log(LogLevel::info, "disk_recovered")("ms", ms_of(duration));
+    context_.log(LogLevel::info, "disk_recovered")("ms", duration.ms());
 }
 
 void DiskMonitor::check_reads() {

@@ -133,7 +133,7 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member)
     hello.set_cluster_name(context.dir.identity.cluster_name);
     hello.set_leader(raw(leader));
     if (leader == context.leader) hello.set_leader_term(raw(context.leader_term));
-    hello.set_election_timeout_ms(static_cast<uint64_t>(context.options.settings.raft.election_timeout.ns / 1'000'000));
+    hello.set_election_timeout_ms(static_cast<uint64_t>(context.options.settings.raft.election_timeout.ms()));
     hello.set_config_index(raw(context.config_index));
     for (const auto& [id, member] : context.members) announce_member(id, member, hello);
     // An edit of cluster.toml does not move another member until it restarts, so it may use either address.

@@ -21,7 +21,7 @@ Error backup_ended_error() {
                  "run raftctl snapshot save again");
 }
 
-uint64_t count_millis(Duration duration) { return static_cast<uint64_t>(duration.ns / 1'000'000); }
+uint64_t count_millis(Duration duration) { return static_cast<uint64_t>(duration.ms()); }
 
 std::string sanitize_problem(std::string_view text) {
     return escape_unprintable(text.substr(0, BackupRequests::kProblemBytesMax));

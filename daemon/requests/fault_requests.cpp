@@ -137,7 +137,7 @@ void FaultRequests::fill(pb::Faults& faults) const {
             to.set_peer(member->second.name);
         to.set_per_million(active.fault.per_million);
         to.set_delay_us(static_cast<uint64_t>(active.fault.delay.ns / 1000));
-        to.set_ends_in_ms(static_cast<uint64_t>((active.fault.until - context_.now).ns / 1'000'000));
+        to.set_ends_in_ms(static_cast<uint64_t>((active.fault.until - context_.now).ms()));
     }
     const FaultInjector::Counts& counts = peers_.faults().counts();
     faults.set_lost(counts.lost);

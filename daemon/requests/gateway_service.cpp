@@ -25,7 +25,7 @@ constexpr Duration kFailureReportTime = seconds(600);
 constexpr size_t kGatewayInfoBytesMax = 3584;    // with alarms
 constexpr size_t kGatewayReportBytesMax = 4096;  // the status has the reports of all gateways
 
-uint64_t to_ms(Duration time) { return static_cast<uint64_t>(time.ns / 1'000'000); }
+uint64_t to_ms(Duration time) { return static_cast<uint64_t>(time.ms()); }
 
 const char* state_text(GatewayInfo::State state) {
     constexpr const char* kNames[] = {"live", "stopped", "disconnected", "silent"};

@@ -320,7 +320,7 @@ void RetentionRequests::describe_keeping(pb::RetentionInfo& info) const {
     if (erasure.is_erase_pending())
         info.set_erase_start_ms(info.time_ms());
     else if (erasure.death_ms != LogTime{})
-        info.set_erase_start_ms(raw(death_ms) + static_cast<uint64_t>(delay.ns / 1'000'000));
+        info.set_erase_start_ms(raw(death_ms) + static_cast<uint64_t>(delay.ms()));
 }
 
 }  // namespace raftd::daemon

@@ -313,21 +313,19 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_tails(clients_.tail_count());
     status.set_applied_index(raw(applier_.state().applied()));
     status.set_producers(applier_.state().producer_count());
-    status.set_uptime_ms(static_cast<uint64_t>((context_.now - context_.started_at).ns / 1'000'000));
+    status.set_uptime_ms(static_cast<uint64_t>((context_.now - context_.started_at).ms()));
     status.set_boot(context_.dir.boots.own.number);
     status.set_version(context_.options.version);
     status.set_peer(context_.self_info.peer);
     status.set_client(context_.self_info.client);
     status.set_config_index(raw(view.membership.index));
     status.set_config_joint(view.membership.members.is_joint());
-    const auto ms = [](Duration time) { return static_cast<double>(time.ns) / 1e6; };
-    status.set_sync_p99_ms(ms(disk_.latencies().writes.quantile(0.99)));
-    status.set_sync_max_ms(ms(disk_.latencies().writes.max()));
-    status.set_unsynced_ms(static_cast<uint64_t>(disk_.oldest_unsynced_age().ns / 1'000'000));
+    status.set_sync_p99_ms(disk_.latencies().writes.quantile(0.99).fractional_ms());
+    status.set_sync_max_ms(disk_.latencies().writes.max().fractional_ms());
+    status.set_unsynced_ms(static_cast<uint64_t>(disk_.oldest_unsynced_age().ms()));
     status.set_min_members(context_.dir.genesis.min_members);
     status.set_max_members(context_.dir.genesis.max_members);
-    status.set_election_timeout_ms(
-        static_cast<uint64_t>(context_.options.settings.raft.election_timeout.ns / 1'000'000));
+    status.set_election_timeout_ms(static_cast<uint64_t>(context_.options.settings.raft.election_timeout.ms()));
     status.set_transfer_to(raw(view.transfer_to));
     status.set_appends_refused(std::string(appends_.refusal_reason()));
     // Once an entry of this term is applied, the state is up to date and the first LSN is accurate.
@@ -399,7 +397,7 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         pb::FollowerStatus& to = *status.add_followers();
         to.set_id(raw(follower.id));
         to.set_match_index(raw(follower.match));
-        to.set_heard_ago_ms(static_cast<uint64_t>((context_.now - follower.last_contact).ns / 1'000'000));
+        to.set_heard_ago_ms(static_cast<uint64_t>((context_.now - follower.last_contact).ms()));
         to.set_connected(peers_.is_connected(follower.id));
         to.set_caught_up(follower.caught_up);
         if (auto point = replica_.point_at(follower.match)) to.set_match_lsn(raw(point->lsn_next) - 1);

@@ -333,7 +333,7 @@ void Cleaner::end_round() {
         last_written_bytes_ = round->written_bytes;
     }
     context_.log(LogLevel::info, "cleaned")("round", round->plan->round)("files", round->written_files)(
-        "read_bytes", round->read_bytes)("written_bytes", round->written_bytes)("ms", last_duration_.ns / 1'000'000);
+        "read_bytes", round->read_bytes)("written_bytes", round->written_bytes)("ms", last_duration_.ms());
 }
 
 void Cleaner::block(const Error& cause) {

@@ -188,8 +188,7 @@ void Eraser::finish_round() {
         if (!done->result) return retry_later(done->result.error().message);
         erased_ = done->erased;
         context_.log(LogLevel::info, "erased")("index", raw(erased_.purged_at))(
-            "first_index", raw(round_->record.purged_upto.first))("ms",
-                                                                  (context_.now - round_->started_at).ns / 1'000'000);
+            "first_index", raw(round_->record.purged_upto.first))("ms", (context_.now - round_->started_at).ms());
         round_.reset();
         begin_round(false);
     });
@@ -213,11 +212,11 @@ bool Eraser::has_elapsed(Instant since, uint64_t ms) const {
 
 /// Estimates the log time. An error only shifts the erasure of records that are already deleted.
 LogTime Eraser::log_time_ms() const {
-    return end_.timestamp_ms + static_cast<uint64_t>((context_.now - end_seen_at_).ns / 1'000'000);
+    return end_.timestamp_ms + static_cast<uint64_t>((context_.now - end_seen_at_).ms());
 }
 
 uint64_t Eraser::erase_delay_ms() const {
-    return static_cast<uint64_t>(CleaningDelays(context_.options.settings.snapshot.clean_delay).erase.ns / 1'000'000);
+    return static_cast<uint64_t>(CleaningDelays(context_.options.settings.snapshot.clean_delay).erase.ms());
 }
 
 void Eraser::add_alarms(std::vector<std::string>& alarms) const {

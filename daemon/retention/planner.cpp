@@ -15,7 +15,7 @@ constexpr int64_t kRoundPauseFactor = 100;  // limits the share of time that rou
 constexpr int64_t kTightPatience = 6;
 constexpr size_t kIdleArchivesMax = 64;  // this many archives without records are worth a round
 
-uint64_t whole_ms_of(Duration duration) { return static_cast<uint64_t>(duration.ns / 1'000'000); }
+uint64_t whole_ms_of(Duration duration) { return static_cast<uint64_t>(duration.ms()); }
 
 pb::Command make_boundary_command() {
     pb::Command command;

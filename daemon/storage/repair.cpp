@@ -279,7 +279,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
     if (!has_more_holes) repaired_files_.push_back(file);
     context_.log(LogLevel::info, "repaired")("file", file)("first", raw(hole_->from.index) + 1)(
         "last", raw(hole_->to.index))("from", source_ == NodeId{} ? "here" : context_.name_of(source_))(
-        "ms", (context_.now - started_at_).ns / 1'000'000);
+        "ms", (context_.now - started_at_).ms());
     hole_.reset();
     retry_at_ = context_.now;
 }

@@ -555,7 +555,7 @@ void SnapshotInstaller::on_commit_done(Job& job) {
     if (applier_.state().applied() < manifest_->at.index) applier_.replace(std::move(*job.state));
     context_.log(LogLevel::info, "snapshot_installed")("index", raw(manifest_->at.index))(
         "lsn", raw(manifest_->at.lsn_next) - 1)("from", raw(fetcher_.source()))("bytes", fetcher_.bytes_fetched())(
-        "ms", (context_.now - started_at_).ns / 1'000'000)("keeps_log", uint64_t{keeps_log});
+        "ms", (context_.now - started_at_).ms())("keeps_log", uint64_t{keeps_log});
     if (rescue_ && keeps_log) ++context_.counters.snapshots_installed_in_place;
     rescue_.reset();
     fetcher_.disconnect();

@@ -406,7 +406,7 @@ void Snapshotter::on_published(Activity activity, size_t new_archive_count) {
         "lsn", raw(files_.current()->at.lsn_next) - 1)("archives", files_.current()->archives.size())(
         "new", uint64_t{new_archive_count})("hash",
                                             snapshot::to_hex(files_.current()->archives.back().hash).substr(0, 32))(
-        "ms", (context_.now - started_at_).ns / 1'000'000);
+        "ms", (context_.now - started_at_).ms());
     select_next_target();
 }
 

@@ -473,7 +473,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         }
         case ParamType::duration: {
             const auto time = conf::parse_duration(value);
-            if (time && time->ns >= 1'000'000 && time->ns < 3'600'000'000'000'000) return std::nullopt;
+            if (time && *time >= milliseconds(1) && *time < seconds(3'600'000)) return std::nullopt;
             return invalid("expected a duration of at least 1ms and less than 1000h, such as 500ms or 2s");
         }
         case ParamType::age:

@@ -96,7 +96,7 @@ void Registration::send_heartbeat(Instant now) {
     if (state_ == State::live) {
         // A call abandons its connection after half of the session's timeout.
         const Duration wait = std::min({kHeartbeatWait, session_.options().timeout / 4, (expires_at_ - now) / 4});
-        heartbeat.set_wait_ms(static_cast<uint64_t>(wait.ns / 1'000'000));
+        heartbeat.set_wait_ms(static_cast<uint64_t>(wait.ms()));
     }
     call_.start(request.SerializeAsString());
 }

@@ -60,7 +60,7 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (parsed.has("max_lag")) {
         if (!parsed.flag("stale") || tail.follow)
             parse_error = bad_request("`max_lag` applies only to stale reads without `follow`", "pass stale=true");
-        tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ns / 1'000'000);
+        tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ms());
     }
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
     if (parsed.has("count")) count = parsed.number("count");

@@ -39,7 +39,7 @@ void complete(Reply<Response>& reply, Response response) {
 
 uint64_t hash_of(const std::string& id) { return std::max<uint64_t>(checksum(as_bytes(id)), 1); }
 
-uint32_t to_stored_ms(Duration time) { return static_cast<uint32_t>(time.ns / 1'000'000); }
+uint32_t to_stored_ms(Duration time) { return static_cast<uint32_t>(time.ms()); }
 
 /// Returns the topics in a consumer's subscription, which starts with a version and their names. The remaining fields
 /// change with each restart.

@@ -10,12 +10,24 @@ namespace raftd {
 /// A signed length of time.
 struct Duration {
     int64_t ns = 0;
+
+    /// Returns the whole milliseconds, rounded toward zero.
+    constexpr int64_t ms() const { return ns / 1'000'000; }
+    /// Returns the milliseconds, rounded up, so that a wait does not end early. Requires a duration of at least 0.
+    constexpr int64_t ms_rounded_up() const { return (ns + 999'999) / 1'000'000; }
+    /// Returns the milliseconds with their fraction, for reports.
+    constexpr double fractional_ms() const { return static_cast<double>(ns) / 1e6; }
+
     auto operator<=>(const Duration&) const = default;
 };
 
 /// A point in time on the process's monotonic clock.
 struct Instant {
     int64_t ns = 0;
+
+    /// Returns the whole milliseconds since the clock's origin.
+    constexpr int64_t ms() const { return Duration{ns}.ms(); }
+
     auto operator<=>(const Instant&) const = default;
 };
 

@@ -17,7 +17,7 @@ inline constexpr uint64_t kTransferRateMin = 8u << 10;
 
 /// Returns the number of bytes that a transfer at kTransferRateMin moves in `time`.
 constexpr uint64_t slowest_transfer_bytes(Duration time) {
-    return static_cast<uint64_t>(time.ns / 1'000'000) * kTransferRateMin / 1000;
+    return static_cast<uint64_t>(time.ms()) * kTransferRateMin / 1000;
 }
 /// Returns how long a transfer of `bytes` takes at kTransferRateMin, rounded down to a millisecond.
 constexpr Duration slowest_transfer_time(uint64_t bytes) {

@@ -90,7 +90,7 @@ void SimClient::check_deadline(Instant now) const {
     if (waited > load_.timeout * 2 + seconds(2))
         throw Violation(FailureKind::liveness,
                         fmt::format("client {} has an append with no outcome after {} ms, more than twice its timeout",
-                                    number_, waited.ns / 1'000'000));
+                                    number_, waited.ms()));
 }
 
 std::optional<SimClient::FollowPosition> SimClient::follow_position(const std::vector<std::string>& addresses) const {

@@ -373,7 +373,7 @@ void describe_state_limits(const ClusterOptions& cluster, const auto& number) {
 
 /// Calls `number` with the name and the value of each network fault parameter.
 void describe_network(const NetModel& net, const auto& number) {
-    number("delay_ms", static_cast<double>(net.delay_spread.ns) / 1e6);
+    number("delay_ms", net.delay_spread.fractional_ms());
     number("tail", net.tail_chance);
     number("loss", net.loss);
     number("reset", net.reset);

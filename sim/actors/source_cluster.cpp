@@ -82,7 +82,7 @@ void SourceCluster::keep_topics(bool expires, bool compacts) {
     topic_operator_.reset();  // see RetentionChecker::restore()
     pb::Request rule, topic_trim, trim, erase;
     rule.mutable_change_rule()->set_pattern(topic_name(1));
-    if (expires) rule.mutable_change_rule()->set_age_ms(static_cast<uint64_t>(kSourceLifetime.ns / 1'000'000));
+    if (expires) rule.mutable_change_rule()->set_age_ms(static_cast<uint64_t>(kSourceLifetime.ms()));
     if (compacts) rule.mutable_change_rule()->set_tombstone_ms(3'600'000);
     call(rule);
     topic_trim.mutable_trim_topic()->set_topic(raw(oracle_->topics().find(topic_name(1))));
@@ -111,7 +111,7 @@ void SourceCluster::set_policy(bool with_hold) {
         policy.mutable_change_retention()->set_records(kernel_.random.between(1, kRecordsMin));
     } else {
         downtime_ = kSourceLifetime + kSourceCallTimeout * 2;  // more than the age of any record in this cluster
-        policy.mutable_change_retention()->set_age_ms(static_cast<uint64_t>(downtime_.ns / 1'000'000));
+        policy.mutable_change_retention()->set_age_ms(static_cast<uint64_t>(downtime_.ms()));
     }
     call(policy);
 }

@@ -21,7 +21,7 @@ constexpr int64_t kJumpMsMin = 1000;
 
 bool LogTimeChecker::has_clock_reached(const ClockModel& clock, uint64_t timestamp_ms) const {
     Instant now = kernel_.now();
-    int64_t since_start = kWallStartMs + clock.local_time(now).ns / 1'000'000;
+    int64_t since_start = kWallStartMs + clock.local_time(now).ms();
     auto has_reached = [&](int64_t offset_ms) {
         return static_cast<int64_t>(timestamp_ms) - (since_start + offset_ms) <= kSkewMsMax;
     };
@@ -37,7 +37,7 @@ std::optional<std::string> LogTimeChecker::check_timestamp(uint64_t timestamp_ms
     if (timestamp_ms < previous_ms)
         return fmt::format("created an entry with timestamp {} after an entry with timestamp {}", timestamp_ms,
                            previous_ms);
-    int64_t elapsed_ms = (kernel_.now() - previous_at).ns / 1'000'000;
+    int64_t elapsed_ms = (kernel_.now() - previous_at).ms();
     if (timestamp_ms - previous_ms <= static_cast<uint64_t>(elapsed_ms * kRateMax + kJumpMsMin)) return std::nullopt;
     if (clocks_.empty()) return std::nullopt;
     const std::vector<uint32_t> voter_list = voters();
@@ -78,7 +78,7 @@ std::optional<std::string> LogTimeChecker::check_expiry(ByteView entry) {
     const auto later = std::ranges::upper_bound(batches_, before, {}, &Batch::end);
     if (later == batches_.begin()) return std::nullopt;
     const Batch& newest = *std::prev(later);
-    const int64_t age_ms = (kernel_.now() - newest.created_at).ns / 1'000'000;
+    const int64_t age_ms = (kernel_.now() - newest.created_at).ms();
     if (newest.created_at < excused_before_ || static_cast<uint64_t>(age_ms * kRateMax + kSkewMsMax) >= limit_ms)
         return std::nullopt;
     return fmt::format("expires LSN {} after {} ms of true time, but the age limit is {} ms", newest.end - 1, age_ms,

@@ -92,8 +92,8 @@ private:
         ++context_.joins;
         kafka::JoinGroupRequest request{
             kConsumerGroup,
-            static_cast<int32_t>(session_timeout_.ns / 1'000'000),
-            static_cast<int32_t>(rebalance_timeout_.ns / 1'000'000),
+            static_cast<int32_t>(session_timeout_.ms()),
+            static_cast<int32_t>(rebalance_timeout_.ms()),
             member_.id,
             instance_id_,
             "consumer",
@@ -278,7 +278,7 @@ private:
     }
 
     void fetch(Channel& from, const std::vector<size_t>& indexes) {
-        kafka::FetchRequest request{.max_wait_ms = static_cast<int32_t>(kFetchWait.ns / 1'000'000)};
+        kafka::FetchRequest request{.max_wait_ms = static_cast<int32_t>(kFetchWait.ms())};
         std::vector<std::pair<size_t, int64_t>> positions;
         for (const size_t index : indexes) {
             Partition& partition = member_.partitions[index];

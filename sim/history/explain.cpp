@@ -18,7 +18,7 @@ std::string format_lines(const std::vector<Line>& lines, bool steps) {
         if (line.text.size() <= 70) width = std::max(width, line.text.size());
     std::string out;
     for (const Line& line : lines) {
-        out += steps ? fmt::format("{:5}  {}", line.at.ns / 1'000'000, line.text)
+        out += steps ? fmt::format("{:5}  {}", line.at.ms(), line.text)
                      : fmt::format("{:13.6f}  {}", static_cast<double>(line.at.ns) / 1e9, line.text);
         if (!line.reason.empty()) out += std::string(width - std::min(width, line.text.size()) + 2, ' ') + line.reason;
         out += '\n';

@@ -19,7 +19,7 @@ std::string node_name(uint32_t node) { return "n" + std::to_string(node); }
 uint32_t node_number(NodeId id) { return static_cast<uint32_t>(raw(id)); }
 
 std::string format_elapsed(Duration time, bool steps) {
-    const int64_t ms = time.ns / 1'000'000;
+    const int64_t ms = time.ms();
     if (steps) return fmt::format("{} {}", ms, ms == 1 ? "step" : "steps");
     if (ms < 1000) return fmt::format("{} ms", ms);
     return fmt::format("{}.{} s", ms / 1000, ms % 1000 / 100);

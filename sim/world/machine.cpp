@@ -17,7 +17,7 @@ struct Machine::Clock : io::Clock {
     explicit Clock(Machine& machine) : machine_(machine) {}
     Instant now() override { return machine_.local_now(); }
     WallTime wall() override {
-        return wall_time_at(kWallStartMs + machine_.local_now().ns / 1'000'000 + machine_.clock_model_.wall_offset_ms);
+        return wall_time_at(kWallStartMs + machine_.local_now().ms() + machine_.clock_model_.wall_offset_ms);
     }
     void wake_at(Instant at) override {
         if (at == kNever || at >= deadline_) return;

@@ -323,7 +323,7 @@ void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout) 
     // The kernel keeps sending for a paused process, and it hides a slow reader's progress from a running one. This
     // limits only unsent data, not data in flight, so a high-latency link can still be saturated.
     set_option(socket, IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytesMax);
-    if (peer) set_option(socket, IPPROTO_TCP, TCP_USER_TIMEOUT, static_cast<int>(peer_user_timeout.ns / 1'000'000));
+    if (peer) set_option(socket, IPPROTO_TCP, TCP_USER_TIMEOUT, static_cast<int>(peer_user_timeout.ms()));
     // The kernel grows the send buffer of a TCP socket with the link's delay, but not that of a Unix socket.
     if (local_address(socket).storage.ss_family == AF_UNIX) set_option(socket, SOL_SOCKET, SO_SNDBUF, 1 << 20);
 }
