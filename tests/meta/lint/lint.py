@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Checks the rules that a compiler cannot check, such as layering, the use of threads and clocks, and length limits.
-documents.py contains the rules for documentation and comments, statements.py those for statements and invariants, and
-queues.py the rule for the queues that clients share.
+"""Checks the rules that a compiler cannot check, such as layering, the use of threads and clocks, and file names.
+documents.py contains the rules for documentation and comments, statements.py those for statements and invariants,
+sizes.py the size limits, and queues.py the rule for the queues that clients share.
 
 usage: lint.py [--root DIR]         check the tree, print each finding, and exit with 1 if there are any
        lint.py PATH_PREFIX...       print only the findings in paths that start with one of the prefixes
@@ -21,8 +21,9 @@ import tempfile
 
 import documents  # noqa: F401 (registers its rules)
 import queues  # noqa: F401 (registers its rule)
+import sizes  # noqa: F401 (registers its rules)
 import statements  # noqa: F401 (registers its rules)
-from syntax import PAGES, only_script, script_of
+from syntax import PAGES, only_script
 from tree import RULES, Tree, rule, word_rule
 
 # The layers that each layer may include, named as in #include lines. Tests may include everything.
@@ -79,8 +80,6 @@ HEAVY = {
     "gtest/": ["tests/*"],
 }
 
-FILE_LINES_MAX = 800
-FUNCTION_LINES_MAX = 60
 COLUMNS_MAX = 120
 
 # Symbols that libraft.a must not reference.
@@ -245,6 +244,10 @@ def order(tree):
             yield from ((path, n, f"iterates {name}") for n, line in enumerate(lines, 1) if use.search(line))
 
 
+word_rule("milliseconds", "convert a Duration with ms(), or compare it with milliseconds(N)",
+          {"daemon/a.cpp": "// A.\nlong f(Duration d) { return d.ns / 1'000'000; }\n"},
+          r"\bns\b[^;/]*?[/<>=] (1'?000'?000|1e6)\b(?!')", outside=["tests/*", "include/raftd/instant.h"])
+
 word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twice (docs/decisions/0003)",
           {"cli/a.cpp": "// A.\nauto f() { co_await g([v] { h(v); }); }\n"},
           r"\bco_(await|return|yield)\b")
@@ -315,37 +318,6 @@ def helpers(tree):
             found = re.match(r"def (?!setUpModule|tearDownModule)(\w+)", line)
             if found and first_paths.setdefault(found[1], path) != path:
                 yield path, number, f"{found[1]} is also in {first_paths[found[1]]}"
-
-
-@rule("file-length", f"a file of more than {FILE_LINES_MAX} lines should be split by topic",
-      {"conf/a.cpp": "// A.\n" * (FILE_LINES_MAX + 1)})
-def file_length(tree):
-    for path, text in tree.matching("*.h", "*.cpp", "*.py"):
-        length = text.count("\n")
-        if length > FILE_LINES_MAX:
-            yield path, length, f"{length} lines, at most {FILE_LINES_MAX}"
-
-
-@rule("function-length", f"a function should fit on a screen of {FUNCTION_LINES_MAX} lines",
-      {"conf/a.cpp": "// A.\nvoid f() {\n" + "    g();\n" * FUNCTION_LINES_MAX + "}\n"},
-      {PAGES[0]: "<script>\nconst f = () => {\n" + "  g();\n" * FUNCTION_LINES_MAX + "};\n</script>\n"})
-def function_length(tree):
-    # In formatted code, a body ends at the first "}" that has the indentation of the signature.
-    head = re.compile(r"^( {0,8})(?!if|for|while|switch|else|do\b|catch|\}|namespace)\S.*\)"
-                      r"(?: const)?(?: noexcept)?(?: override)?(?: -> [\w:<>*& ]+)? \{$|^()    .*\) *: .*\{$")
-    script_head = re.compile(r"^( *)(?!(?:if|for|while|switch|else|catch)\b)[^\s}].*(?:\)|=>) \{ *$")
-    scripts = [(path, script_of(page).splitlines()) for path, page in tree.matching(*PAGES)]
-    for path, lines in (*tree.code(outside=["tests/*"]), *scripts):
-        for number, line in enumerate(lines, 1):
-            begins = (script_head if path in PAGES else head).match(line)
-            if not begins or "](" in line:
-                continue
-            end = (begins.group(1) or "") + "}"
-            for length, later in enumerate(lines[number:], 1):
-                if later.startswith(end):
-                    if length - 1 > FUNCTION_LINES_MAX - 1:
-                        yield path, number, f"{length - 1} lines in {line.strip()[:60]}"
-                    break
 
 
 @rule("columns", "two files should fit side by side",
