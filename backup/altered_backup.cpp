@@ -2,6 +2,7 @@
 
 #include "backup/tar.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/shell_quote.h"
 #include "snapshot/archive.h"
 
@@ -100,12 +101,12 @@ Error trailing_data_error(const std::string& path, uint64_t end, std::string_vie
 }
 
 Result<void> check_not_unpacked(io::Files& files, const std::string& dir) {
-    const auto has = [&](const char* name) {
-        return static_cast<bool>(io::ScopedFile(files, dir + name, io::OpenMode::read));
+    const auto has = [&](std::string_view name) {
+        return static_cast<bool>(io::ScopedFile(files, layout::join(dir, name), io::OpenMode::read));
     };
 
     // A backup directory and a member's snapshot directory have the same files.
-    if (!has("/CURRENT") || has("/BACKUP") || has("/../identity.toml")) return {};
+    if (!has(layout::kCurrentFile) || has("BACKUP") || has(layout::identity_file(".."))) return {};
     return error(Errc::bad_input, dir + " has the unpacked files of a backup, which can be read only as a tar file",
                  std::string("use the original file; ") + kRepackHint);
 }

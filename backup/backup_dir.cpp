@@ -8,6 +8,7 @@
 #include "base/checksum.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/shell_quote.h"
 #include "base/uuid.h"
 #include "io/staging_dir.h"
@@ -29,8 +30,8 @@ std::string encode_label(const BackupLabel& label) {
 /// Returns true if `name` shows that a directory without a label belongs to a cluster, a member or an unpacked backup.
 /// A save must not replace or remove the files of such a directory.
 bool is_raftd_file_name(std::string_view name) {
-    return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) || name == "identity.toml" ||
-           name == "raftd.toml" || name == "cluster.toml";
+    return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) || name == layout::kIdentityFile ||
+           name == layout::kSettingsFile || name == layout::kClusterFile;
 }
 
 bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& name) {
@@ -113,7 +114,7 @@ Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) 
 
 Result<BackupReader> open_backup_dir(io::Files& files, const std::string& dir) {
     TRY(label, read_backup_label(files, dir));
-    if (!has_dir_entry(files, dir, "CURRENT"))
+    if (!has_dir_entry(files, dir, layout::kCurrentFile))
         return error(Errc::not_found, dir + " does not contain a complete backup: CURRENT is missing",
                      "raftctl snapshot save --into " + shell_quote(dir));
     TRY(backup, BackupReader::open_directory(files, dir));
@@ -158,14 +159,14 @@ Result<void> BackupDirWriter::check_cluster(const ClusterId& cluster_id) const {
 Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
                                    const std::function<bool()>& should_continue) {
     TRY_VOID(check_ownership(cluster_id));
-    if (has_dir_entry(files_, dir_, "CURRENT")) {
+    if (has_dir_entry(files_, dir_, layout::kCurrentFile)) {
         auto current = snapshot::read_current(files_, dir_);
         // Without the previous manifest, it is impossible to tell whether the save would replace a newer backup.
         if (!current && current.error().code == Errc::damaged)
             return wrap_error(current.error(), Errc::damaged, current.error().message,
                               fmt::format("to replace the corrupt backup and reuse its valid archives, delete {} "
                                           "and save again",
-                                          shell_quote(dir_ + "/CURRENT")));
+                                          shell_quote(layout::current_file(dir_))));
         if (!current) return with_upgrade_hint(current.error());
         previous_ = std::move(current->snapshot);
         genesis_index_ = current->genesis.at.index;
@@ -210,7 +211,7 @@ Result<void> BackupDirWriter::write(ByteView bytes) {
     offset_ += bytes.size();
     if (offset_ < size_) return {};
     if (has_temp_file_) return accept_data_file();
-    if (name_ != "CURRENT") return manifest_ ? accept_genesis() : accept_manifest();
+    if (name_ != layout::kCurrentFile) return manifest_ ? accept_genesis() : accept_manifest();
     current_line_ = text_;
     return {};
 }
@@ -234,7 +235,7 @@ Result<void> BackupDirWriter::check_not_created_again() const {
                  fmt::format("retry if a member was unreachable or the save was interrupted; if the cluster was "
                              "created again, choose a new directory; otherwise delete {} and save again, which "
                              "replaces the backup",
-                             shell_quote(dir_ + "/CURRENT")));
+                             shell_quote(layout::current_file(dir_))));
 }
 
 /// Decides whether the save may proceed. The manifest is the first file, so nothing has been written yet.

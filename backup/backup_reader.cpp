@@ -2,6 +2,7 @@
 
 #include "backup/altered_backup.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "snapshot/file_names.h"
 
 namespace raftd::backup {
@@ -67,7 +68,7 @@ BackupReader BackupReader::of_directory(io::Files& files, const std::string& pat
 Result<void> BackupReader::check_file_list() const {
     std::map<std::string, uint64_t> present = tar_->sizes();
     auto corrupt = [this](const std::string& reason) { return error(Errc::damaged, path_ + ": " + reason); };
-    for (const std::string& name : {std::string("CURRENT"), current_.name, current_.genesis_name})
+    for (const std::string& name : {std::string(layout::kCurrentFile), current_.name, current_.genesis_name})
         present.erase(name);  // already verified by read_current()
     std::map<std::string, uint64_t> listed{{snapshot().state.name, snapshot().state.bytes}};
     for (size_t i = 0; i < snapshot().file_count(); ++i)

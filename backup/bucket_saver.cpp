@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "snapshot/file_names.h"
 #include "state/clock_history.h"
 
@@ -66,7 +67,7 @@ public:
     }
 
     Result<void> write(ByteView bytes) override {
-        if (name_ == "CURRENT") return {};
+        if (name_ == layout::kCurrentFile) return {};
         if (!snapshot_) manifest_text_ += as_text(bytes);
         if (!snapshot_ && bytes.size() == remaining_) TRY_VOID(accept_manifest());
         const uint64_t part_bytes = saver_.options_.part_bytes;

@@ -5,6 +5,7 @@
 
 #include "base/checksum.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "conf/edit.h"
 #include "conf/load.h"
 #include "conf/reserved_dir.h"
@@ -143,7 +144,7 @@ Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, 
 }
 
 std::string render_member_settings(const conf::MemberSpec& member, conf::NodeSettings settings) {
-    settings.cluster = "../cluster.toml";
+    settings.cluster = layout::kClusterFileFromMember;
     settings.name = member.name;
     settings.data_dir = "data";
     return conf::render_node_toml(settings);
@@ -184,8 +185,8 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         if (member.data.empty()) continue;
         const std::string member_dir = dirs.emplace_back(staging + "/" + member.data), data = member_dir + "/data";
         TRY_VOID(io::create_dir(files, member_dir));
-        TRY_VOID(
-            io::write_text_file(files, member_dir, "raftd.toml", render_member_settings(member, cluster.settings)));
+        TRY_VOID(io::write_text_file(files, member_dir, layout::kSettingsFile,
+                                     render_member_settings(member, cluster.settings)));
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
         TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id, retention));
         genesis = std::move(member_genesis);
@@ -201,7 +202,7 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         TRY(edited, conf::edit_cluster_toml(cluster.cluster_toml, spec));
         text = std::move(edited);
     }
-    TRY_VOID(io::write_text_file(files, staging, "cluster.toml", text));
+    TRY_VOID(io::write_text_file(files, staging, layout::kClusterFile, text));
     TRY_VOID(io::commit_staging_dir(files, cluster.dir, dirs, kNoOverwriteHint));
     return genesis;
 }

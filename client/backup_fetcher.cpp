@@ -2,12 +2,13 @@
 
 #include <algorithm>
 
+#include "base/layout.h"
 #include "proto/errors.h"
 
 namespace raftd::client {
 
 Result<void> BackupFetcher::start() {
-    TRY_VOID(sink_.begin_file("CURRENT", info_.current().size()));
+    TRY_VOID(sink_.begin_file(layout::kCurrentFile, info_.current().size()));
     return sink_.write(as_bytes(info_.current()));
 }
 

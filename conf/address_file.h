@@ -7,14 +7,13 @@
 #include <sstream>
 #include <string>
 
+#include "base/layout.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
 namespace raftd::conf {
 
-inline constexpr const char* kAddressFile = "raftd.addresses";
-
-/// The content of kAddressFile.
+/// The content of layout::kAddressFile.
 struct RecordedAddresses {
     NodeId id{};  // a replacement may have taken over the directory since
     std::string peer, client;
@@ -24,9 +23,9 @@ inline std::string render_addresses(const RecordedAddresses& addresses) {
     return std::to_string(raw(addresses.id)) + " " + addresses.peer + " " + addresses.client + "\n";
 }
 
-/// Reads kAddressFile in `member_dir`. Returns std::nullopt if the file is missing, unreadable or incomplete.
+/// Reads layout::kAddressFile in `member_dir`. Returns std::nullopt if the file is missing, unreadable or incomplete.
 inline std::optional<RecordedAddresses> read_addresses(const std::string& member_dir) {
-    const Result<std::string> text = read_text_file(member_dir + "/" + kAddressFile);
+    const Result<std::string> text = read_text_file(layout::join(member_dir, layout::kAddressFile));
     if (!text || !text->ends_with('\n')) return std::nullopt;
 
     uint64_t id = 0;

@@ -6,6 +6,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/settings_table.h"
@@ -158,7 +159,7 @@ const MemberSpec* find_member_for_block(const ClusterSpec& before, const MemberS
 
 Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec& spec) {
     std::vector<Problem> problems;
-    ClusterSpec before = parse_cluster_spec(text, "cluster.toml", problems);
+    ClusterSpec before = parse_cluster_spec(text, layout::kClusterFile, problems);
     if (!problems.empty()) return problems_to_error(problems);
     toml::table root = toml::parse(text);  // cannot throw: the text was parsed above
     TomlEditor editor(text, root);
@@ -177,7 +178,7 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
     for (const MemberSpec& member : spec.members)
         if (!written.contains(&member)) editor.add_member(member);
     std::string edited = editor.text();
-    const ClusterSpec after = parse_cluster_spec(edited, "cluster.toml", problems);
+    const ClusterSpec after = parse_cluster_spec(edited, layout::kClusterFile, problems);
     if (problems.empty() && after.config_index == spec.config_index &&
         std::ranges::is_permutation(after.members, spec.members))
         return edited;
@@ -187,13 +188,13 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
 
 Result<std::string> edit_node_toml(const std::string& text, const StringSetting& setting) {
     std::vector<Problem> problems;
-    parse_node_settings(text, "raftd.toml", problems);
+    parse_node_settings(text, layout::kSettingsFile, problems);
     if (!problems.empty()) return problems_to_error(problems);
     const toml::table root = toml::parse(text);  // cannot throw: the text was parsed above
     TomlEditor editor(text, root);
     editor.set_string(setting);
     std::string edited = editor.text();
-    parse_node_settings(edited, "raftd.toml", problems);
+    parse_node_settings(edited, layout::kSettingsFile, problems);
     if (!problems.empty()) return problems_to_error(problems);
     return edited;
 }

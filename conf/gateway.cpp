@@ -2,6 +2,7 @@
 
 #include "base/format.h"
 #include "base/gateway_limits.h"
+#include "base/layout.h"
 #include "base/topic.h"
 #include "conf/listeners.h"
 #include "conf/member_address.h"
@@ -175,7 +176,7 @@ Result<void> resolve_listeners(GatewaySettings& settings, const MemberSpec* memb
 }
 
 Result<GatewaySettings> load_member_gateway(const std::string& member_dir, const MemberSpec& member) {
-    Result<GatewaySettings> settings = load_gateway_settings(member_dir + "/gateway.toml");
+    Result<GatewaySettings> settings = load_gateway_settings(layout::gateway_settings_file(member_dir));
     if (!settings && settings.error().code == Errc::not_found) settings = GatewaySettings();
     if (!settings) return settings;
     if (has_kafka_listener(member)) settings->listener(kDefaultListener).listen = member.kafka;

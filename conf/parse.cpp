@@ -9,6 +9,7 @@
 
 #include "base/access_list.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "conf/config_index.h"
 #include "conf/listeners.h"
@@ -345,7 +346,7 @@ Block describe_block(const toml::table& table, std::string_view header, const st
     Block block{&table, std::string(header), table["id"].value_or(int64_t{0}), table["name"].value_or(std::string())};
     for (const std::string& dir : {table["data"].value_or(std::string()), block.name}) {
         if (dir.empty()) continue;
-        const auto settings = load_node_settings(resolve_relative_to_file(path, dir) + "/raftd.toml");
+        const auto settings = load_node_settings(layout::settings_file(resolve_relative_to_file(path, dir)));
         if (!settings) continue;
         if (!is_valid_name(block.name)) block.name = settings->name;
         block.has_directory |= settings->name == block.name;
@@ -379,7 +380,7 @@ std::vector<Block> list_blocks(const toml::table& root, const std::string& path)
 bool is_unclaimed_directory(const std::string& dir, const std::vector<MemberSpec>& valid, const std::string& path) {
     const std::string resolved = resolve_relative_to_file(path, dir);
     std::error_code ec;
-    if (dir.empty() || !std::filesystem::exists(resolved + "/raftd.toml", ec)) return false;
+    if (dir.empty() || !std::filesystem::exists(layout::settings_file(resolved), ec)) return false;
     return std::ranges::none_of(valid, [&](const MemberSpec& member) {
         if (member.data.empty()) return false;
         return std::filesystem::equivalent(resolve_relative_to_file(path, member.data), resolved, ec);

@@ -14,6 +14,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/os_error.h"
 #include "base/printable.h"
 #include "conf/address_file.h"
@@ -174,7 +175,7 @@ void exit_without_directory(const Error& cause) {
 io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::LoggingSettings& settings) {
     io::asio::LogFileOptions options;
     options.member_dir = crash_context.member_dir;
-    std::string default_path = options.member_dir->path() + "/raftd.log";
+    std::string default_path = layout::join(options.member_dir->path(), layout::kDaemonLogFile);
     // When raftctl starts the member, standard error is already the log file and only needs rotation.
     options.redirect_stderr = arguments.log_file.empty() && io::asio::is_stderr_file(default_path);
     options.path = options.redirect_stderr ? default_path : arguments.log_file;
@@ -232,7 +233,7 @@ Result<Credentials> load_credentials(const conf::NodeSettings& settings) {
 io::asio::ReplacedKeys load_replaced_keys(const std::string& tls_dir, ClusterId own_cluster, LogSink& log) {
     io::asio::ReplacedKeys replaced;
     std::error_code ec;
-    for (const auto& entry : std::filesystem::directory_iterator(tls_dir + "/" + io::asio::kReplacedTlsDir, ec)) {
+    for (const auto& entry : std::filesystem::directory_iterator(tls_dir + "/" + layout::kReplacedTlsDir, ec)) {
         const std::optional<ClusterId> cluster = parse_uuid(entry.path().filename().string());
         if (!cluster || *cluster == own_cluster) continue;
 
@@ -349,9 +350,9 @@ io::asio::posix::Location locate_member_file(const char* name) {
     return crash_context.member_dir->locate(crash_context.member_dir->path() + "/" + name);
 }
 
-/// Updates conf::kAddressFile. If the file is not needed, removes it, so that it cannot become outdated.
+/// Updates layout::kAddressFile. If the file is not needed, removes it, so that it cannot become outdated.
 void record_addresses(const daemon::MemberInfo& self, bool is_needed) {
-    const io::asio::posix::Location file = locate_member_file(conf::kAddressFile);
+    const io::asio::posix::Location file = locate_member_file(layout::kAddressFile);
     if (is_needed)
         io::asio::write_file_best_effort(file, conf::render_addresses({self.id, self.peer, self.client}));
     else
@@ -395,9 +396,9 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
     return 0;
 }
 
-/// Returns true if a running raftctl is moving this member. Removes a conf::kMoveFile that a killed one has left.
+/// Returns true if a running raftctl is moving this member. Removes a layout::kMoveFile that a killed one has left.
 bool is_being_moved(LogSink& log) {
-    const io::asio::posix::Location file = locate_member_file(conf::kMoveFile);
+    const io::asio::posix::Location file = locate_member_file(layout::kMoveFile);
     int ignored = 0;
     const int descriptor = io::asio::posix::open_file(file, O_RDONLY | O_NONBLOCK, ignored);
     if (descriptor < 0) return false;
@@ -462,7 +463,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     io::asio::DirectoryWatch watch({crash_context.member_dir, *data_dir}, exit_without_directory);
     // `raftctl init` or a restore may have been killed before it synced the names of these directories.
     for (const std::string& directory : {settings.data_dir, member_dir.path()}) io::asio::sync_path_to(directory);
-    io::asio::PidFile pid_file(locate_member_file("raftd.pid"));
+    io::asio::PidFile pid_file(locate_member_file(layout::kDaemonPidFile));
 
     io::asio::LoopOptions options;
     options.data_dir = *data_dir;
@@ -482,7 +483,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
         return report_failure(log, "start_failed", read.error());
     const bool lacks_base = node_options.cluster_spec && !conf::has_config_index(*node_options.cluster_spec);
     if (is_being_moved(log)) {
-        auto moved = conf::load_cluster_spec(locate_member_file(conf::kMoveFile).path);
+        auto moved = conf::load_cluster_spec(locate_member_file(layout::kMoveFile).path);
         if (!moved) return report_failure(log, "start_failed", moved.error());
         node_options.cluster_spec = std::move(*moved);
     }

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "conf/exposure.h"
 #include "daemon/node_impl.h"
@@ -95,7 +96,7 @@ Result<void> Node::start() {
     TRY_VOID(listen(io::ConnClass::peer_control, addresses[0]));
     TRY_VOID(listen(io::ConnClass::client, addresses[1]));
     if (!impl_->options.simulated)
-        if (auto admin = listen(io::ConnClass::admin, "unix:" + context.dir.path + "/admin.sock"); !admin)
+        if (auto admin = listen(io::ConnClass::admin, "unix:" + layout::admin_socket(context.dir.path)); !admin)
             context.log(LogLevel::warn, "admin_socket_failed")("message", admin.error().message);
     TRY_VOID(snapshot::commit_startup(context.world.files, context.dir));
     context.dir.current.snapshot.reset();  // SnapshotFiles::current() takes over, and the manifest may be large

@@ -8,6 +8,7 @@
 #include <optional>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/os_error.h"
 #include "conf/address_file.h"
 #include "conf/argument_parser.h"
@@ -245,7 +246,7 @@ Result<Keys> load_keys(const Arguments& arguments, const KeySource& source) {
 
 std::string cluster_file(const Arguments& arguments) {
     std::error_code ignored;
-    return std::filesystem::is_directory(arguments.cluster, ignored) ? arguments.cluster + "/cluster.toml"
+    return std::filesystem::is_directory(arguments.cluster, ignored) ? layout::cluster_file(arguments.cluster)
                                                                      : arguments.cluster;
 }
 
@@ -256,7 +257,7 @@ const conf::MemberSpec* member_of(const Arguments& arguments) {
 Result<conf::GatewaySettings> read_settings_file(const Arguments& arguments) {
     if (!arguments.settings.empty()) return conf::load_gateway_settings(arguments.settings);
     if (arguments.member_dir.empty()) return conf::GatewaySettings();
-    auto settings = conf::load_gateway_settings(arguments.member_dir + "/gateway.toml");
+    auto settings = conf::load_gateway_settings(layout::gateway_settings_file(arguments.member_dir));
     if (!settings && settings.error().code == Errc::not_found) return conf::GatewaySettings();
     return settings;
 }
@@ -477,7 +478,7 @@ io::asio::LogFileOptions gateway_log_options(const Arguments& arguments, const D
     options.redirect_stderr =
         !arguments.logs_to_stderr && !directories.empty() && ::access(arguments.member_dir.c_str(), W_OK) == 0;
     if (!options.redirect_stderr) return options;
-    options.path = arguments.member_dir + "/raftgate.log";
+    options.path = layout::join(arguments.member_dir, layout::kGatewayLogFile);
     options.member_dir = directories.front();
     return options;
 }

@@ -6,6 +6,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "conf/address_file.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
@@ -31,7 +32,7 @@ Result<void> share_files(const std::string& config) {
     const fs::path cluster = cluster_file.parent_path();
     const fs::path tls = settings.tls.dir.empty() ? member / "tls" : fs::path(settings.tls.dir);
     // Protect the secrets first, because until now a parent directory may have been their only protection.
-    for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key", tls / "replaced",
+    for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key", tls / layout::kReplacedTlsDir,
                                    cluster / "tls/client.key", cluster / "tls/authority"})
         if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
             return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()), errno,
@@ -39,9 +40,10 @@ Result<void> share_files(const std::string& config) {
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
     for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);
     change_mode(member, 0, S_IRGRP);  // the gateway locks the directory
-    for (const fs::path& file : {fs::path(config), cluster_file, member / "gateway.toml", member / conf::kAddressFile,
-                                 tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem", tls / "clients-ca.pem",
-                                 tls / "tls.crt", tls / "tls.key", tls / "ca.crt"})
+    for (const fs::path& file :
+         {fs::path(config), cluster_file, member / layout::kGatewaySettingsFile, member / layout::kAddressFile,
+          tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem", tls / "clients-ca.pem", tls / "tls.crt",
+          tls / "tls.key", tls / "ca.crt"})
         change_mode(file, S_IWGRP, S_IRGRP);
     return {};
 }

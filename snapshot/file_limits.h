@@ -4,6 +4,7 @@
 
 #include <string_view>
 
+#include "base/layout.h"
 #include "snapshot/archive_reader.h"
 #include "snapshot/file_names.h"
 #include "snapshot/snapshot_dir.h"
@@ -19,7 +20,7 @@ inline constexpr size_t kBackupNameBytesMax = 100;
 /// Returns the maximum size of the file `name` in a backup, or 0 if a backup must not contain such a file.
 inline uint64_t backup_file_bytes_max(std::string_view name) {
     if (name.size() > kBackupNameBytesMax) return 0;
-    if (name == "CURRENT") return kCurrentFileBytesMax;
+    if (name == layout::kCurrentFile) return kCurrentFileBytesMax;
     if (is_manifest_name(name)) return kManifestBytesMax;
     if (is_state_file_name(name)) return kStateFileBytesMax;
     return is_archive_name(name) ? kArchiveFileBytesMax : 0;

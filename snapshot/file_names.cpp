@@ -1,5 +1,6 @@
 #include "snapshot/file_names.h"
 
+#include "base/layout.h"
 #include "snapshot/incoming.h"
 
 namespace raftd::snapshot {
@@ -27,8 +28,8 @@ bool is_snapshot_file_name(std::string_view name) {
         name.remove_suffix(4);
     else if (name.ends_with(".part"))
         name = strip_partial_suffix(name);
-    return is_archive_name(name) || is_state_file_name(name) || is_manifest_name(name) || name == "CURRENT" ||
-           name == kIncomingName;
+    return is_archive_name(name) || is_state_file_name(name) || is_manifest_name(name) ||
+           name == layout::kCurrentFile || name == kIncomingName;
 }
 
 bool is_system_entry_name(std::string_view name) {

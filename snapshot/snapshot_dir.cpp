@@ -4,14 +4,13 @@
 
 #include "base/checksum.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "snapshot/file_io.h"
 #include "snapshot/file_names.h"
 
 namespace raftd::snapshot {
 namespace {
-
-constexpr std::string_view kCurrentName = "CURRENT";
 
 Result<std::string> read_snapshot_file(io::Files& files, const std::string& dir, std::string_view name) {
     return read_required_file(files, dir + "/" + std::string(name), kManifestBytesMax);
@@ -33,11 +32,12 @@ bool is_snapshot_manifest(std::string_view text) { return text.starts_with("{\"a
 Result<CurrentManifest> resolve_current(io::Files& files, const std::string& snapshot_dir, const std::string& line) {
     const size_t space = line.find(' ');
     if (space == std::string::npos || line.size() != space + 18 || line.find('/') != std::string::npos)
-        return error_in_file(Errc::damaged, {snapshot_dir + "/CURRENT", 0, "expected a line of the form `name hash`"});
+        return error_in_file(Errc::damaged,
+                             {layout::current_file(snapshot_dir), 0, "expected a line of the form `name hash`"});
     CurrentManifest current;
     current.name = line.substr(0, space);
     auto manifest_text = read_snapshot_file(files, snapshot_dir, current.name);
-    if (!manifest_text) return with_file_location(manifest_text.error(), snapshot_dir + "/CURRENT", 0);
+    if (!manifest_text) return with_file_location(manifest_text.error(), layout::current_file(snapshot_dir), 0);
     std::string text = std::move(*manifest_text);
     const std::string path = snapshot_dir + "/" + current.name;
     if (to_hex(checksum(as_bytes(text))) + "\n" != line.substr(space + 1))
@@ -95,12 +95,12 @@ bool SnapshotManifest::needs_file(std::string_view file) const {
 }
 
 Result<CurrentManifest> read_current(io::Files& files, const std::string& snapshot_dir) {
-    TRY(line, read_snapshot_file(files, snapshot_dir, kCurrentName));
+    TRY(line, read_snapshot_file(files, snapshot_dir, layout::kCurrentFile));
     return resolve_current(files, snapshot_dir, line);
 }
 
 Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::string& snapshot_dir) {
-    TRY(line, read_snapshot_file(files, snapshot_dir, kCurrentName));
+    TRY(line, read_snapshot_file(files, snapshot_dir, layout::kCurrentFile));
     auto current = resolve_current(files, snapshot_dir, line);
     if (current || current.error().code != Errc::damaged) return current;
     const std::optional<std::string> corrected = correct_current_line(files, snapshot_dir, line);
@@ -112,7 +112,7 @@ Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::st
 
 Result<void> repair_current(io::Files& files, const std::string& snapshot_dir, const CurrentManifest& current) {
     if (current.corrected_line.empty()) return {};
-    return write_atomically(files, snapshot_dir, kCurrentName, as_bytes(current.corrected_line));
+    return write_atomically(files, snapshot_dir, layout::kCurrentFile, as_bytes(current.corrected_line));
 }
 
 Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest) {
@@ -124,7 +124,8 @@ Result<void> publish(io::Files& files, const std::string& snapshot_dir, const Sn
         return error(Errc::failed, fmt::format("{}/{}: there are too many archives", snapshot_dir, manifest.name()));
     // Writing the manifest syncs the directory, which also makes the archive and state file names durable.
     TRY_VOID(write_atomically(files, snapshot_dir, manifest.name(), as_bytes(text)));
-    return write_atomically(files, snapshot_dir, kCurrentName, as_bytes(make_current_line(manifest.name(), text)));
+    return write_atomically(files, snapshot_dir, layout::kCurrentFile,
+                            as_bytes(make_current_line(manifest.name(), text)));
 }
 
 void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, SnapshotManifest& manifest) {
@@ -139,7 +140,7 @@ void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, Sna
 Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::string& snapshot_dir,
                                                 const CurrentManifest& current, const std::set<std::string>& keep) {
     std::set<std::string> needed = keep;
-    needed.insert({std::string(kCurrentName), current.name, current.genesis_name});
+    needed.insert({std::string(layout::kCurrentFile), current.name, current.genesis_name});
     if (current.snapshot) {
         needed.insert(current.snapshot->state.name);
         for (size_t i = 0; i < current.snapshot->file_count(); ++i) needed.insert(current.snapshot->file(i).name());

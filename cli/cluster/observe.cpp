@@ -5,6 +5,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/local/plans.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
@@ -271,7 +272,7 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
         const bool is_member = view.leader == nullptr || view.find(member.spec.name) != nullptr;
         if (!is_member || is_member_running(member)) continue;
         std::error_code ec;
-        if (!std::filesystem::exists(member.data_dir + "/identity.toml", ec)) return {"raftctl why"};
+        if (!std::filesystem::exists(layout::identity_file(member.data_dir), ec)) return {"raftctl why"};
         names += " " + member.spec.name;
         ++down;
     }

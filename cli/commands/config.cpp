@@ -3,6 +3,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/gateways.h"
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
@@ -22,22 +23,24 @@ struct ConfigOptions {
 };
 
 bool is_cluster_file(const std::string& path, const std::string& text) {
-    return std::filesystem::path(path).filename() == "cluster.toml" || text.find("[[member]]") != std::string::npos;
+    return std::filesystem::path(path).filename() == layout::kClusterFile ||
+           text.find("[[member]]") != std::string::npos;
 }
 
 /// Also recognizes a file for `raftgate --settings`, which can have any name but has no tables other than
 /// Kafka listeners.
 bool is_gateway_file(const std::string& path, const std::string& text) {
     const std::filesystem::path name = std::filesystem::path(path).filename();
-    if (name == "gateway.toml") return true;
+    if (name == layout::kGatewaySettingsFile) return true;
     const auto has_line = [&](const char* start) { return ("\n" + text).find(std::string("\n") + start) != text.npos; };
     const auto keys = {"hosts",   "origins",      "certificate", "memory_bytes_max", "connections_max",
                        "caller_", "body_timeout", "broker_id",   "kafka_",           "signing_secret_file"};
-    return name != "raftd.toml" && (has_line("[kafka") || (!has_line("[") && std::ranges::any_of(keys, has_line)));
+    return name != layout::kSettingsFile &&
+           (has_line("[kafka") || (!has_line("[") && std::ranges::any_of(keys, has_line)));
 }
 
 void add_gateway_file(const std::string& directory, std::vector<std::string>& files) {
-    const std::string file = directory + "/gateway.toml";
+    const std::string file = layout::gateway_settings_file(directory);
     if (std::error_code ignored; std::filesystem::exists(file, ignored)) files.push_back(file);
 }
 
@@ -48,8 +51,9 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
     if (!options.files.empty()) {
         std::vector<std::string> files = options.files;
         for (std::string& file : files)  // a cluster or member directory selects its config file
-            for (const char* name : {"/cluster.toml", "/raftd.toml"})
-                if (std::error_code ec; std::filesystem::exists(file + name, ec)) file += name;
+            for (const char* name : {layout::kClusterFile, layout::kSettingsFile})
+                if (std::error_code ec; std::filesystem::exists(layout::join(file, name), ec))
+                    file = layout::join(file, name);
         if (with_cluster)
             for (const std::string& directory : options.files) add_gateway_file(directory, files);
         return files;
@@ -74,8 +78,8 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
 
 /// Checks `path` against the other files of its member, if it is the gateway.toml of a member whose files are valid.
 Result<void> check_member_gateway(const std::string& path) {
-    if (std::filesystem::path(path).filename() != "gateway.toml") return {};
-    const std::string config = conf::resolve_relative_to_file(path, "raftd.toml");
+    if (std::filesystem::path(path).filename() != layout::kGatewaySettingsFile) return {};
+    const std::string config = conf::resolve_relative_to_file(path, layout::kSettingsFile);
     const auto settings = conf::load_node_settings(config);
     if (!settings) return {};
     const auto spec = conf::load_cluster_spec(conf::resolve_relative_to_file(config, settings->cluster));

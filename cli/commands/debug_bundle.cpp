@@ -7,6 +7,7 @@
 #include <cerrno>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/files.h"
@@ -129,7 +130,7 @@ void collect_bundle(const Context& context, const LocatedCluster& cluster, Bundl
     add_dumps(context, view, bundle);
     add_command_outputs(context, cluster.spec.has_value(), bundle);
     if (!cluster.spec) return;
-    if (auto text = conf::read_text_file(cluster.file)) bundle.add("cluster.toml", *text);
+    if (auto text = conf::read_text_file(cluster.file)) bundle.add(layout::kClusterFile, *text);
     const auto members = local_members(cluster, {});
     if (!members) return;
     for (const LocalMember& member : *members) bundle.add_member_files(member);

@@ -6,6 +6,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
@@ -133,14 +134,13 @@ Result<void> remove_data_subdirs(const fs::path& data_dir) {
     for (const char* name : {"wal", "snapshot"}) TRY_VOID(remove_log_files(data_dir / name));
     if (std::error_code ec; fs::is_directory(fs::symlink_status(data_dir / "state", ec)))
         TRY_VOID(snapshot::LevelDbFactory((data_dir / "state").string()).remove());
-    for (const char* name : {"wal", "snapshot", "state"}) TRY_VOID(remove_file(data_dir / name));
+    for (const char* name : layout::kDataSubdirs) TRY_VOID(remove_file(data_dir / name));
     return {};
 }
 
 Result<void> remove_data(const std::string& data_dir) {
     TRY_VOID(remove_data_subdirs(data_dir));
-    for (const char* name : {"boots", "boots.tmp", "erased", "erased.tmp", "admin.sock", "identity.toml", "replaced"})
-        TRY_VOID(remove_file(fs::path(data_dir) / name));
+    for (const char* name : layout::kDataFiles) TRY_VOID(remove_file(fs::path(data_dir) / name));
     return {};
 }
 
@@ -157,9 +157,7 @@ Result<void> remove_member(const LocatedCluster& cluster, const LocalMember& mem
         return is_own_link ? remove_file(member.dir) : Result<void>();
     }
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) TRY_VOID(remove_file(link));
-    for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log", "raftgate.log.1",
-                             "raftgate.pid", "gateway.toml", kSupersededFile, conf::kMoveFile, conf::kAddressFile})
-        TRY_VOID(remove_file(fs::path(member.dir) / name));
+    for (const char* name : layout::kMemberFiles) TRY_VOID(remove_file(fs::path(member.dir) / name));
     return remove_file(member.dir);
 }
 

@@ -11,6 +11,7 @@
 #include <fstream>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
@@ -241,7 +242,7 @@ void examine_clock(DoctorFindings& findings) {
 void examine_member(const LocatedCluster& cluster, const LocalMember& member, DoctorFindings& findings) {
     auto settings = conf::load_node_settings(member.config_file());
     if (!settings) return findings.push_back({Verdict::bad, member.spec.name, settings.error().message});
-    bool has_identity = ::access((member.data_dir + "/identity.toml").c_str(), R_OK) == 0;
+    bool has_identity = ::access(layout::identity_file(member.data_dir).c_str(), R_OK) == 0;
     if (!has_identity)
         findings.push_back(
             {Verdict::bad, member.spec.name, "the data directory is missing or incomplete: " + member.data_dir});

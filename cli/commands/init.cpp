@@ -6,6 +6,7 @@
 
 #include "base/features.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/files/directory_builder.h"
 #include "cli/framework/flags.h"
@@ -103,14 +104,14 @@ Result<void> check_member_limits(const InitOptions& options, const conf::Cluster
 
 Result<void> check_dir_unused(const fs::path& dir, const conf::ClusterSpec& spec) {
     std::error_code ec;
-    if (fs::exists(dir / "raftd.toml", ec))
+    if (fs::exists(dir / layout::kSettingsFile, ec))
         return error(Errc::conflict, dir.string() + " is a member's directory (it contains raftd.toml)",
                      "choose another directory, or add a member to the existing cluster with raftctl member "
                      "add NAME --local");
-    if (fs::exists(dir / "cluster.toml", ec))
+    if (fs::exists(dir / layout::kClusterFile, ec))
         return error(
             Errc::conflict,
-            fmt::format("{} already contains a cluster ({})", dir.string(), (dir / "cluster.toml").string()),
+            fmt::format("{} already contains a cluster ({})", dir.string(), (dir / layout::kClusterFile).string()),
             fmt::format("choose another directory, or inspect the existing cluster with raftctl --cluster {} status",
                         shell_quote(dir.string())));
     if (fs::exists(dir, ec) && !fs::is_directory(dir, ec))
@@ -162,7 +163,7 @@ Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
     TRY_VOID(check_member_limits(options, spec));
     std::vector<conf::Problem> problems;
     std::string cluster_toml = conf::render_cluster_toml(spec);
-    conf::parse_cluster_spec(cluster_toml, "cluster.toml", problems);
+    conf::parse_cluster_spec(cluster_toml, layout::kClusterFile, problems);
     if (!problems.empty()) return error(Errc::bad_input, problems.front().message, problems.front().hint);
 
     std::optional<ClusterDirLock> lock;  // outlives `builder`, so that rollback runs under the lock
@@ -185,7 +186,7 @@ Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
         TRY_VOID(write_tls_settings(builder, setup));
     }
     // cluster.toml is written last, because its presence marks the cluster as complete.
-    TRY_VOID(builder.write_file(dir, "cluster.toml", cluster_toml));
+    TRY_VOID(builder.write_file(dir, layout::kClusterFile, cluster_toml));
     builder.commit();
     return spec;
 }
@@ -265,7 +266,7 @@ void add_next_steps(Report& report, const conf::ClusterSpec& spec, const InitOpt
     const fs::path dir = options.dir;
     for (const conf::MemberSpec& member : remote_members)
         report.note(fmt::format("{}: move {} and a copy of {} into one directory on {}", member.name,
-                                (dir / member.data).string(), (dir / "cluster.toml").string(),
+                                (dir / member.data).string(), (dir / layout::kClusterFile).string(),
                                 conf::parse_host_port(member.peer)->host));
     if (options.tls)
         report.note(

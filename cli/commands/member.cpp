@@ -148,8 +148,8 @@ Result<Report> member_set(const Context& context, const MemberSetOptions& option
                 return error(Errc::bad_input,
                              "gateway addresses are stored in cluster.toml, but no cluster.toml was found that lists " +
                                  options.name,
-                             "run the command in the cluster's directory after running raftctl member apply --rebase "
-                             "cluster.toml");
+                             "run the command in the cluster's directory after running raftctl member apply "
+                             "--rebase cluster.toml");
             is_remote_gateway = listed->data.empty();
             member.http = options.http;
             member.kafka = options.kafka;

@@ -4,6 +4,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/query.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
@@ -31,7 +32,7 @@ Error probe_failure(std::string message, std::string hint = {}) {
 
 bool has_admin_socket(const LocalMember& member) {
     std::error_code ec;
-    return std::filesystem::exists(member.data_dir + "/admin.sock", ec);
+    return std::filesystem::exists(layout::admin_socket(member.data_dir), ec);
 }
 
 Result<std::string> check_live(const LocatedCluster& cluster, const LocalMember& member) {

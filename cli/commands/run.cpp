@@ -12,6 +12,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/cluster/gateways.h"
 #include "cli/framework/deadline.h"
@@ -388,7 +389,7 @@ std::optional<Error> yield_to_second_recovery(const Context& context, Volume& vo
             fmt::format("keep a copy of this volume, which may have acknowledged records, and then use a blank one; to "
                         "keep this history instead, do that with all other volumes and delete {}/{}; finally unset "
                         "RAFTD_RECOVER and restart",
-                        volume.member().data_dir, snapshot::kReplacedFile));
+                        volume.member().data_dir, layout::kReplacedFile));
         if (const Result<void> marked = volume.mark_replaced(other->cluster_id); !marked)
             reason.message += "; do not restart this volume: " + marked.error().message;
         return reason;
@@ -455,7 +456,7 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
         if (status.members().size() == 1) second_recovery = yield_to_second_recovery(context, volume);
         return !is_removed && !second_recovery;
     };
-    TRY(exit, supervise_member(supervisor, volume.dir() + "/cluster.toml", member, std::move(args), check_status));
+    TRY(exit, supervise_member(supervisor, layout::cluster_file(volume.dir()), member, std::move(args), check_status));
     if (second_recovery) return wait_until_stopped(supervisor, volume, "volume_rejected", *second_recovery);
     if (is_removed)
         return wait_until_stopped(supervisor, volume, "volume_removed",
@@ -509,7 +510,7 @@ Result<ExitCode> run_member(const Context& context, const RunOptions& options) {
     const bool has_own_files = fs::exists(file, ec) && !is_generated(file);
     if (has_own_files && !environment.contains("RAFTD_INITIAL_MEMBERS"))
         return run_from_files(selected, std::move(environment));
-    if (fs::path(file).filename() != "cluster.toml")
+    if (fs::path(file).filename() != layout::kClusterFile)
         return error(Errc::bad_input, file + " is not a cluster directory", "pass a directory to --cluster");
     return run_from_environment(selected, std::move(environment), fs::path(file).parent_path());
 }

@@ -9,6 +9,7 @@
 #include "backup/backup_reader.h"
 #include "backup/bucket_reader.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/backup/backup_dir_lock.h"
 #include "cli/backup/open_bucket.h"
@@ -91,7 +92,7 @@ std::vector<Inspection> inspect_backup(Result<backup::BackupReader> backup, cons
 std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& data_dir) {
     const std::string snapshot_dir = data_dir + "/snapshot";
     auto current = snapshot::read_current(files, snapshot_dir);
-    if (!current) return {{snapshot_dir + "/CURRENT", current.error()}};
+    if (!current) return {{layout::current_file(snapshot_dir), current.error()}};
     std::vector<Inspection> inspections;
     if (!current->snapshot) return inspections;
     for (size_t i = 0; i < current->snapshot->file_count(); ++i) {

@@ -13,6 +13,7 @@
 #include "backup/restored_cluster.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/backup/backup_dir_lock.h"
 #include "cli/backup/open_bucket.h"
@@ -63,7 +64,7 @@ constexpr uint64_t kRestoreErrorMsMax = 10'000;
 
 Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
     if (source.member_dir.empty()) return error(Errc::not_found, "the source is no member");
-    return conf::load_node_settings(source.member_dir + "/raftd.toml");
+    return conf::load_node_settings(layout::settings_file(source.member_dir));
 }
 
 /// Returns the block of the member in `source` in its cluster.toml, or an empty block without that member or file.
@@ -150,7 +151,7 @@ void add_settings_warnings(const RestoredCluster& cluster, RestoreSource& source
         source.warnings.push_back(
             "the new members get the default settings, which may turn off TLS, because raftd.toml is unusable: " +
             settings.error().message);
-    const std::string gateway_file = source.member_dir + "/gateway.toml";
+    const std::string gateway_file = layout::gateway_settings_file(source.member_dir);
     if (std::error_code ec; fs::exists(gateway_file, ec) && !is_generated(gateway_file))
         source.warnings.push_back(gateway_file + " is not copied; provide it again before you start the new cluster");
     const bool has_kafka = std::ranges::any_of(cluster.spec.members, conf::has_kafka_listener);

@@ -6,6 +6,7 @@
 #include <filesystem>
 #include <set>
 
+#include "base/layout.h"
 #include "base/os_error.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
@@ -65,7 +66,7 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
         state.is_running = is_member_running(member);
         state.is_container = is_generated(cluster.file);
         state.data_dir = member.data_dir;
-        state.has_data = is_possibly_present(member.data_dir + "/identity.toml");
+        state.has_data = is_possibly_present(layout::identity_file(member.data_dir));
         if (!state.is_running) state.exit_reason = find_exit_reason(read_log_tail(daemon_of(member), kWhyLogLines));
         // A member cannot log why it exited if its log file is on the disk that failed.
         const int write_errno = state.is_running ? 0 : probe_write_errno(member.data_dir);

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/files/staging_dir.h"
 #include "conf/load.h"
@@ -33,7 +34,7 @@ Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf
     for (const conf::MemberSpec& member : spec.members) {
         if (member.data.empty()) continue;
         const fs::path data = member_data_dir(fs::absolute(cluster_file).parent_path() / member.data);
-        auto identity = conf::read_text_file((data / "identity.toml").string());
+        auto identity = conf::read_text_file((data / layout::kIdentityFile).string());
         if (!identity || identity->find(to_hex(spec.id)) == std::string::npos) continue;
         return error(
             Errc::conflict,
@@ -100,15 +101,15 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
                                const snapshot::Genesis& manifest, Incarnation incarnation,
                                conf::NodeSettings defaults) {
     TRY_VOID(conf::check_dir_not_reserved(member));
-    const fs::path member_dir = dir / member.data, file = member_dir / "raftd.toml";
+    const fs::path member_dir = dir / member.data, file = member_dir / layout::kSettingsFile;
     std::error_code ec;
     if (fs::is_symlink(member_dir, ec)) TRY_VOID(check_can_place(dir, member_dir));
     TRY_VOID(builder.create_dir(fs::is_symlink(member_dir, ec) ? follow_links(member_dir) : member_dir));
     if (!fs::exists(file, ec)) {  // keep existing settings
-        defaults.cluster = cluster_file_setting(dir / "cluster.toml", member_dir);
+        defaults.cluster = cluster_file_setting(dir / layout::kClusterFile, member_dir);
         defaults.name = member.name;
         defaults.data_dir = "data";
-        TRY_VOID(builder.write_file(member_dir, "raftd.toml", conf::render_node_toml(defaults)));
+        TRY_VOID(builder.write_file(member_dir, layout::kSettingsFile, conf::render_node_toml(defaults)));
     }
     TRY(settings, conf::load_node_settings(file.string()));
     TRY_VOID(check_can_place(member_dir, settings.data_dir));
@@ -125,7 +126,8 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
     if (!exists) TRY_VOID(remove_tree(data));
     if (!exists) builder.track_tree(data);
     if (exists && is_vacant_dir(data))
-        for (const char* name : {"snapshot", "wal", "boots", "identity.toml"}) builder.track_tree(data / name);
+        for (const char* name : {"snapshot", "wal", layout::kBootsFile, layout::kIdentityFile})
+            builder.track_tree(data / name);
     snapshot::Identity identity{manifest.cluster_id, manifest.cluster_name, member.id, member.name, incarnation};
     TRY_VOID(snapshot::create_data_dir(builder.files(), data.string(), manifest, identity));
     wal::Options options;

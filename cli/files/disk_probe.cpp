@@ -12,6 +12,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/files/files.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
@@ -80,7 +81,7 @@ SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_
         times.failure = std::strerror(errno);
         return times;
     }
-    const std::string path = dir + "/doctor.tmp";
+    const std::string path = layout::join(dir, layout::kDiskProbeFile);
     const pid_t child = ::fork();
     if (child == 0) {
         ::close(pipe_fds[0]);

@@ -9,6 +9,7 @@
 #include <cstring>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/os_error.h"
 #include "cli/files/directories.h"
 #include "cli/framework/command.h"
@@ -316,7 +317,7 @@ Result<void> remove_tree(const fs::path& path) {
 }
 
 std::string member_data_dir(const fs::path& member_dir) {
-    const auto settings = conf::load_node_settings((member_dir / "raftd.toml").string());
+    const auto settings = conf::load_node_settings((member_dir / layout::kSettingsFile).string());
     return settings ? settings->data_dir : (member_dir / "data").string();
 }
 
@@ -324,7 +325,8 @@ std::string resolve_data_dir(const std::string& path) {
     std::string dir = path;
     while (dir.size() > 1 && dir.ends_with('/')) dir.pop_back();
     std::error_code ec;
-    const bool is_member_dir = !fs::exists(dir + "/identity.toml", ec) && fs::exists(dir + "/raftd.toml", ec);
+    const bool is_member_dir =
+        !fs::exists(layout::identity_file(dir), ec) && fs::exists(layout::settings_file(dir), ec);
     if (!is_member_dir) return dir;
     const std::string data_dir = member_data_dir(dir);
     if (fs::equivalent(data_dir, dir + "/data", ec)) return dir + "/data";  // keeps a relative path short
@@ -341,7 +343,8 @@ Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir) {
 static bool is_member_file(const fs::path& path, int depth) {
     const std::string name = path.filename().string();
     if (depth == 0)
-        return name == "identity.toml" || name == "boots" || name == "wal" || name == "snapshot" || name == "state";
+        return name == layout::kIdentityFile || name == layout::kBootsFile || name == "wal" || name == "snapshot" ||
+               name == "state";
     if (path.parent_path().filename() == "state") return !snapshot::is_system_entry_name(name);
     return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name);
 }
@@ -350,8 +353,8 @@ Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const
     const ScopedImpersonation as_owner{fs::path(data_dir)};
     // An inaccessible path may still be a data directory. acquire_dir_lock() reports the actual error.
     std::error_code ec;
-    auto has = [&](const char* name) { return fs::exists(data_dir + name, ec) || ec; };
-    if (!has("/identity.toml") && !has("/wal") && !has("/snapshot"))
+    auto has = [&](const char* name) { return fs::exists(layout::join(data_dir, name), ec) || ec; };
+    if (!has(layout::kIdentityFile) && !has("wal") && !has("snapshot"))
         return error(Errc::not_found, data_dir + " is not a data directory: it has no identity.toml, wal or snapshot",
                      "specify a member's data directory, such as n1/data");
     auto lock = acquire_dir_lock(data_dir);

@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/framework/command.h"
 #include "cli/fsck/run.h"
@@ -15,10 +16,6 @@ namespace raftd::cli {
 namespace {
 
 constexpr uint64_t kSmallFileBytesMax = 16u << 20;
-
-/// The only entries that belong in a data directory.
-constexpr std::string_view kDataDirEntries[] = {"identity.toml", "boots",      "snapshot", "wal",
-                                                "state",         "admin.sock", "erased",   snapshot::kReplacedFile};
 
 /// Reads and parses a required file. On failure, adds a finding and returns std::nullopt.
 template <class T>
@@ -40,14 +37,13 @@ std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::str
 Result<snapshot::BootsFile> parse_boots_text(std::string_view text) { return snapshot::parse_boots(as_bytes(text)); }
 
 void fsck_unknown_files(FsckRun& run) {
-    constexpr std::string_view kTemporaryFiles[] = {"boots.tmp", "erased.tmp", "identity.toml.tmp", "doctor.tmp"};
     int err = 0;
     const size_t first = run.report.findings.size();
     for (const std::string& name : run.context.files.list(run.report.dir, err)) {
-        if (std::ranges::find(kDataDirEntries, name) != std::end(kDataDirEntries)) continue;
-        if (std::ranges::find(kTemporaryFiles, name) != std::end(kTemporaryFiles))
+        const auto is_in = [&](const auto& names) { return std::ranges::find(names, name) != std::end(names); };
+        if (is_in(layout::kDataTempFiles))
             run.add_removable("files", name, "temporary file left by an interrupted write");
-        else
+        else if (!is_in(layout::kDataFiles) && !is_in(layout::kDataSubdirs))
             run.add_finding(Severity::leftover, "files", name, "does not belong in a data directory; ignored");
     }
     run.remove_leftovers(first, run.report.dir);
@@ -114,18 +110,19 @@ void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
 
 void fsck_identity(FsckRun& run) {
     FsckReport& report = run.report;
-    run.identity = parse_small_file<snapshot::Identity>(run, "identity", "identity.toml", snapshot::parse_identity);
+    run.identity =
+        parse_small_file<snapshot::Identity>(run, "identity", layout::kIdentityFile, snapshot::parse_identity);
     if (run.identity) {
         report.name = run.identity->name;
         report.cluster = run.identity->cluster_name;
         report.facts.emplace_back("identity", fmt::format("{} of {}, id {}, cluster {}", report.name, report.cluster,
                                                           run.identity->id, to_hex(run.identity->cluster_id)));
     }
-    if (auto boots = parse_small_file<snapshot::BootsFile>(run, "boots", "boots", parse_boots_text)) {
+    if (auto boots = parse_small_file<snapshot::BootsFile>(run, "boots", layout::kBootsFile, parse_boots_text)) {
         report.facts.emplace_back("boots", format_count(boots->boots.own.number, "start"));
         run.durable_end = boots->boots.durable_end;
         if (boots->version != 0 && boots->is_copy_corrupt)
-            run.add_finding(Severity::repairable, "boots", "boots", "one of its two copies is corrupt");
+            run.add_finding(Severity::repairable, "boots", layout::kBootsFile, "one of its two copies is corrupt");
     }
 }
 
@@ -140,7 +137,7 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     else
         run.add_finding(Severity::corrupt, "snapshot", current.error());
     if (current && !run.current->corrected_line.empty())
-        run.add_finding(Severity::repairable, "snapshot", "snapshot/CURRENT",
+        run.add_finding(Severity::repairable, "snapshot", layout::kSnapshotCurrentFile,
                         "one byte is corrupt but can be recovered from the manifest");
     const bool is_corrupt = std::ranges::count(report.findings, Severity::corrupt, &FsckFinding::severity) != 0;
     if (!is_corrupt) {
@@ -151,7 +148,7 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
             if (!inspected || !run.can_repair()) break;
             if (finding.part == "boots" && snapshot::write_boots(context.files, dir, inspected->boots))
                 finding.repair_action = "rewritten from the intact copy";
-            if (finding.file == "snapshot/CURRENT" &&
+            if (finding.file == layout::kSnapshotCurrentFile &&
                 snapshot::repair_current(context.files, dir + "/snapshot", *run.current))
                 finding.repair_action = "rewritten from the manifest";
         }

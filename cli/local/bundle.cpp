@@ -5,6 +5,7 @@
 #include <fstream>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/files/owner.h"
 #include "cli/local/systemd.h"
 
@@ -90,12 +91,13 @@ void Bundle::add_member_files(const LocalMember& member) {
     const std::string& name = member.spec.name;
     {
         const ScopedImpersonation as_owner{fs::path(member.dir)};
-        add(name + ".raftd.toml", read_file_tail(member.config_file(), kSettingsBytesMax));
-        if (std::string text = read_file_tail(member.dir + "/gateway.toml", kSettingsBytesMax); !text.empty())
-            add(name + ".gateway.toml", std::move(text));
+        add(name + "." + layout::kSettingsFile, read_file_tail(member.config_file(), kSettingsBytesMax));
+        if (std::string text = read_file_tail(layout::gateway_settings_file(member.dir), kSettingsBytesMax);
+            !text.empty())
+            add(name + "." + layout::kGatewaySettingsFile, std::move(text));
     }
-    add_log(daemon_of(member), name + ".raftd.log");
-    add_log(gateway_of(member), name + ".raftgate.log");
+    add_log(daemon_of(member), name + "." + layout::kDaemonLogFile);
+    add_log(gateway_of(member), name + "." + layout::kGatewayLogFile);
     const ScopedImpersonation as_owner{fs::path(member.dir)};
     add(name + ".files.txt", list_file_sizes(member.data_dir));
 }

@@ -7,6 +7,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/files/files.h"
 #include "cli/files/owner.h"
 #include "cli/local/credentials.h"
@@ -21,7 +22,6 @@ namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-constexpr const char* kClusterFileName = "cluster.toml";
 constexpr Duration kWaitingQueryTimeout = seconds(2);
 
 Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& endpoints, const std::string& origin) {
@@ -42,14 +42,14 @@ Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& en
 std::string missing_cluster_file_hint(const fs::path& missing) {
     std::error_code ec;
     fs::path parent = fs::absolute(missing, ec).lexically_normal().parent_path().parent_path();
-    if (ec || !fs::exists(parent / kClusterFileName, ec)) return "to create a cluster, run raftctl init DIR";
+    if (ec || !fs::exists(parent / layout::kClusterFile, ec)) return "to create a cluster, run raftctl init DIR";
     return "--cluster " + shell_quote(parent.string());
 }
 
 Result<LocatedCluster> cluster_from_file(const Context& context, const fs::path& path, const std::string& origin,
                                          SpecLoader load) {
     std::error_code ec;
-    fs::path file = fs::is_directory(path, ec) ? path / kClusterFileName : path;
+    fs::path file = fs::is_directory(path, ec) ? path / layout::kClusterFile : path;
     auto spec = load(context, file.string());
     if (!spec && spec.error().code == Errc::not_found)
         return error(Errc::not_found, fmt::format("{}: {} does not exist", origin, file.string()),
@@ -100,7 +100,7 @@ Result<void> check_found_file(const fs::path& file) {
 Result<ClusterPath> search_parent_dirs() {
     std::error_code ec;
     for (fs::path dir = fs::current_path(ec);; dir = dir.parent_path()) {
-        fs::path file = dir / kClusterFileName;
+        fs::path file = dir / layout::kClusterFile;
         if (fs::exists(file, ec)) {
             TRY_VOID(check_found_file(file));
             return ClusterPath{file, file.string()};
@@ -110,7 +110,7 @@ Result<ClusterPath> search_parent_dirs() {
                             "run the command as the owner of that directory or as root");
         if (dir == dir.parent_path()) break;
     }
-    const bool has_run_dir = fs::exists(fs::path("cluster") / kClusterFileName, ec);  // the default of raftctl run
+    const bool has_run_dir = fs::exists(fs::path("cluster") / layout::kClusterFile, ec);  // the default of raftctl run
     return error(Errc::not_found, "no cluster found: there is no cluster.toml in this directory or its parents",
                  has_run_dir
                      ? "cd cluster"
@@ -122,7 +122,8 @@ Result<ClusterPath> search_parent_dirs() {
 bool has_cluster_files_beside(const fs::path& file) {
     std::error_code ec, ignored;
     for (const auto& entry : fs::directory_iterator(fs::absolute(file, ec).parent_path(), ec))
-        if (fs::exists(entry.path() / "raftd.toml", ignored) || fs::exists(entry.path() / "client.pem", ignored))
+        if (fs::exists(entry.path() / layout::kSettingsFile, ignored) ||
+            fs::exists(entry.path() / "client.pem", ignored))
             return true;
     return false;
 }
@@ -134,7 +135,7 @@ Result<ClusterPath> follow_cluster_path(const std::string& path, const std::stri
     if (!fs::is_symlink(path, ec) || !fs::is_regular_file(path, ec)) return ClusterPath{path, origin};
     const fs::path target = fs::canonical(path, ec);
     const bool is_shortcut = has_cluster_files_beside(target) &&
-                             (fs::path(path).filename() != kClusterFileName || !has_cluster_files_beside(path));
+                             (fs::path(path).filename() != layout::kClusterFile || !has_cluster_files_beside(path));
     if (!is_shortcut) return ClusterPath{path, origin};
     TRY(file, follow_argument(path));
     return ClusterPath{file, origin};
@@ -152,7 +153,7 @@ Result<LocatedCluster> search_cluster(const Context& context, bool local_only, S
     const char* value = context.cluster.empty() && !local_only ? nonempty_env("RAFTCTL_ENDPOINTS") : nullptr;
     if (value != nullptr) return cluster_from_endpoints(split_at_commas(value), "$RAFTCTL_ENDPOINTS");
     TRY(location, find_cluster_path(context));
-    const fs::path dir = location.path.filename() == kClusterFileName ? location.path.parent_path() : location.path;
+    const fs::path dir = location.path.filename() == layout::kClusterFile ? location.path.parent_path() : location.path;
     if (auto reason = query_waiting_reason(dir.empty() ? "." : dir.string(), kWaitingQueryTimeout)) return *reason;
     return cluster_from_file(context, location.path, location.origin, load);
 }
@@ -192,7 +193,7 @@ std::string follow_successors(const LocatedCluster& cluster, std::string data) {
         const std::vector<std::string> lines = [&] {
             // The marker could be a link to a file that only root may read, and its text appears in messages.
             const ScopedImpersonation as_owner(dir);
-            return read_last_lines(dir + "/" + kSupersededFile, 1);
+            return read_last_lines(layout::join(dir, layout::kSupersededFile), 1);
         }();
         if (lines.empty() || lines.front().empty()) break;
 
@@ -294,7 +295,7 @@ Result<LocatedCluster> find_enclosing_cluster() {
 Result<std::string> find_cluster_file(const Context& context) {
     TRY(location, find_cluster_path(context));
     std::error_code ec;
-    return (fs::is_directory(location.path, ec) ? location.path / kClusterFileName : location.path).string();
+    return (fs::is_directory(location.path, ec) ? location.path / layout::kClusterFile : location.path).string();
 }
 
 Result<std::string> find_run_cluster_file(const Context& context) {
@@ -303,7 +304,7 @@ Result<std::string> find_run_cluster_file(const Context& context) {
     const fs::path path = fs::absolute(location ? location->path : "cluster").lexically_normal();
     std::error_code ec;
     const bool is_file = fs::is_regular_file(path, ec) || path.extension() == ".toml";
-    return (is_file ? path : path / kClusterFileName).string();
+    return (is_file ? path : path / layout::kClusterFile).string();
 }
 
 void identify_members(conf::ClusterSpec& spec, const std::vector<conf::MemberSpec>& on_disk) {

@@ -72,10 +72,6 @@ Result<std::string> find_cluster_file(const Context& context);
 /// defaults to ./cluster.
 Result<std::string> find_run_cluster_file(const Context& context);
 
-/// Marks the directory of a former member whose name has passed to a member in another local directory. Contains one
-/// line with the successor's `data`.
-inline constexpr const char* kSupersededFile = "superseded";
-
 /// Gives each member of `spec` that has no ID the ID in its data directory. `on_disk` has the `id`, `name` and `data`
 /// of each local directory. Performs no I/O.
 void identify_members(conf::ClusterSpec& spec, const std::vector<conf::MemberSpec>& on_disk);

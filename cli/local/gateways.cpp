@@ -5,6 +5,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/log.h"
 #include "cli/files/owner.h"
 #include "cli/framework/deadline.h"
@@ -49,7 +50,7 @@ std::string gateway_url(const LocalMember& member) {
 
 /// Returns true if the gateway of the member in `member_dir` may listen on other addresses than loopback.
 bool can_listen_remotely(const std::string& member_dir) {
-    const auto settings = conf::load_node_settings(member_dir + "/raftd.toml");
+    const auto settings = conf::load_node_settings(layout::settings_file(member_dir));
     return settings && (!settings->tls.dir.empty() || settings->listen_exposure == "unencrypted");
 }
 
@@ -338,7 +339,7 @@ Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::
 
 Result<void> check_gateway_settings(const std::string& member_dir, const conf::MemberSpec& member) {
     TRY(settings, conf::load_member_gateway(member_dir, member));
-    const auto node = conf::load_node_settings(member_dir + "/raftd.toml");
+    const auto node = conf::load_node_settings(layout::settings_file(member_dir));
     if (!settings.certificate.empty() && node && node->tls.dir.empty())
         return error(Errc::bad_input,
                      fmt::format("cannot use the certificate {}: HTTPS requires a cluster with TLS to authenticate "

@@ -12,6 +12,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/files/files.h"
 #include "cli/files/owner.h"
 #include "cli/local/ports.h"
@@ -95,7 +96,7 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
 
         // In a file without a base, only the member's directory has its ID, so a member that has lost it looks like
         // one that has not been added yet. Such a file may also have `data` for the members of other machines.
-        if (conf::has_config_index(*cluster.spec) || fs::exists(dir / "raftd.toml", ec) || ec) continue;
+        if (conf::has_config_index(*cluster.spec) || fs::exists(dir / layout::kSettingsFile, ec) || ec) continue;
         if (probe_listen_errno(member.peer) != EADDRNOTAVAIL)
             print_warning(context, fmt::format("{}; if {} is new: raftctl member apply", warning, member.name));
     }
@@ -151,8 +152,8 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
         return fs::exists(path, ec) || ec;
     };
     const fs::path path = argument;
-    const bool has_data = exists(path / "identity.toml") || exists(member_data_dir(path));
-    const bool is_found_here = has_data && context.cluster.empty() && !exists(path / kSupersededFile);
+    const bool has_data = exists(path / layout::kIdentityFile) || exists(member_data_dir(path));
+    const bool is_found_here = has_data && context.cluster.empty() && !exists(path / layout::kSupersededFile);
     if (argument.empty() || path.is_absolute() || is_found_here) return argument;
     const auto cluster = load_cluster_file(context);
     if (!cluster && !context.cluster.empty() && !exists(path)) return cluster.error();
@@ -183,7 +184,7 @@ std::vector<LocalMember> read_member_dirs(const LocatedCluster& cluster, const s
         if (!can_redirect_to(cluster.dir, member.dir)) continue;
         member.data_dir = member_data_dir(member.dir);
         if (!can_redirect_to(member.dir, member.data_dir)) continue;
-        std::ifstream file = open_regular_file(member.data_dir + "/identity.toml");
+        std::ifstream file = open_regular_file(layout::identity_file(member.data_dir));
         std::string text(size_t{kIdentityBytesMax}, '\0');
         text.resize(static_cast<size_t>(file.read(text.data(), kIdentityBytesMax).gcount()));
         const auto identity = snapshot::parse_identity(text);
@@ -192,7 +193,7 @@ std::vector<LocalMember> read_member_dirs(const LocatedCluster& cluster, const s
         member.spec.name = identity->name;
         member.spec.data = dir;
         std::error_code ec;
-        member.is_superseded = fs::exists(fs::path(member.dir) / kSupersededFile, ec);
+        member.is_superseded = fs::exists(fs::path(member.dir) / layout::kSupersededFile, ec);
         members.push_back(std::move(member));
     }
     return members;
@@ -237,7 +238,7 @@ Result<void> match_member_dirs(const LocatedCluster& cluster, const std::vector<
             return make_error(
                 fmt::format("{} is the directory of a former member, and its file `{}` names no usable "
                             "successor",
-                            data, kSupersededFile));
+                            data, layout::kSupersededFile));
         } else if (!is_same_member(*in_dir)) {
             Error mismatch = make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
             mismatch.hint = fmt::format(
@@ -251,7 +252,7 @@ Result<void> match_member_dirs(const LocatedCluster& cluster, const std::vector<
 }
 
 std::optional<snapshot::Identity> read_identity(const std::string& data_dir) {
-    const auto text = conf::read_text_file(data_dir + "/identity.toml");
+    const auto text = conf::read_text_file(layout::identity_file(data_dir));
     const auto identity = text ? snapshot::parse_identity(*text) : text.error();
     return identity ? std::optional(*identity) : std::nullopt;
 }

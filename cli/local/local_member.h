@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/layout.h"
 #include "base/result.h"
 #include "cli/local/discover.h"
 #include "snapshot/datadir/identity.h"
@@ -20,8 +21,8 @@ struct LocalMember {
     std::string data_dir;        // from raftd.toml, or data/ if that file is unreadable
     bool is_superseded = false;  // the directory has kSupersededFile; set only by read_member_dirs()
 
-    std::string config_file() const { return dir + "/raftd.toml"; }
-    std::string admin_endpoint() const { return "unix:" + data_dir + "/admin.sock"; }
+    std::string config_file() const { return layout::settings_file(dir); }
+    std::string admin_endpoint() const { return "unix:" + layout::admin_socket(data_dir); }
 };
 
 /// One of the two programs that run in a member's directory, whether or not it is running now.
@@ -36,8 +37,12 @@ struct MemberProgram {
     std::string subject() const { return is_gateway() ? "the gateway for " + member.spec.name : member.spec.name; }
     /// Returns the directory that the running program locks.
     const std::string& locked_dir() const { return is_gateway() ? member.dir : member.data_dir; }
-    std::string log_file() const { return member.dir + "/" + executable() + ".log"; }
-    std::string pid_file() const { return member.dir + "/" + executable() + ".pid"; }
+    std::string log_file() const {
+        return layout::join(member.dir, is_gateway() ? layout::kGatewayLogFile : layout::kDaemonLogFile);
+    }
+    std::string pid_file() const {
+        return layout::join(member.dir, is_gateway() ? layout::kGatewayPidFile : layout::kDaemonPidFile);
+    }
 };
 inline MemberProgram daemon_of(const LocalMember& member) { return {MemberProgram::Kind::daemon, member}; }
 inline MemberProgram gateway_of(const LocalMember& member) { return {MemberProgram::Kind::gateway, member}; }

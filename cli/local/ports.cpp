@@ -14,6 +14,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -245,7 +246,7 @@ PortAllocator::PortAllocator(std::string host, fs::path directory, ClusterId rep
 }
 
 void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replaced_cluster) {
-    const fs::path file = directory / "cluster.toml";
+    const fs::path file = directory / layout::kClusterFile;
     if (std::error_code ec; !fs::is_regular_file(file, ec)) return;
     const auto spec = conf::load_cluster_spec(file.string());
     if (!spec || spec->id == replaced_cluster) return;

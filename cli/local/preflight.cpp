@@ -5,6 +5,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/local/address_check.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
@@ -55,7 +56,7 @@ std::string describe_process(pid_t pid) {
 /// A missing directory is an error only for a restart. A start should still bring up the other members.
 Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings& settings,
                             std::optional<ClusterId> cluster_id, bool is_running) {
-    const auto text = conf::read_text_file(settings.data_dir + "/identity.toml");
+    const auto text = conf::read_text_file(layout::identity_file(settings.data_dir));
     if (!text && !is_running) return {};
     if (!text)
         return wrap_error(

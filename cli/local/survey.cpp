@@ -10,6 +10,7 @@
 #include <functional>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/files/files.h"
 #include "cli/files/owner.h"
 #include "cli/local/ports.h"
@@ -90,10 +91,11 @@ std::vector<MemberProcess> list_member_processes(const std::function<bool(pid_t)
     for (const pid_t pid : list_processes()) {
         const std::string config = process_config_file(pid);
         if (config.empty() || !is_wanted(pid)) continue;
-        if (!config.ends_with("/raftd.toml") && !process_name(pid).starts_with("raftd")) continue;
+        if (!config.ends_with(std::string("/") + layout::kSettingsFile) && !process_name(pid).starts_with("raftd"))
+            continue;
         const auto settings = load_process_settings(config);  // they may have been damaged since the start
         const std::string dir = conf::resolve_relative_to_file(config, ".");
-        const std::string cluster = settings ? settings->cluster : "../cluster.toml";
+        const std::string cluster = settings ? settings->cluster : layout::kClusterFileFromMember;
         processes.push_back({.pid = pid,
                              .config = config,
                              .dir = dir,
@@ -285,7 +287,7 @@ conf::ClusterSpec reconstruct_cluster_spec(const std::string& file) {
     spec.name = cluster_dir.filename().string();
     for (const fs::path dir : dirs) {
         if (!can_redirect_to(cluster_dir, dir)) continue;
-        const std::string config = (dir / "raftd.toml").string();
+        const std::string config = (dir / layout::kSettingsFile).string();
         const auto settings = conf::load_node_settings(config);
         if (settings && !fs::equivalent(conf::resolve_relative_to_file(config, settings->cluster), file, ec)) continue;
         const LocalMember local{{}, dir.string(), settings ? settings->data_dir : (dir / "data").string()};

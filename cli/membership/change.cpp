@@ -4,6 +4,7 @@
 #include <map>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/framework/deadline.h"
@@ -165,7 +166,7 @@ private:
             const conf::MemberSpec* listed = find_listed_member(cluster_, member.name);
             const std::optional<LocalMember> local = find_local_member(cluster_, member.name);
             std::error_code ec;
-            const bool has_data = local && fs::exists(fs::path(local->data_dir) / "identity.toml", ec);
+            const bool has_data = local && fs::exists(fs::path(local->data_dir) / layout::kIdentityFile, ec);
             if (listed != nullptr && !listed->data.empty() && !has_data) continue;
             return fmt::format("permanently remove {}; its data directory cannot be used again", member.name);
         }
@@ -289,7 +290,7 @@ private:
         TRY_VOID(create_remote_member_dir(context_, cluster_, list_, member, dir));
         if (!exists) {
             print_note(context_, fmt::format("created {} and {}: move all of {} to {}", (dir / member.name).string(),
-                                             (dir / "cluster.toml").string(), dir.string(), host));
+                                             (dir / layout::kClusterFile).string(), dir.string(), host));
             if (cluster_.spec && !is_requested && conf::is_loopback(member.peer))
                 print_note(
                     context_,

@@ -6,6 +6,7 @@
 #include <sstream>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/gateways.h"
 #include "cli/files/directories.h"
 #include "cli/files/files.h"
@@ -190,7 +191,7 @@ Result<std::string> render_rebased(const LocatedCluster& cluster, ClusterFile fi
 /// Returns the settings in the cluster.toml `text`, each preceded by the name of its member.
 std::vector<std::string> list_member_lines(const std::string& text) {
     std::vector<conf::Problem> ignored;
-    const std::vector<conf::MemberSpec> members = conf::parse_cluster_spec(text, "cluster.toml", ignored).members;
+    const std::vector<conf::MemberSpec> members = conf::parse_cluster_spec(text, layout::kClusterFile, ignored).members;
 
     std::vector<std::string> lines;
     size_t blocks = 0;

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/query.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
@@ -180,7 +181,7 @@ Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path
 Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& cluster, const std::string& name) {
     const std::optional<LocalMember> old = find_local_member(cluster, name);
     std::error_code ec;
-    if (!old || fs::exists(fs::path(old->data_dir) / "identity.toml", ec)) return {};
+    if (!old || fs::exists(fs::path(old->data_dir) / layout::kIdentityFile, ec)) return {};
     TRY_VOID(stop_members(context, {*old}));
     return {};
 }
@@ -189,7 +190,7 @@ Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& clu
 /// member.
 Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterId cluster_id, const fs::path& dir,
                                          const std::string& name) {
-    const std::string file = (dir / "cluster.toml").string();
+    const std::string file = (dir / layout::kClusterFile).string();
     std::error_code ec;
     if (!fs::exists(fs::symlink_status(file, ec))) return {};
     const auto existing = conf::load_complete_cluster_spec(file);
@@ -320,7 +321,7 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     TRY_VOID(check_no_other_cluster_file(cluster, genesis.cluster_id, dir, member.name));
     DirectoryBuilder builder;
     TRY_VOID(builder.create_dir(dir));
-    if (auto identity_text = conf::read_text_file(member_data_dir(dir / remote.data) + "/identity.toml")) {
+    if (auto identity_text = conf::read_text_file(layout::identity_file(member_data_dir(dir / remote.data)))) {
         const auto identity = snapshot::parse_identity(*identity_text);  // written by an earlier run
         const char* problem = nullptr;
         const pb::MemberInfo* current = identity ? find_by_id(list, identity->id) : nullptr;
@@ -360,7 +361,7 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
         if (const conf::MemberSpec* listed = find_listed_member(cluster, other.name))
             conf::copy_listeners(*listed, other);
     spec.members.push_back(remote);
-    TRY_VOID(builder.write_file(dir, "cluster.toml", conf::render_cluster_toml(spec)));
+    TRY_VOID(builder.write_file(dir, layout::kClusterFile, conf::render_cluster_toml(spec)));
     builder.commit();
     return {};
 }
@@ -397,7 +398,7 @@ void mark_former_dirs(const LocatedCluster& cluster, const conf::MemberSpec& mem
     if (!cluster.spec || member.data.empty()) return;
     const std::vector<LocalMember> own = read_member_dirs(cluster, {member.data});
     if (own.empty() || own.front().spec.id != member.id) return;
-    (void)remove_file(fs::path(own.front().dir) / kSupersededFile);  // a vacated directory can be used again
+    (void)remove_file(fs::path(own.front().dir) / layout::kSupersededFile);  // a vacated directory can be used again
 
     std::set<std::string> former_dirs;
     for (const LocalMember& local : scan_member_dirs(cluster))
@@ -409,7 +410,7 @@ void mark_former_dirs(const LocatedCluster& cluster, const conf::MemberSpec& mem
 
     for (const std::string& dir : former_dirs) {
         DirectoryBuilder builder;
-        (void)builder.write_file(dir, kSupersededFile, member.data + "\n");
+        (void)builder.write_file(dir, layout::kSupersededFile, member.data + "\n");
         builder.commit();
     }
 }

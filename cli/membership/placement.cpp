@@ -3,6 +3,7 @@
 #include <sys/stat.h>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/os_error.h"
 #include "cli/membership/member_edit.h"
 #include "cli/tls/tls_files.h"
@@ -68,7 +69,7 @@ Result<std::string> choose_data_dir(const Context& context, const std::string& n
                              real_data.string(), name),
                  fmt::format("run raftctl stop {}; then mount an empty disk there, move the files away, or set "
                              "data_dir in {} to an empty directory; then run the same command again",
-                             name, (old_dir / "raftd.toml").string()));
+                             name, (old_dir / layout::kSettingsFile).string()));
 }
 
 /// Returns the text of `file`, which its directory's owner could have replaced with a link to a secret.
@@ -83,7 +84,7 @@ Result<void> edit_settings(DirectoryBuilder& builder, const fs::path& dir, std::
         TRY(edited, conf::edit_node_toml(text, setting));
         text = std::move(edited);
     }
-    return builder.write_file(dir, "raftd.toml", text);
+    return builder.write_file(dir, layout::kSettingsFile, text);
 }
 
 /// The directories of a former member and of the member that inherits its settings.
@@ -97,7 +98,7 @@ Result<void> copy_named_files(DirectoryBuilder& builder, const Succession& dirs,
     std::vector<std::string> files;
     if (io::asio::has_external_certificate(settings.tls.dir))
         files = io::asio::member_tls_files(settings.tls.dir).paths();
-    if (const fs::path file = dirs.from / "gateway.toml"; has_entry(file)) {
+    if (const fs::path file = dirs.from / layout::kGatewaySettingsFile; has_entry(file)) {
         TRY(gateway, conf::load_gateway_settings(file.string()));
         files.insert(files.end(), {file.string(), gateway.certificate, gateway.key, gateway.signing_secret_file});
     }
@@ -118,7 +119,7 @@ Result<void> copy_named_files(DirectoryBuilder& builder, const Succession& dirs,
 fs::path find_settings_dir(const LocatedCluster& cluster, const pb::MemberList& list, const conf::MemberSpec& member) {
     const fs::path requested = conf::resolve_relative_to_file(cluster.file, member.data);
     const pb::MemberInfo* old = find_by_name(list, member.name);
-    if (old == nullptr || has_entry(requested / "raftd.toml")) return requested;
+    if (old == nullptr || has_entry(requested / layout::kSettingsFile)) return requested;
 
     // cluster.toml may name a new directory for the member.
     for (const LocalMember& local : scan_member_dirs(cluster))
@@ -129,7 +130,7 @@ fs::path find_settings_dir(const LocatedCluster& cluster, const pb::MemberList& 
 Result<void> inherit_settings(const Context& context, const LocatedCluster& cluster, const Succession& dirs,
                               const std::string& name, const std::string& data_dir, DirectoryBuilder& builder,
                               conf::NodeSettings defaults) {
-    const fs::path old_file = dirs.from / "raftd.toml";
+    const fs::path old_file = dirs.from / layout::kSettingsFile;
     TRY_VOID(builder.create_dir(follow_links(dirs.to)));
     std::vector<conf::StringSetting> edits{
         {"", "cluster", cluster_file_setting(cluster.file, dirs.to)}, {"", "name", name}, {"", "data_dir", data_dir}};
@@ -139,7 +140,7 @@ Result<void> inherit_settings(const Context& context, const LocatedCluster& clus
         defaults.cluster = edits.front().value;
         defaults.name = name;
         defaults.data_dir = data_dir;
-        return builder.write_file(dirs.to, "raftd.toml", conf::render_node_toml(defaults));
+        return builder.write_file(dirs.to, layout::kSettingsFile, conf::render_node_toml(defaults));
     }
     TRY(settings, conf::load_node_settings(old_file.string()));
     if (!settings.tls.dir.empty() && locate_ca(cluster.dir, *cluster.spec) == CaLocation::local)
@@ -151,7 +152,7 @@ Result<void> inherit_settings(const Context& context, const LocatedCluster& clus
 /// Moves the addresses under [listen] to the ports of `member`, if those differ from the ports of `old`.
 Result<void> update_listen_ports(DirectoryBuilder& builder, const fs::path& dir, const pb::MemberInfo& old,
                                  const conf::MemberSpec& member) {
-    const fs::path file = dir / "raftd.toml";
+    const fs::path file = dir / layout::kSettingsFile;
     TRY(settings, conf::load_node_settings(file.string()));
     std::vector<conf::StringSetting> edits;
     for (const auto& [key, listen, before, after] :
@@ -194,7 +195,8 @@ std::optional<conf::NodeSettings> find_shared_settings(const LocatedCluster& clu
 
 Result<conf::NodeSettings> predict_settings(const LocatedCluster& cluster, const pb::MemberList& list,
                                             const conf::MemberSpec& member) {
-    const auto own = conf::load_node_settings((find_settings_dir(cluster, list, member) / "raftd.toml").string());
+    const auto own =
+        conf::load_node_settings((find_settings_dir(cluster, list, member) / layout::kSettingsFile).string());
     if (own || own.error().code == Errc::bad_input) return own;
     return find_shared_settings(cluster, list, member).value_or(conf::NodeSettings());
 }
@@ -216,7 +218,7 @@ Result<void> place_member(const Context& context, const LocatedCluster& cluster,
                                         data.string(), member.name, member.data, member_data_dir(dir_of())));
         // The ports of a member that was removed earlier are unknown, and may belong to another member by now.
         if (old == nullptr) return update_listen_ports(builder, dir_of(), pb::MemberInfo(), member);
-    } else if (old != nullptr && !has_entry(requested / "raftd.toml")) {
+    } else if (old != nullptr && !has_entry(requested / layout::kSettingsFile)) {
         const fs::path old_dir = find_settings_dir(cluster, list, member);
         TRY_VOID(inherit_settings(context, cluster, {old_dir, requested}, member.name, "data", builder, defaults));
     }

@@ -7,6 +7,7 @@
 #include <cerrno>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/gateways.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
@@ -89,7 +90,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const PlannedMembe
                            : "choose another address for " + member.name);
 }
 
-/// Writes conf::kMoveFile with the addresses in `moved`. Returns a descriptor that holds the lock on the file.
+/// Writes layout::kMoveFile with the addresses in `moved`. Returns a descriptor that holds the lock on the file.
 Result<int> write_move_file(const LocatedCluster& cluster, const LocalMember& local, const pb::MemberList& moved) {
     conf::ClusterSpec spec{cluster.spec->name, cluster.spec->id, moved.config_index(), {}};
     for (const pb::MemberInfo& info : moved.members())
@@ -97,8 +98,8 @@ Result<int> write_move_file(const LocatedCluster& cluster, const LocalMember& lo
             spec.members.push_back(to_member_spec(info));
 
     DirectoryBuilder builder;
-    TRY_VOID(builder.write_file(local.dir, conf::kMoveFile, conf::render_cluster_toml(spec)));
-    TRY(descriptor, open_for_writing(std::filesystem::path(local.dir) / conf::kMoveFile, WriteMode::append));
+    TRY_VOID(builder.write_file(local.dir, layout::kMoveFile, conf::render_cluster_toml(spec)));
+    TRY(descriptor, open_for_writing(std::filesystem::path(local.dir) / layout::kMoveFile, WriteMode::append));
     ::flock(descriptor, LOCK_EX);
     builder.commit();
     return descriptor;
@@ -120,9 +121,9 @@ Result<bool> start_moved(const Context& context, const LocatedCluster& cluster, 
     if (conf::has_config_index(*cluster.spec)) return start_quietly(context, cluster, local.spec.name);
 
     TRY(lock, write_move_file(cluster, local, moved));
-    (void)remove_file(std::filesystem::path(local.dir) / conf::kAddressFile);  // the old ports need not be free
+    (void)remove_file(std::filesystem::path(local.dir) / layout::kAddressFile);  // the old ports need not be free
     const bool is_started = start_quietly(context, cluster, local.spec.name);
-    (void)remove_file(std::filesystem::path(local.dir) / conf::kMoveFile);
+    (void)remove_file(std::filesystem::path(local.dir) / layout::kMoveFile);
     ::close(lock);
     return is_started;
 }

@@ -5,6 +5,7 @@
 #include <map>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/owner.h"
@@ -34,7 +35,7 @@ LocatedCluster locate_original_cluster(const RestoreSource& source) {
     if (source.cluster_dir.empty()) return cluster;
 
     cluster.dir = source.cluster_dir;
-    cluster.file = cluster.dir + "/cluster.toml";
+    cluster.file = layout::cluster_file(cluster.dir);
     if (auto spec = conf::load_cluster_spec(cluster.file); spec && spec->id == cluster.spec->id) {
         for (const conf::MemberSpec& listed : spec->members) cluster.endpoints.push_back(listed.client);
         cluster.spec = std::move(*spec);
@@ -88,7 +89,7 @@ void inherit_keys(const RestoreSource& source, const std::string& member_dir, Re
 
     const ScopedImpersonation as_owner(member_dir);
     const ClusterId old_cluster = source.dir.genesis.cluster_id;
-    const auto settings = conf::load_node_settings(member_dir + "/raftd.toml");
+    const auto settings = conf::load_node_settings(layout::settings_file(member_dir));
     if (!settings || settings->tls.dir.empty()) return;
     const auto keys = io::asio::TlsKeys::load_replaced(settings->tls.dir, old_cluster);
     if (!keys) return;
@@ -99,10 +100,10 @@ void inherit_keys(const RestoreSource& source, const std::string& member_dir, Re
     if (heir == cluster.spec.members.end() || heir->data.empty()) return;
 
     // The machines that an earlier recovery gave up can still return, too.
-    const fs::path replaced_dir = fs::path(heir->data) / cluster.settings.tls.dir / io::asio::kReplacedTlsDir;
+    const fs::path replaced_dir = fs::path(heir->data) / cluster.settings.tls.dir / layout::kReplacedTlsDir;
     copy_member_keys(settings->tls.dir, replaced_dir / to_hex(old_cluster), cluster);
     for (const ClusterId earlier : source.dir.genesis.replaced_clusters)
-        copy_member_keys(fs::path(settings->tls.dir) / io::asio::kReplacedTlsDir / to_hex(earlier),
+        copy_member_keys(fs::path(settings->tls.dir) / layout::kReplacedTlsDir / to_hex(earlier),
                          replaced_dir / to_hex(earlier), cluster);
 }
 
@@ -171,7 +172,7 @@ void locate_member(const Context& context, const std::string& argument, RestoreS
     if (const auto cluster = load_cluster_file(context))
         for (const LocalMember& local : scan_member_dirs(*cluster))
             if (fs::equivalent(local.data_dir, source.dir.path, ec)) source.member_dir = local.dir;
-    if (fs::exists(argument + "/raftd.toml", ec)) source.member_dir = argument;
+    if (fs::exists(layout::settings_file(argument), ec)) source.member_dir = argument;
     source.cluster_dir = fs::path(original_cluster_file(source)).parent_path().string();
 }
 
@@ -194,9 +195,9 @@ void locate_survivor(const Context& context, RestoreSource& source) {
 }
 
 std::string original_cluster_file(const RestoreSource& source) {
-    const std::string settings_file = source.member_dir + "/raftd.toml";
+    const std::string settings_file = layout::settings_file(source.member_dir);
     const auto settings = conf::load_node_settings(settings_file);
-    return conf::resolve_relative_to_file(settings_file, settings ? settings->cluster : "../cluster.toml");
+    return conf::resolve_relative_to_file(settings_file, settings ? settings->cluster : layout::kClusterFileFromMember);
 }
 
 Result<void> check_cluster_is_lost(const Context& context, io::Files& files, RestoreSource& source) {

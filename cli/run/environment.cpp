@@ -9,6 +9,7 @@
 
 #include "backup/bucket.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/principal.h"
 #include "base/uuid.h"
 #include "cli/cluster/retention_rules.h"
@@ -291,7 +292,7 @@ private:
     Result<void> parse_node_settings(const std::string& member_dir) {
         add_node_defaults();
         GeneratedToml toml;
-        toml.add({}, "cluster", conf::ValueType::text, "../cluster.toml");
+        toml.add({}, "cluster", conf::ValueType::text, layout::kClusterFileFromMember);
         toml.add({}, "name", conf::ValueType::text, settings_.self.name);
         toml.add({}, "data_dir", conf::ValueType::text, "data");
         for (const conf::Setting& setting : conf::settings_table()) {
@@ -301,7 +302,7 @@ private:
         }
         std::vector<conf::Problem> problems;
         settings_.node_toml = toml.text();
-        settings_.node = conf::parse_node_settings(toml.text(), member_dir + "/raftd.toml", problems);
+        settings_.node = conf::parse_node_settings(toml.text(), layout::settings_file(member_dir), problems);
         TRY_VOID(toml.check(problems, "RAFTD_*"));
         TRY_VOID(check_exposure("RAFTD_LISTEN_PEER", settings_.node.listen_peer));
         return check_exposure("RAFTD_LISTEN_CLIENT", settings_.node.listen_client);
@@ -372,7 +373,8 @@ private:
         TRY_VOID(add_kafka_listeners(toml));
         std::vector<conf::Problem> problems;
         settings_.gateway_toml = toml.text();
-        settings_.gateway = conf::parse_gateway_settings(toml.text(), member_dir + "/gateway.toml", problems);
+        settings_.gateway =
+            conf::parse_gateway_settings(toml.text(), layout::gateway_settings_file(member_dir), problems);
         return toml.check(problems, "RAFTD_GATEWAY_CERTIFICATE and RAFTD_GATEWAY_KEY");
     }
 

@@ -7,6 +7,7 @@
 
 #include "base/features.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
@@ -57,7 +58,7 @@ Volume::Volume(std::string dir, RunSettings settings)
 std::optional<ClusterId> Volume::pinned_cluster_id() const {
     if (settings_.cluster_id) return settings_.cluster_id;
     // If only the data directory was lost, the volume still knows that its cluster exists.
-    const auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
+    const auto spec = conf::load_cluster_spec(layout::cluster_file(dir_));
     return spec ? std::optional(spec->id) : std::nullopt;
 }
 
@@ -85,7 +86,7 @@ Result<void> Volume::open() {
     TRY_VOID(save_user_files());
     builder.commit();
     TRY_VOID(write_if_changed(member_.config_file(), settings_.node_toml));
-    TRY_VOID(write_if_changed(member_.dir + "/gateway.toml", settings_.gateway_toml));
+    TRY_VOID(write_if_changed(layout::gateway_settings_file(member_.dir), settings_.gateway_toml));
     return set_symlink(dir_ + "/tls", settings_.node.tls.dir);
 }
 
@@ -93,7 +94,7 @@ Result<void> Volume::check_other_members() const {
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(dir_, ec)) {
         const std::string name = entry.path().filename();
-        if (name != member_.spec.name && fs::exists(entry.path() / "raftd.toml", ec))
+        if (name != member_.spec.name && fs::exists(entry.path() / layout::kSettingsFile, ec))
             return error(Errc::conflict, fmt::format("{} belongs to member {}, not {}", dir_, name, member_.spec.name),
                          "give each member its own volume and a fixed host name, or set RAFTD_NAME=" + name);
     }
@@ -108,7 +109,7 @@ Result<void> Volume::read_identity() {
         return error(Errc::bad_input, member_.data_dir + " has no member's data, but is not empty",
                      fmt::format("if it is a new disk, mount it at {} instead; otherwise move the directory away",
                                  parent_dir(dir_)));
-    TRY(text, conf::read_text_file(member_.data_dir + "/identity.toml"));
+    TRY(text, conf::read_text_file(layout::identity_file(member_.data_dir)));
     TRY(identity, snapshot::parse_identity(text));
     identity_ = std::move(identity);
     return {};
@@ -116,7 +117,7 @@ Result<void> Volume::read_identity() {
 
 Result<void> Volume::check_blank() const {
     const std::optional<ClusterId> pinned = pinned_cluster_id();
-    if (is_user_file(dir_ + "/cluster.toml") || is_user_file(member_.config_file()))
+    if (is_user_file(layout::cluster_file(dir_)) || is_user_file(member_.config_file()))
         return error(Errc::conflict, fmt::format("{} describes a cluster, but {} is empty", dir_, member_.data_dir),
                      "correct RAFTD_NAME or restore the data; to replace the member, delete " + dir_);
     if (pinned && settings_.initial_members.empty())
@@ -148,7 +149,7 @@ Result<void> Volume::check_identity() const {
                                  to_hex(identity_->cluster_id), settings_.survivor->name),
                      fmt::format("{}; to keep the old cluster instead, follow \"Undo a recovery\" in containers.md",
                                  kOldVolumeHint));
-    const auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
+    const auto spec = conf::load_cluster_spec(layout::cluster_file(dir_));
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member_.spec.name) : nullptr;
     if (listed == nullptr) return {};
     if (conf::is_same_address(listed->peer, member_.spec.peer) &&
@@ -184,7 +185,8 @@ Result<void> Volume::save_user_files() {
     if (is_user_file(member_.config_file()) && requires_tls && settings_.node.tls.dir.empty())
         return error(Errc::bad_input, member_.config_file() + " requires TLS, but RAFTD_TLS_DIR is not set",
                      "set RAFTD_TLS_DIR, or remove `dir` from the [tls] section of that file");
-    for (const std::string& path : {dir_ + "/cluster.toml", member_.config_file(), member_.dir + "/gateway.toml"}) {
+    for (const std::string& path :
+         {layout::cluster_file(dir_), member_.config_file(), layout::gateway_settings_file(member_.dir)}) {
         if (!is_user_file(path)) continue;
         if (settings_.initial_members.empty())
             return error(Errc::conflict, fmt::format("{} exists, but {}/cluster.toml does not list it", path, dir_),
@@ -261,7 +263,7 @@ Result<void> Volume::finish() {
         if (is_sole_founder && !genesis.replaced_clusters.empty()) own_recovery_ = genesis;
         has_met_peer_ = !data->boots.peers.empty();
     }
-    auto spec = conf::load_cluster_spec(dir_ + "/cluster.toml");
+    auto spec = conf::load_cluster_spec(layout::cluster_file(dir_));
     if (spec && spec->id == identity_->cluster_id) return write_cluster_file(std::move(*spec));
     if (!data) return data.error();
     // These members serve as endpoints until the local member reports the current ones.
@@ -302,7 +304,7 @@ Result<void> Volume::write_cluster_file(conf::ClusterSpec spec) {
     if (std::ranges::all_of(members, &conf::MemberSpec::learner)) members.front().learner = false;
     std::ranges::sort(members, {}, &conf::MemberSpec::id);
     spec.members = std::move(members);
-    const std::string path = dir_ + "/cluster.toml";
+    const std::string path = layout::cluster_file(dir_);
     const std::string text = std::string(kGeneratedHeader) + conf::render_cluster_toml(spec);
     // An outdated file is harmless, whereas an invalid one would fail the probes and every other command.
     std::vector<conf::Problem> problems;

@@ -12,6 +12,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "base/host_name.h"
+#include "base/layout.h"
 #include "cli/framework/command.h"
 #include "cli/tls/permission_flags.h"
 #include "conf/edit.h"
@@ -112,7 +113,7 @@ Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const
 /// already enables TLS. Also resets `listen.exposure`, which would otherwise allow unauthenticated access
 /// again as soon as the certificates were removed.
 Result<std::optional<std::string>> settings_with_tls(const fs::path& member_dir) {
-    const std::string file = (member_dir / "raftd.toml").string();
+    const std::string file = (member_dir / layout::kSettingsFile).string();
     std::error_code ec;
     if (!fs::exists(file, ec)) return std::optional<std::string>();
     TRY(settings, conf::load_node_settings(file));
@@ -148,7 +149,7 @@ struct ExternalMember {
 std::vector<ExternalMember> external_members(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
     std::vector<ExternalMember> members;
     for (const auto& [member, dir] : local_member_dirs(cluster_dir, spec))
-        if (const auto settings = conf::load_node_settings((dir / "raftd.toml").string());
+        if (const auto settings = conf::load_node_settings((dir / layout::kSettingsFile).string());
             settings && io::asio::has_external_certificate(settings->tls.dir))
             members.push_back({dir, *settings, member.peer});
     return members;
@@ -369,7 +370,7 @@ CertificateHolder member_holder(const fs::path& member_dir, const conf::ClusterS
     CertificateHolder holder{member_dir / kTlsDir, {spec.id, member.id}, member.name};
     // cluster.toml lists a replacement member's ID only after it has caught up, so prefer identity.toml.
     const fs::path data = member_data_dir(member_dir);
-    const auto identity = snapshot::parse_identity(read_text_or_empty(data / "identity.toml"));
+    const auto identity = snapshot::parse_identity(read_text_or_empty(data / layout::kIdentityFile));
     // Another user may control identity.toml and must not be able to claim a different member's ID.
     const bool is_id_free = identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
                                 return other.id == identity->id && other.name != member.name;
@@ -441,7 +442,7 @@ Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const Cluster
 /// Fails if `cas` belonged to a cluster that a recovery has replaced, because a lost machine may have their keys.
 static Result<void> check_ca_not_replaced(const ClusterCas& cas, const fs::path& member_dir) {
     std::error_code ec;
-    for (const auto& entry : fs::directory_iterator(member_dir / kTlsDir / io::asio::kReplacedTlsDir, ec)) {
+    for (const auto& entry : fs::directory_iterator(member_dir / kTlsDir / layout::kReplacedTlsDir, ec)) {
         const std::string old_ca = read_text_or_empty(io::asio::member_tls_files(entry.path()).members_ca);
         if (old_ca.find(cas.members.certificate) == std::string::npos) continue;
 
@@ -491,7 +492,8 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
 }
 
 Result<void> write_tls_settings(DirectoryBuilder& builder, const TlsSetup& setup) {
-    for (const auto& [member_dir, text] : setup.settings) TRY_VOID(builder.write_file(member_dir, "raftd.toml", text));
+    for (const auto& [member_dir, text] : setup.settings)
+        TRY_VOID(builder.write_file(member_dir, layout::kSettingsFile, text));
     return {};
 }
 
@@ -507,7 +509,7 @@ Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
 
 Result<void> set_up_external_tls(DirectoryBuilder& builder, const fs::path& cluster_dir, const fs::path& member_dir,
                                  const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
-    const std::string file = (member_dir / "raftd.toml").string();
+    const std::string file = (member_dir / layout::kSettingsFile).string();
     TRY(current, conf::load_node_settings(file));
     if (!current.tls.dir.empty()) return {};
     conf::TlsSettings tls{kTlsDir, {}, {}, {}};
@@ -531,7 +533,7 @@ Result<void> set_up_external_tls(DirectoryBuilder& builder, const fs::path& clus
         TRY(edited, conf::edit_node_toml(text, setting));
         text = std::move(edited);
     }
-    return builder.write_file(member_dir, "raftd.toml", text);
+    return builder.write_file(member_dir, layout::kSettingsFile, text);
 }
 
 std::vector<fs::path> member_tls_dirs(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
@@ -653,7 +655,7 @@ Result<void> remove_certificates(const fs::path& dir) {
         for (const char* suffix : {".pem", ".key"})
             TRY_VOID(remove_file(pinned->path() / (std::string(name) + suffix)));
     TRY_VOID(remove_file(pinned->path() / kIssuedKeysFile));
-    for (const char* name : {kGatewayCopiesDir, io::asio::kReplacedTlsDir})
+    for (const char* name : {kGatewayCopiesDir, layout::kReplacedTlsDir})
         if (std::error_code ec; fs::exists(pinned->path() / name, ec)) TRY_VOID(remove_tree(dir / name));
     return remove_file(dir);
 }

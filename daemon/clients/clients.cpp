@@ -3,6 +3,7 @@
 #include <set>
 
 #include "base/check.h"
+#include "base/layout.h"
 #include "daemon/peers/handshake.h"
 
 namespace raftd::daemon {
@@ -18,7 +19,7 @@ constexpr uint64_t kUrgentRequestsMax = 1024;  // in addition to kRequestsMax
 /// Returns the client to which a new connection belongs: its certificate, or without one, the connection itself.
 ClientId identify(const io::Opened& opened) {
     if (opened.kind == io::ConnClass::admin)
-        return {ClientId::Kind::urgent, "admin.sock", static_cast<uint64_t>(opened.conn)};
+        return {ClientId::Kind::urgent, layout::kAdminSocket, static_cast<uint64_t>(opened.conn)};
     if (!opened.principal) return {ClientId::Kind::client, opened.peer, static_cast<uint64_t>(opened.conn)};
     return {opened.principal->is_gateway ? ClientId::Kind::gateway : ClientId::Kind::client, opened.principal->name};
 }

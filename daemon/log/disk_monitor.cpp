@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/layout.h"
 #include "base/os_error.h"
 #include "proto/peer.h"
 
@@ -119,7 +120,7 @@ void DiskMonitor::end_turn() {
     const Duration interval = context_.options.disk_check_interval;
     if (interval == Duration{} || context_.stopping || context_.now < check_at_) return;
     check_at_ = kNever;
-    auto job = std::make_unique<DiskCheckJob>(DiskCheckJob{context_.dir.path + "/boots"});
+    auto job = std::make_unique<DiskCheckJob>(DiskCheckJob{layout::boots_file(context_.dir.path)});
     context_.world.worker.submit(io::WorkQueue::state, std::move(job), [this, interval](const auto& done) {
         check_at_ = context_.now + interval;
         check_errno_ = is_disk_failure(done->error_number) ? done->error_number : 0;

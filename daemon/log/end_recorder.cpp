@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/layout.h"
 #include "base/os_error.h"
 #include "proto/control.pb.h"
 #include "wal/create.h"
@@ -17,7 +18,7 @@ struct RecordEndJob {
 
     void run(io::Files& files) noexcept {
         // Do not recreate the file in a data directory that is being deleted.
-        const std::string path = directory + "/boots";
+        const std::string path = layout::boots_file(directory);
         const int err = io::ScopedFile(files, path, io::OpenMode::read).error();
         result = err != 0 ? wal::io_error(path, "open", err) : snapshot::write_boots(files, directory, boots);
     }

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/checksum.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "daemon/retention/cleaner_report.h"
 #include "wal/create.h"
@@ -29,7 +30,7 @@ std::string Eraser::Erased::encode() const {
 
 Eraser::Erased Eraser::Erased::read(io::Files& files, const std::string& dir) {
     std::string text;
-    if (io::read_file(files, dir + "/erased", kErasedFileBytesMax, text).error != 0) return {};
+    if (io::read_file(files, layout::erased_file(dir), kErasedFileBytesMax, text).error != 0) return {};
     const char* end = text.data() + text.size();
     uint64_t index = 0, cleaned = 0;
     const char* space = std::from_chars(text.data(), end, index).ptr;
@@ -54,8 +55,8 @@ struct Eraser::FinishJob {
                 TRY_VOID(remove_temporary_file(files, wal_dir + "/" + name));
         if (err == 0) err = files.sync_dir(wal_dir).error;
         if (err != 0) return wal::io_error(wal_dir, "list", err);
-        err = io::write_file_atomically(files, dir, "erased", as_bytes(erased.encode())).error;
-        return err == 0 ? Result<void>() : wal::io_error(dir + "/erased", "write", err);
+        err = io::write_file_atomically(files, dir, layout::kErasedFile, as_bytes(erased.encode())).error;
+        return err == 0 ? Result<void>() : wal::io_error(layout::erased_file(dir), "write", err);
     }
 };
 

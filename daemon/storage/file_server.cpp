@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "base/layout.h"
 #include "daemon/storage/entry_fetcher.h"
 #include "proto/frame.h"
 
@@ -46,7 +47,8 @@ struct FileServer::Job {
     proto::FileCode read(io::Files& files) {
         std::string name(requested_name(request));
         const bool manifest = name.empty();
-        if (manifest && io::read_file(files, dir + "/CURRENT", 256, name).error != 0) return proto::FileCode::failed;
+        if (manifest && io::read_file(files, layout::current_file(dir), 256, name).error != 0)
+            return proto::FileCode::failed;
         if (manifest) name.resize(std::min(name.find(' '), name.size()));  // `name hash`
         if (!is_safe_name(name)) return proto::FileCode::gone;
         int err = 0;

@@ -3,6 +3,7 @@
 #include <cerrno>
 
 #include "base/check.h"
+#include "base/layout.h"
 #include "snapshot/archive_reader.h"
 #include "snapshot/file_names.h"
 #include "wal/create.h"
@@ -128,7 +129,7 @@ struct SnapshotFiles::PublishJob {
         const Result<void> outcome = snapshot::publish(files, dir, next);
         if (outcome) return outcome;
         std::string line;
-        const bool is_known = io::read_file(files, dir + "/CURRENT", kCurrentBytesMax, line).error == 0;
+        const bool is_known = io::read_file(files, layout::current_file(dir), kCurrentBytesMax, line).error == 0;
         if (is_known && !line.starts_with(next.name() + " ")) return outcome;
         needed.maybe_live.insert({next.name(), next.state.name});
         for (size_t i = 0; i < next.file_count(); ++i)

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "snapshot/archive_reader.h"
 #include "snapshot/fetched_file.h"
 #include "snapshot/incoming.h"
@@ -175,7 +176,7 @@ struct SnapshotInstaller::Job {
     void choose_revision(io::Files& files, snapshot::SnapshotManifest& local) const {
         local.revision = std::max(local.revision, revision_min);
         std::string current;
-        (void)io::read_file(files, dir + "/CURRENT", 256, current);
+        (void)io::read_file(files, layout::current_file(dir), 256, current);
         if (current.starts_with(local.name() + " ")) ++local.revision;
     }
 };

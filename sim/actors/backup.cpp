@@ -2,6 +2,7 @@
 
 #include "backup/tar.h"
 #include "base/check.h"
+#include "base/layout.h"
 #include "snapshot/snapshot_dir.h"
 
 namespace raftd::sim {
@@ -14,7 +15,8 @@ constexpr uint64_t kFileBytesMax = 64u << 20;
 std::string make_backup(io::Files& files, const std::string& dir) {
     auto current = snapshot::read_current(files, dir);
     CHECK(current.has_value() && current->snapshot.has_value());
-    std::vector<std::string> names{"CURRENT", current->name, current->genesis_name, current->snapshot->state.name};
+    std::vector<std::string> names{layout::kCurrentFile, current->name, current->genesis_name,
+                                   current->snapshot->state.name};
     for (size_t i = 0; i < current->snapshot->file_count(); ++i) names.push_back(current->snapshot->file(i).name());
     std::string tar;
     backup::TarWriter writer(

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "base/layout.h"
 #include "snapshot/datadir/boots.h"
 #include "wal/format.h"
 
@@ -103,7 +104,7 @@ std::optional<std::string> wipe_groups(SimStorage& storage, const SegmentLayout&
 }  // namespace
 
 snapshot::BootState synced_boots(const SimStorage& storage, const std::string& dir) {
-    auto found = snapshot::parse_boots(storage.durable_bytes(dir + "/boots"));
+    auto found = snapshot::parse_boots(storage.durable_bytes(layout::boots_file(dir)));
     return found ? found->boots : snapshot::BootState{};
 }
 

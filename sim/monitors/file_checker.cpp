@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/layout.h"
 #include "sim/world/files.h"
 
 namespace raftd::sim {
@@ -77,7 +78,7 @@ void FileChecker::on_name_changed(uint32_t member, std::string_view from, std::s
     if (violation_ || !from.starts_with(snapshot_path(""))) return;
     const std::string_view name = from.substr(from.rfind('/') + 1);
     try {
-        if (to == snapshot_path("CURRENT")) on_published(member, "publishes");
+        if (to == snapshot_path(layout::kCurrentFile)) on_published(member, "publishes");
         if (snapshot::is_archive_name(name)) on_deleted(member, name);
     } catch (const Violation& violation) {
         violation_ = violation;
@@ -100,8 +101,8 @@ void FileChecker::on_published(uint32_t member, std::string_view occasion) {
     const SimStorage& storage = cluster_.storage(member);
     Member& known = members_[member];
     const std::optional<Manifest> previous = std::move(known.published);
-    known.published =
-        parse_manifest(storage.visible_bytes(manifest_path(storage.visible_bytes(snapshot_path("CURRENT")))));
+    known.published = parse_manifest(
+        storage.visible_bytes(manifest_path(storage.visible_bytes(snapshot_path(layout::kCurrentFile)))));
     if (!known.published) return;
     const Manifest& manifest = *known.published;
     known.finished_max = std::max(known.finished_max, manifest.cleaning.finished);
@@ -177,7 +178,7 @@ void FileChecker::check_confirmed(Index at, uint32_t member, uint64_t round) {
 bool FileChecker::refresh_durable(uint32_t member) {
     const SimStorage& storage = cluster_.storage(member);
     Member& known = members_[member];
-    std::vector<std::byte> current = storage.durable_bytes(snapshot_path("CURRENT"));
+    std::vector<std::byte> current = storage.durable_bytes(snapshot_path(layout::kCurrentFile));
     if (current == known.durable_current) return false;
     known.durable = parse_manifest(storage.durable_bytes(manifest_path(current)));
     known.durable_current = std::move(current);

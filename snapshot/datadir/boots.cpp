@@ -6,6 +6,7 @@
 
 #include "base/checksum.h"
 #include "base/codec.h"
+#include "base/layout.h"
 #include "snapshot/file_io.h"
 
 namespace raftd::snapshot {
@@ -17,7 +18,9 @@ constexpr uint64_t kBootsBlockBytes = 4096;
 constexpr uint64_t kCopyBytesMin = 16u << 10;
 constexpr uint64_t kBootsBytesMax = 16u << 20;
 
-Error corrupt_boots_error(const std::string& reason) { return error_in_file(Errc::damaged, {"boots", 0, reason}); }
+Error corrupt_boots_error(const std::string& reason) {
+    return error_in_file(Errc::damaged, {layout::kBootsFile, 0, reason});
+}
 
 void encode_boot_state(ByteWriter& writer, const BootState& boots) {
     writer.put(boots.own.number);
@@ -146,7 +149,7 @@ std::vector<std::byte> encode_boots(const BootState& boots, uint64_t version) {
 
 /// Overwrites the copies in place, older copy first, so that one copy is intact at all times.
 Result<void> write_boots(io::Files& files, std::string_view dir, const BootState& boots) {
-    const std::string path = std::string(dir) + "/boots";
+    const std::string path = layout::boots_file(dir);
     std::string content;
     const int read_error = read_boots(files, path, content);
     if (read_error != 0 && read_error != ENOENT) return file_error("cannot read", path, read_error);
@@ -155,7 +158,7 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     const uint64_t version = (parsed ? parsed->version : 0) + 1;
     const std::vector<std::byte> copy = encode_copy(boots, version);
     if (!parsed || copy.size() > bytes.size() / 2)
-        return write_atomically(files, dir, "boots", encode_boots(boots, version));
+        return write_atomically(files, dir, layout::kBootsFile, encode_boots(boots, version));
     const io::ScopedFile file(files, path, io::OpenMode::read_write);
     if (!file) return file_error("cannot open", path, file.error());
     const uint64_t half = bytes.size() / 2, older_offset = parsed->newest_copy == 0 ? half : 0;

@@ -7,6 +7,7 @@
 
 #include "base/checksum.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 #include "snapshot/datadir/boots.h"
 #include "snapshot/datadir/identity.h"
@@ -54,7 +55,7 @@ Result<void> sync_data_dir(io::Files& files, std::string_view path) {
     for (const std::string& dir : {join_path(path, "snapshot"), std::string(path)})
         if (const int err = files.sync_dir(dir).error; err != 0 && err != ENOENT && err != ENOTDIR)
             return file_error("cannot sync", dir, err);
-    return sync_and_drop_cache(files, join_path(path, "boots"));
+    return sync_and_drop_cache(files, layout::boots_file(path));
 }
 
 Result<void> create_empty_dir(io::Files& files, const std::string& path) {
@@ -107,7 +108,7 @@ Result<void> create_data_dir(io::Files& files, std::string_view path, const Gene
     const std::string snapshot_dir = join_path(path, "snapshot"), name = genesis_file_name(genesis);
     TRY_VOID(write_genesis(files, snapshot_dir, genesis));
     std::string current = name + " " + to_hex(checksum(as_bytes(encode_genesis(genesis)))) + "\n";
-    TRY_VOID(write_atomically(files, snapshot_dir, "CURRENT", as_bytes(current)));
+    TRY_VOID(write_atomically(files, snapshot_dir, layout::kCurrentFile, as_bytes(current)));
     return finish_data_dir(files, path, identity);
 }
 
@@ -125,7 +126,7 @@ Result<void> write_genesis(io::Files& files, const std::string& snapshot_dir, co
 
 Result<void> finish_data_dir(io::Files& files, std::string_view path, const Identity& identity) {
     TRY_VOID(write_boots(files, path, BootState{}));
-    TRY_VOID(write_atomically(files, path, "identity.toml", as_bytes(encode_identity(identity))));
+    TRY_VOID(write_atomically(files, path, layout::kIdentityFile, as_bytes(encode_identity(identity))));
     if (auto result = files.sync_dir(parent_dir(path)); result.error != 0)
         return file_error("cannot sync", parent_dir(path), result.error);
     return {};
@@ -140,14 +141,14 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
         return error(Errc::not_found, "cannot find the data directory " + data_dir.path,
                      "create one with raftctl init; never recreate a lost data directory with the same member ID");
     if (err != 0) return file_error("cannot list", data_dir.path, err);
-    if (std::find(names.begin(), names.end(), "identity.toml") == names.end())
+    if (std::find(names.begin(), names.end(), layout::kIdentityFile) == names.end())
         return error(Errc::conflict,
                      fmt::format("data directory {} is incomplete or was emptied (no identity.toml)", data_dir.path),
                      "check that its disk is mounted and that data_dir in raftd.toml is correct; if this member was "
                      "never started, remove the directory and run raftctl init again; if its data is lost, rebuild it "
                      "from the other members with raftctl member replace NAME --local");
 
-    TRY(text, read_required_file(files, join_path(path, "identity.toml"), kSmallFileBytesMax));
+    TRY(text, read_required_file(files, layout::identity_file(path), kSmallFileBytesMax));
     auto identity = parse_identity(text);
     if (!identity) return with_data_dir(identity.error(), path);
     data_dir.identity = std::move(*identity);
@@ -159,7 +160,7 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     data_dir.base = data_dir.current.base();
 
     std::string bytes;
-    const std::string boots_path = join_path(path, "boots");
+    const std::string boots_path = layout::boots_file(path);
     err = read_boots(files, boots_path, bytes);
     if (err == ENOENT) return error(Errc::damaged, boots_path + " is missing");
     if (err != 0) return file_error("cannot read", boots_path, err);
@@ -167,10 +168,10 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     if (!boots) return with_data_dir(boots.error(), path);
     data_dir.boots = std::move(boots->boots);
     if (!data_dir.current.corrected_line.empty())
-        data_dir.warnings.push_back(join_path(snapshot_dir, "CURRENT") +
+        data_dir.warnings.push_back(layout::current_file(snapshot_dir) +
                                     ": one byte is corrupt; the correct value was recovered from the manifest");
     if (boots->is_copy_corrupt)
-        data_dir.warnings.push_back(join_path(path, "boots") +
+        data_dir.warnings.push_back(layout::boots_file(path) +
                                     ": one of its two copies is corrupt or was only partially written");
     return data_dir;
 }
@@ -229,7 +230,7 @@ Result<void> commit_startup(io::Files& files, DataDir& dir) {
 }
 
 Result<void> mark_replaced(io::Files& files, std::string_view path, ClusterId successor) {
-    const std::string marker = join_path(path, kReplacedFile);
+    const std::string marker = join_path(path, layout::kReplacedFile);
     const io::ScopedFile file(files, marker, io::OpenMode::truncate);
     if (!file) return file_error("cannot create", marker, file.error());
     (void)files.write(file.id(), 0, as_bytes(to_hex(successor) + "\n"));  // the content only improves the message
@@ -239,7 +240,7 @@ Result<void> mark_replaced(io::Files& files, std::string_view path, ClusterId su
 }
 
 Result<void> check_not_replaced(io::Files& files, std::string_view path) {
-    const std::string marker = join_path(path, kReplacedFile);
+    const std::string marker = join_path(path, layout::kReplacedFile);
     std::string text;
     const int err = io::read_file(files, marker, kSmallFileBytesMax, text).error;
     if (err == ENOENT) return {};

@@ -1,6 +1,6 @@
 // Creates and opens a member's data directory. `raftd` never creates a data directory; only the raftctl
-// commands init, member add, restore and recover do. See docs/internals/formats.md for the file formats. The layout is:
-//   identity.toml  boots  snapshot/ (snapshot_dir.h)  wal/  state/  admin.sock  [replaced]
+// commands init, member add, restore and recover do. See base/layout.h for the names of the files, and
+// docs/internals/formats.md for their formats.
 #pragma once
 
 #include <map>
@@ -94,8 +94,6 @@ Result<void> commit_startup(io::Files& files, DataDir& dir);
 /// file is missing, corrupt or too small. Blocks, so the daemon runs it in a background job. Errors: io.
 Result<void> write_boots(io::Files& files, std::string_view path, const BootState& boots);
 
-/// The file whose presence keeps a member from starting, because a recovery has replaced its cluster.
-inline constexpr const char* kReplacedFile = "replaced";
 /// Durably records in the data directory `path` that the cluster `successor` has replaced the member's cluster. Changes
 /// no other file, and also succeeds on a full disk if an empty file can be created. Blocks. Errors: io.
 Result<void> mark_replaced(io::Files& files, std::string_view path, ClusterId successor);

@@ -6,6 +6,7 @@
 #include "base/checksum.h"
 #include "base/features.h"
 #include "base/format.h"
+#include "base/layout.h"
 #include "base/uuid.h"
 
 namespace raftd::snapshot {
@@ -17,7 +18,7 @@ constexpr std::string_view kComment =
 constexpr std::string_view kChecksumKey = "checksum = \"";
 
 Error corrupt_identity_error(std::string_view reason) {
-    return error_in_file(Errc::damaged, {"identity.toml", 0, std::string(reason)});
+    return error_in_file(Errc::damaged, {layout::kIdentityFile, 0, std::string(reason)});
 }
 
 using KeyValues = std::map<std::string, std::string, std::less<>>;

@@ -38,9 +38,6 @@ struct TlsFiles {
 bool has_external_certificate(const std::string& dir);
 /// Returns the paths of a member's files in `dir`: member.pem, member.key, members-ca.pem and clients-ca.pem.
 TlsFiles member_tls_files(const std::string& dir);
-/// The subdirectory of a member's files in which a recovery stores its former member.pem, member.key and
-/// members-ca.pem. They are in one directory for each replaced cluster, which is named after the cluster's ID.
-inline constexpr const char* kReplacedTlsDir = "replaced";
 /// Returns the paths of a client's files in `dir`: client.pem, client.key and members-ca.pem.
 TlsFiles client_tls_files(const std::string& dir);
 /// Returns the paths of a gateway's files in `dir`: gate.pem, gate.key, members-ca.pem and clients-ca.pem.

@@ -248,6 +248,25 @@ word_rule("milliseconds", "convert a Duration with ms(), or compare it with mill
           {"daemon/a.cpp": "// A.\nlong f(Duration d) { return d.ns / 1'000'000; }\n"},
           r"\bns\b[^;/]*?[/<>=] (1'?000'?000|1e6)\b(?!')", outside=["tests/*", "include/raftd/instant.h"])
 
+
+@rule("file-names", "the names of a cluster's files have one home, lib/base/layout.h",
+      {"cli/a.cpp": '// A.\nauto f(std::string dir) { return dir + "/raftd.toml"; }\n'},
+      {"daemon/a.cpp": '// A.\nvoid f() { write_file(dir, "erased", text); }\n'})
+def file_names(tree):
+    """Finds string literals that are paths. A literal with a space is a message, which may name a file."""
+    names = r"(?:raftd|cluster|gateway|identity)\.toml|raft(?:d|gate)\.(?:log|pid)|admin\.sock|CURRENT"
+    words = r"(?:boots|erased|replaced)"  # These are also JSON keys and labels, so they count only in a path's context.
+    pattern = re.compile(rf'"(?:[\w./{{}}:]*[/.])?(?:{names})(?:\.\w+)?"|"[\w./{{}}]*/{words}(?:\.tmp)?"'
+                         rf'|"{words}\.tmp"|(?:/|dir,|path,|name ==) "{words}"')
+    exempt = ["tests/*", "examples/*", "lib/base/layout.h",
+              "snapshot/leveldb_store.cpp",  # LevelDB has a CURRENT of its own.
+              "sim/actors/fault_injector.cpp"]  # It matches parts of paths.
+    for path, text in tree.matching("*.h", "*.cpp"):
+        for number, line in enumerate([] if matches(path, exempt) else text.splitlines(), 1):
+            if found := pattern.search(line.split("//")[0]):
+                yield path, number, found.group(0)
+
+
 word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twice (docs/decisions/0003)",
           {"cli/a.cpp": "// A.\nauto f() { co_await g([v] { h(v); }); }\n"},
           r"\bco_(await|return|yield)\b")
