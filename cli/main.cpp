@@ -15,6 +15,7 @@ constexpr const char* kOutputNames[] = {"text", "json", "jsonl"};  // indexed by
 void add_global_flags(Command& raftctl, Context& context) {
     const std::vector<std::pair<std::string, AutoMode>> modes{
         {"always", AutoMode::always}, {"auto", AutoMode::automatic}, {"never", AutoMode::never}};
+
     raftctl.add_list("--endpoint HOST:PORT", context.endpoints, "members to connect to");
     raftctl.add_string("--cluster PATH", context.cluster, "path to cluster.toml or its directory");
     raftctl.add_string("--credentials DIR", context.credentials,
@@ -53,7 +54,7 @@ Output detect_output_format(const std::vector<std::string>& args) {
     void add_##command(Command&); \
     if (is_selected(#command)) add_##command(raftctl)
 
-/// Registers the commands whose file names `is_selected` accepts.
+/// Registers the commands whose file names `is_selected` accepts. Each paragraph is one group of the help.
 static void add_commands(Command& raftctl, const std::function<bool(std::string_view)>& is_selected) {
     ADD(init);
     ADD(start);
@@ -61,8 +62,10 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(tail);
     ADD(status);
     ADD(stop);
+
     ADD(get);
     ADD(topic);
+
     ADD(restart);
     ADD(wait);
     ADD(snapshot);
@@ -70,18 +73,23 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(recover);
     ADD(logs);
     ADD(destroy);
+
     ADD(tls);
     ADD(token);
     ADD(feature);
+
     ADD(run);
     ADD(probe);
+
     ADD(member);
     ADD(transfer_leader);
+
     ADD(trim);
     ADD(retention);
     ADD(cursor);
     ADD(checkpoint);
     ADD(group);
+
     ADD(config);
     ADD(doctor);
     ADD(top);
@@ -91,6 +99,7 @@ static void add_commands(Command& raftctl, const std::function<bool(std::string_
     ADD(fsck);
     ADD(bench);
     ADD(fault);
+
     ADD(version);
     ADD(completion);
     ADD(help);
@@ -135,16 +144,20 @@ static ExitCode run_raftctl(std::vector<std::string> args) {
     Context context;
     context.raftctl = &raftctl;
     context.output = detect_output_format(args);
+
     if (auto raised = io::asio::raise_descriptor_limit(); !raised) return fail(context, raised.error());
     if (has_url_credentials(raftctl, args) && args.front() != "__complete")
         return fail(context, error(Errc::bad_input, "a location must not contain credentials",
                                    "use s3://BUCKET/PREFIX, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+
     context.arguments.assign(args.begin(), args.end());
     add_global_flags(raftctl, context);
     add_needed_commands(raftctl, args.empty() ? "" : args.front());
+
     // This hidden command bypasses the parser, because its arguments are an unfinished command line.
     if (!args.empty() && args.front() == "__complete")
         return run_complete(context, {args.begin() + 1, args.end()}).print(context);
+
     const ExitCode exit = raftctl.run(context, args);
     if (exit == ExitCode::interrupted) finish_interrupted(context);
     return exit;
@@ -157,10 +170,12 @@ int main(int argc, char** argv) {
     cli::init_process();
     io::asio::posix::return_sync_errors();
     cli::denied_hint_callback = cli::impersonation_hint;
+
     static cli::Context context;  // for errors that end a command from outside
     context.output = cli::detect_output_format({argv + 1, argv + argc});
     const auto report = [](const Error& failure) { return static_cast<int>(cli::fail(context, failure)); };
     io::asio::handle_resource_limits(report);
+
     try {
         const cli::ExitCode exit = cli::run_raftctl({argv + 1, argv + argc});
         if (exit == cli::ExitCode::interrupted) cli::reraise_interrupt();

@@ -79,8 +79,10 @@ std::string resolve_alias(std::string_view word, const std::vector<std::string>&
     auto is_valid = [&valid_names](std::string_view replacement) {
         return std::ranges::find(valid_names, replacement.substr(0, replacement.find(' '))) != valid_names.end();
     };
+
     const bool is_count = word.size() > 1 && word[0] == '-' && word.find_first_not_of("0123456789", 1) == word.npos;
     if (is_count && is_valid("-n")) return "-n " + std::string(word.substr(1));  // as in `tail -3`
+
     for (const Alias& alias : kAliases) {
         if (!contains_word(word, alias.names)) continue;
         for (size_t pos = 0; pos <= alias.replacements.size();) {

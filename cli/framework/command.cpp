@@ -38,6 +38,7 @@ volatile sig_atomic_t is_writing = 0, has_write_expired = 0;
 void on_interrupt(int signal) {
     interrupt_signal = signal;
     if (is_writing != 0) ::alarm(kWriteGraceSeconds);
+    // The byte wakes a command that waits in poll() on interrupt_fd().
     char byte = 0;
     [[maybe_unused]] ssize_t written = ::write(interrupt_pipe[1], &byte, 1);
 }
@@ -45,6 +46,7 @@ void on_interrupt(int signal) {
 void on_write_expired(int signal) {
     // Any other alarm is a time limit that the parent has set.
     if (interrupt_signal == 0) return on_interrupt(signal);
+
     has_write_expired = 1;
     if (is_writing != 0) ::alarm(kWriteGraceSeconds);  // in case the system call has not started yet
 }
@@ -116,6 +118,7 @@ void write_stderr_line(std::string_view line, bool is_transient = false) {
     clear_progress();
     is_progress_visible = is_transient && captured_output == nullptr && ::isatty(STDERR_FILENO) == 1;
     std::string text = std::string(line) + (is_progress_visible ? "" : "\n");
+
     if (captured_output != nullptr) {
         captured_output->append(text);
         return;
@@ -132,6 +135,8 @@ bool is_progress_enabled(const Context& context) {
 
 bool is_color_enabled(const Context& context, int fd) {
     if (context.color != AutoMode::automatic) return context.color == AutoMode::always;
+
+    // NO_COLOR takes precedence over CLICOLOR_FORCE, and both take precedence over the kind of output.
     if (nonempty_env("NO_COLOR") != nullptr) return false;
     if (const char* force = nonempty_env("CLICOLOR_FORCE"); force != nullptr && std::strcmp(force, "0") != 0)
         return true;
@@ -144,8 +149,11 @@ static std::string format_target_flags(const Context& context, const std::string
     if (context.cluster.empty() && context.endpoints.empty()) return {};
     const Command* command = context.raftctl == nullptr ? nullptr : context.raftctl->find_named_command(words);
     if (command != nullptr && command->help().creates_cluster) return {};
+
     std::string flags;
     if (!context.cluster.empty()) flags += "--cluster " + shell_quote(context.cluster) + " ";
+
+    // A command that acts only on this machine refuses --endpoint.
     if (context.endpoints.empty() || command == nullptr || command->help().is_local) return flags;
     flags += "--endpoint " + shell_quote(fmt::format("{}", fmt::join(context.endpoints, ","))) + " ";
     if (!context.credentials.empty()) flags += "--credentials " + shell_quote(context.credentials) + " ";
@@ -153,11 +161,14 @@ static std::string format_target_flags(const Context& context, const std::string
 }
 
 std::string add_cluster_flag(const Context& context, const std::string& hint) {
+    // A hint that already selects a cluster, by its directory or with a flag, stays as it is.
     // lint: allow message-text. Only shell syntax is matched.
-    constexpr std::string_view kProgram = "raftctl ";
     if (hint.starts_with("cd ")) return hint;
     for (const char* target : {"--cluster", "--endpoint"})
         if (hint.find(target) != std::string::npos) return hint;
+
+    // lint: allow message-text. Only the program's name is matched.
+    constexpr std::string_view kProgram = "raftctl ";
     std::string result;
     for (size_t pos = 0; pos < hint.size();) {
         const size_t match = hint.find(kProgram, pos);
@@ -214,6 +225,7 @@ static std::string default_hint(const Context& context, const Error& error) {
         return "raftctl status shows the last LSN, and raftctl topic list the last positions";
     if (error.code == Errc::damaged)
         return "raftctl verify --deep checks the running members, and raftctl snapshot verify FILE checks a backup";
+
     if (context.raftctl == nullptr || (error.reason != Reason::none && error.code != Errc::bad_input)) return {};
     const std::string help = context.raftctl->help_command();
     if (error.code == Errc::not_found) return "check the names and paths in the command; see " + help;
@@ -227,6 +239,9 @@ ExitCode fail(const Context& context, const Error& original) {
     error.code = effective_error_code(original);
     error.hint = add_cluster_flag(context, error.hint);
     if (error.hint.empty()) error.hint = default_hint(context, error);
+
+    // An interrupt replaces the exit code, unless the outcome of a request is unknown. The caller has to learn that the
+    // request may have been applied.
     ExitCode exit = to_exit_code(error.code);
     if (exit != ExitCode::unknown && is_interrupted()) exit = ExitCode::interrupted;
     if (exit == ExitCode::interrupted && error.message.empty()) return exit;
@@ -238,6 +253,7 @@ ExitCode fail(const Context& context, const Error& original) {
         if (!error.hint.empty()) write_stderr_line("hint: " + escape_message(error.hint));
         return exit;
     }
+
     Json endpoints = Json::array();
     for (const EndpointAttempt& attempt : add_recorded_results(member_attempts))
         endpoints.add(Json::object()
@@ -292,11 +308,13 @@ bool write_stdout(std::string_view bytes) {
         captured_output->append(bytes);
         return true;
     }
+
     clear_progress();
     has_written_stdout |= !bytes.empty();
     if (stdout_errno != 0) return false;
 
     stdout_errno = write_fully(STDOUT_FILENO, bytes);
+
     // A local reader such as `head` stops on purpose, but a receiver on the network has probably failed.
     if (stdout_errno == ECONNRESET || stdout_errno == EPIPE) stdout_errno = is_stdout_remote() ? ECONNRESET : EPIPE;
     if (stdout_errno == EINTR) write_stderr_line("raftctl: interrupted; the output is incomplete");
@@ -353,6 +371,7 @@ void init_process() {
     // Open /dev/null in the opposite direction, so that I/O on a closed standard stream still fails.
     for (int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
         if (::fcntl(fd, F_GETFD) == -1) ::open("/dev/null", fd == STDIN_FILENO ? O_WRONLY : O_RDONLY);
+
     if (::pipe2(interrupt_pipe, O_CLOEXEC | O_NONBLOCK) != 0) return;
 
     // Without SA_RESTART, each of these signals ends a blocking system call.

@@ -244,6 +244,7 @@ Flag Command::add_integer(const std::string& name, const std::string& descriptio
             store(value);
             return std::string();
         }
+
         // The maximum of a large type is of interest only to a user who has exceeded it.
         const bool is_too_large = ec == std::errc::result_out_of_range || value > high;
         if (high >= INT32_MAX && !is_too_large)
@@ -254,6 +255,7 @@ Flag Command::add_integer(const std::string& name, const std::string& descriptio
 
 Flag Command::add_enum(const std::string& name, const std::string& description, const std::vector<std::string>& choices,
                        std::function<void(size_t)> store) {
+    // The choices become the placeholder of the value, as in `--color auto|always|never`.
     std::string value;
     for (const std::string& word : choices) value += (value.empty() ? " " : "|") + word;
     return this->add_custom(name + value, description, [choices, store = std::move(store)](const std::string& text) {
@@ -286,9 +288,11 @@ const Command* Command::find_subcommand(const std::string& name) const {
 
 const Command* Command::find_named_command(const std::string& words) {
     if (prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
+
     const Command* command = this;
     std::istringstream split(words);
     for (std::string word; split >> word;) {
+        // In a hint, punctuation may directly follow the command's name.
         const Command* next = command->find_subcommand(word.substr(0, word.find_first_of(";,)")));
         if (next == nullptr) break;
         command = next;
@@ -306,6 +310,7 @@ std::string Command::path() const { return path_of(*app_); }
 std::string Command::help_text() const {
     const std::string path = this->path();
     std::string text = app_->help(path.substr(0, path.rfind(' ')));
+
     while (text.ends_with('\n')) text.pop_back();  // the count differs between CLI11 versions
     return wrap_help_text(text, kDescriptionColumn) + "\nGlobal flags: raftctl help all\n";
 }
@@ -329,6 +334,7 @@ std::string Command::suggest(const std::string& word, const Command& program) co
             if (subcommand->find_subcommand(word) != nullptr) return subcommand->help_.name + " " + word;
         return closest_match(word, names);
     }
+
     std::vector<std::string> flags, long_names;
     for (const Command* command : {this, &program})
         for (const Parameter& parameter : command->parameters())
@@ -337,6 +343,7 @@ std::string Command::suggest(const std::string& word, const Command& program) co
                 // Compare without the dashes, which would make any two flags look similar.
                 if (spelling.starts_with("--")) long_names.push_back(spelling.substr(2));
             }
+
     if (std::string suggestion = resolve_alias(word, flags); !suggestion.empty()) return suggestion;
     const std::string closest =
         closest_match(word.substr(std::min(word.find_first_not_of('-'), word.size())), long_names);
@@ -359,16 +366,19 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
     const char* word_problem = command.subcommands_.empty() ? "unexpected argument" : "unknown command";
     std::string message = fmt::format("{} `{}`", is_flag ? "unknown flag" : word_problem, name);
     std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
+
     const std::string suggestion = command.suggest(name, *this);
     if (!suggestion.empty())
         message += fmt::format(": did you mean {}{}?", suggestion, suggestion.ends_with(':') ? "PORT" : "");
 
+    // Build the corrected command line, in which the suggestion replaces the word.
     std::vector<std::string> line = args, replacement;
     const auto match = std::ranges::find(line, word);
     // There is no match if the flag was combined with other short flags in one word.
     const auto position = match == line.end() ? match : line.erase(match);
     std::istringstream split(suggestion);
     for (std::string token; split >> token;) replacement.push_back(token);
+
     // A word like `-x` is probably data if the command lacks an argument without the word.
     const bool is_data =
         suggestion.empty() && is_flag &&
@@ -377,12 +387,17 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
         replacement = {"--", word};
     else if (name.size() < word.size())
         replacement.push_back(word.substr(name.size() + 1));  // --since=@TIME
+
+    // A suggestion that ends with a colon is joined with the next word, so `--port 7201` becomes `--endpoint
+    // 127.0.0.1:7201`.
     const auto next =
         line.insert(position, replacement.begin(), replacement.end()) + static_cast<ptrdiff_t>(replacement.size());
     if (suggestion.ends_with(':') && next != line.end()) {
         next[-1] += *next;
         line.erase(next);
     }
+
+    // The corrected line becomes the hint only if it is valid. Otherwise, the hint points to the help.
     if ((is_data || !suggestion.empty()) && can_parse(line)) {
         hint = "raftctl";
         for (const std::string& token : line) hint += " " + shell_quote(token);
@@ -403,6 +418,7 @@ ExitCode Command::run_handler(const Context& context) const {
 ExitCode Command::run(const Context& context, const std::vector<std::string>& args) {
     const bool is_nested = std::exchange(has_run_, true);
     if (is_nested && prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
+
     try {
         app_->parse(to_parser_arguments(args));
     } catch (const CLI::CallForHelp&) {
@@ -414,6 +430,8 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
         return find_subcommand("version")->run_handler(context);
     } catch (const CLI::ParseError& e) {
         const Command& command = selected();
+
+        // A mistyped word often makes a required parameter look missing, so the unknown word is reported first.
         const std::vector<std::string> extras = app_->remaining(true);
         const bool required = dynamic_cast<const CLI::RequiredError*>(&e) != nullptr;
         if ((required || dynamic_cast<const CLI::ExtrasError*>(&e) != nullptr) && !extras.empty()) {
@@ -422,6 +440,7 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
             failure.reason = Reason::usage;
             return fail(saved_context, failure);
         }
+
         std::string message = describe_parse_error(e);
         if (required && &command != this && !command.subcommands_.empty())
             message = fmt::format("`{}` requires a subcommand: {}", command.help_.name,
@@ -429,18 +448,23 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
         const std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
         return fail(context, error(Errc::bad_input, Reason::usage, message, hint));
     }
+
     const Command& command = selected();
+    // A flag that the command would ignore is refused. A nested run inherits the flags of the outer command, which may
+    // have a use for them.
     if (command.help_.is_local && !context.endpoints.empty() && !is_nested)
         return fail(context,
                     error(Errc::bad_input, Reason::usage,
                           fmt::format("`{}` acts only on this machine, so it cannot use --endpoint", command.path()),
                           "run the command without --endpoint, on the machine that has the files"));
+
     const bool names_cluster = !context.cluster.empty() || !context.credentials.empty();
     if (command.help_.creates_cluster && names_cluster && !is_nested)
         return fail(context, error(Errc::bad_input, Reason::usage,
                                    fmt::format("`{}` creates a new cluster, so it cannot use {}", command.path(),
                                                context.cluster.empty() ? "--credentials" : "--cluster"),
                                    "omit the flag; the argument DIR is the new cluster's directory"));
+
     return command.run_handler(context);
 }
 

@@ -53,6 +53,7 @@ ExitCode Report::print(const Context& context) const {
     const bool is_text = context.output == Output::text;
     if (!is_text) write_stdout(context.output == Output::json ? json_ : jsonl_);
 
+    // An empty write tells whether an earlier write has failed.
     const auto is_lost = [&] { return write_failure_ && !write_stdout(""); };
     for (const Part& part : parts_) {
         if (is_lost()) break;

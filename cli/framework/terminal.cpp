@@ -21,6 +21,7 @@ AlternateScreen::AlternateScreen() {
     raw_mode.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
     raw_mode.c_cc[VSUSP] = _POSIX_VDISABLE;  // Ctrl-Z would leave the shell with a hidden cursor
     if (has_keyboard_) ::tcsetattr(STDIN_FILENO, TCSANOW, &raw_mode);
+
     write_stdout("\x1b[?1049h\x1b[?25l");
 }
 
@@ -31,6 +32,7 @@ AlternateScreen::~AlternateScreen() {
 
 bool AlternateScreen::sleep_until_quit(Duration duration) const {
     if (!has_keyboard_) return cli::sleep_interruptibly(duration);
+
     for (const Deadline deadline(duration); !is_interrupted() && !deadline.has_expired();) {
         pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
         if (::poll(fds, 2, deadline.remaining_ms()) <= 0 || fds[0].revents == 0) continue;
