@@ -45,6 +45,7 @@ Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf
 }
 
 DirectoryBuilder::~DirectoryBuilder() {
+    // Remove in reverse order, so that a directory is empty when its turn comes.
     for (auto created = created_.rbegin(); created != created_.rend(); ++created) {
         if (created->is_tree)
             (void)remove_tree(created->path);
@@ -57,6 +58,7 @@ Result<void> DirectoryBuilder::create_dir(const fs::path& path) {
     io::FileResult result = files_.create_dir(path.string());
     if (result.error == EEXIST) return {};
     if (result.error != 0) return file_error("create directory", path, result.error);
+
     created_.push_back({path});
     if (auto synced = files_.sync_dir(normalized_parent(path)); synced.error != 0)
         return file_error("sync", path, synced.error);
@@ -101,16 +103,19 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
                                const snapshot::Genesis& manifest, Incarnation incarnation,
                                conf::NodeSettings defaults) {
     TRY_VOID(conf::check_dir_not_reserved(member));
+
     const fs::path member_dir = dir / member.data, file = member_dir / layout::kSettingsFile;
     std::error_code ec;
     if (fs::is_symlink(member_dir, ec)) TRY_VOID(check_can_place(dir, member_dir));
     TRY_VOID(builder.create_dir(fs::is_symlink(member_dir, ec) ? follow_links(member_dir) : member_dir));
+
     if (!fs::exists(file, ec)) {  // keep existing settings
         defaults.cluster = cluster_file_setting(dir / layout::kClusterFile, member_dir);
         defaults.name = member.name;
         defaults.data_dir = "data";
         TRY_VOID(builder.write_file(member_dir, layout::kSettingsFile, conf::render_node_toml(defaults)));
     }
+
     TRY(settings, conf::load_node_settings(file.string()));
     TRY_VOID(check_can_place(member_dir, settings.data_dir));
     const fs::path final_dir =
@@ -119,17 +124,21 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
         return error(Errc::not_found,
                      fmt::format("cannot create {}: its parent directory does not exist", final_dir.string()),
                      "mount the disk, or correct data_dir in " + file.string());
+
     // Build under a temporary name, so that an interrupted call leaves nothing that looks like a member. An
     // existing empty directory is used in place because it may be a mount point.
     const bool exists = fs::exists(final_dir, ec);
     const fs::path data = exists ? final_dir : fs::path(staging_dir_path(final_dir.string()));
     if (!exists) TRY_VOID(remove_tree(data));
     if (!exists) builder.track_tree(data);
+    // A rollback must keep a directory that already existed, so it removes only the new entries.
     if (exists && is_vacant_dir(data))
         for (const char* name : {"snapshot", "wal", layout::kBootsFile, layout::kIdentityFile})
             builder.track_tree(data / name);
+
     snapshot::Identity identity{manifest.cluster_id, manifest.cluster_name, member.id, member.name, incarnation};
     TRY_VOID(snapshot::create_data_dir(builder.files(), data.string(), manifest, identity));
+
     wal::Options options;
     options.dir = (data / "wal").string();
     options.cluster_id = manifest.cluster_id;
@@ -137,6 +146,7 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
     options.base = snapshot::initial_log_base(manifest);
     options.salt_seed = random_number();
     TRY_VOID(wal::create_first_segment(builder.files(), options));
+
     if (exists) return {};
     const io::FileResult renamed = builder.files().rename_no_replace(data.string(), final_dir.string());
     if (renamed.error != 0) return file_error("create directory", final_dir, renamed.error);

@@ -28,16 +28,19 @@ void run_sync_probe(const std::string& path, size_t count_max, Duration time_max
     auto report = [report_fd](int64_t value) {
         if (::write(report_fd, &value, sizeof value) != sizeof value) ::_exit(1);
     };
+
     errno = EINVAL;  // reported if the path is not a regular file
     const auto opened = open_for_writing(path, WriteMode::truncate);
     if (!opened) return report(-errno);
     const int file = *opened;
     (void)remove_file(path);  // unlink now so that the file disappears even if this process is killed
+
     // Preallocate by writing zeros, so that the measured syncs have no metadata to commit.
     const std::vector<char> zeros(kProbeBlocks * kProbeBlockBytes);
     if (::pwrite(file, zeros.data(), zeros.size(), 0) != static_cast<ssize_t>(zeros.size()))
         return report(errno != 0 ? -errno : -ENOSPC);
     if (::fsync(file) != 0) return report(-errno);
+
     Deadline total_timer(time_max);
     for (size_t i = 0; i < count_max && total_timer.elapsed() < time_max; ++i) {
         Deadline sync_timer(seconds(3600));
@@ -81,6 +84,7 @@ SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_
         times.failure = std::strerror(errno);
         return times;
     }
+
     const std::string path = layout::join(dir, layout::kDiskProbeFile);
     const pid_t child = ::fork();
     if (child == 0) {
@@ -90,6 +94,8 @@ SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_
     }
     ::close(pipe_fds[1]);
     if (child < 0) times.failure = std::strerror(errno);
+
+    // The child reports each sync through the pipe. Silence for `hang_timeout` means that a sync hangs.
     const int wait_ms = static_cast<int>(hang_timeout.ms());
     while (child > 0 && !is_interrupted()) {
         pollfd fds{pipe_fds[0], POLLIN, 0};
@@ -103,12 +109,14 @@ SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_
         else
             times.sorted.push_back(Duration{value});
     }
+
     ::close(pipe_fds[0]);
     if (child > 0) {
         ::kill(child, SIGKILL);
         // A process stuck in disk I/O cannot exit yet, so do not wait for it.
         ::waitpid(child, nullptr, times.is_hung ? WNOHANG : 0);
     }
+
     std::ranges::sort(times.sorted);
     return times;
 }
@@ -120,14 +128,18 @@ std::optional<Mount> find_mount(std::string_view mountinfo, std::string_view rea
         std::istringstream fields(line);
         std::string id, parent, device, root, point, options, field;
         fields >> id >> parent >> device >> root >> point >> options;
+
+        // A variable number of optional fields follows, and a dash ends them.
         while (fields >> field && field != "-") continue;
         std::string type, source, super_options;
         if (!(fields >> type >> source)) continue;
         fields >> super_options;
+
         point = unescape_mount_field(point);
         const bool contains_path =
             real_path == point || point == "/" ||
             (real_path.starts_with(point) && real_path.size() > point.size() && real_path[point.size()] == '/');
+
         // The last mount on a mount point hides the earlier ones.
         if (contains_path && (!best || point.size() >= best->point.size()))
             best = Mount{point, type, options + (super_options.empty() ? "" : "," + super_options)};
@@ -153,6 +165,7 @@ std::optional<std::string> durability_risk(const Mount& mount) {
         {"ecryptfs", "is stacked on another file system: make sure that it forwards syncs"},
         {"vboxsf", "is shared with the host machine: synced data may reach only the host's memory"},
     };
+
     for (const Kind& kind : kKinds)
         if (mount.type == kind.type) return std::string(kind.reason);
     if (mount.type.starts_with("fuse") && mount.type != "fuseblk")
@@ -161,6 +174,7 @@ std::optional<std::string> durability_risk(const Mount& mount) {
         return has_mount_option(mount, "volatile") ? "is mounted with `volatile`: syncs have no effect"
                                                    : "is a container's writable layer, which is deleted with "
                                                      "the container; put the data on a volume";
+
     for (const char* option : {"nobarrier", "barrier=0"})
         if (has_mount_option(mount, option))
             return fmt::format(
@@ -174,6 +188,7 @@ Duration recommend_election_timeout(Duration p999) {
     constexpr int64_t kSteps[] = {50, 100, 150, 200, 250, 300, 400, 500, 750, 1000, 1500, 2000, 3000, 4000, 5000};
     for (int64_t step : kSteps)
         if (p999 * 10 <= milliseconds(step)) return milliseconds(step);
+    // Above the table, round up to a multiple of five seconds.
     return seconds((p999.ns * 10 + 4'999'999'999) / 5'000'000'000 * 5);
 }
 

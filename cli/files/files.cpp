@@ -64,6 +64,7 @@ Error untrusted_link_error(const fs::path& link, const fs::path& target) {
 /// cannot be preserved, clears the group permissions.
 void copy_owner_and_mode(int fd, const struct stat& old_stat, mode_t mode_max) {
     mode_t mode = old_stat.st_mode & mode_max;
+    // Only root may give a file away, but an ordinary user may still be able to keep the group.
     if (::fchown(fd, old_stat.st_uid, old_stat.st_gid) != 0 &&
         ::fchown(fd, static_cast<uid_t>(-1), old_stat.st_gid) != 0)
         mode &= ~static_cast<mode_t>(070);
@@ -144,7 +145,9 @@ Result<void> check_writable_dir(const fs::path& dir, uint64_t bytes) {
         return error(Errc::not_found, fmt::format("directory {} does not exist", dir.string()),
                      "mkdir -p " + shell_quote(dir.string()));
     }
+
     if (const int err = probe_write_errno(dir); is_disk_failure(err)) return file_access_error("write to", dir, err);
+
     std::error_code ec;
     const auto available = fs::space(dir, ec).available;
     if (ec || available >= bytes) return {};
@@ -157,6 +160,7 @@ Result<void> check_writable_dir(const fs::path& dir, uint64_t bytes) {
 Result<std::string> follow_argument(const std::string& path) {
     std::error_code ec;
     if (!fs::is_symlink(path, ec)) return path;
+
     const fs::path target = fs::canonical(path, ec);
     if (ec)
         return os_error(ec.value() == ENOENT ? Errc::not_found : Errc::io, "cannot follow the symbolic link " + path,
@@ -171,11 +175,13 @@ Result<fs::path> resolve_output_file(const fs::path& path) {
     struct stat st {};
     if (::stat(path.c_str(), &st) == 0 && !S_ISREG(st.st_mode))
         return error(Errc::bad_input, path.string() + " is not a regular file");
+
     for (int links = 0; links < kOutputSymlinksMax; ++links) {
         if (::lstat(current.c_str(), &st) != 0 || !S_ISLNK(st.st_mode)) {
             TRY_VOID(check_writable_dir(absolute_parent(current)));
             return current;
         }
+
         std::error_code ec;
         const fs::path target = fs::read_symlink(current, ec);
         if (ec) return file_access_error("read", current, ec.value());
@@ -195,6 +201,7 @@ bool is_mount_point(const fs::path& path) {
 Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
     TRY_VOID(check_held_directories(path));
     TRY(file, resolve_output_file(path));
+
     if (is_mount_point(file) && ::eaccess(file.c_str(), W_OK) != 0 && errno == EROFS)
         return error(Errc::io, fmt::format("cannot write {}: the file is mounted read-only", file.string()),
                      "mount the file writable, or use a copy of it");
@@ -210,6 +217,7 @@ Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
         err = errno;
     }
     if (fd < 0) return file_access_error("write", path, err);
+
     // Use the descriptor, because the name may refer to a different file by now.
     if (exists) copy_owner_and_mode(fd, old_stat, file.extension() == ".key" ? kKeyFileModeMask : kFileModeMask);
     return AtomicFileWriter(std::move(file), std::move(temp_path), fd);
@@ -228,9 +236,11 @@ Result<void> AtomicFileWriter::append(ByteView bytes) {
 }
 
 Result<void> AtomicFileWriter::commit() {
+    // The content must be durable before the rename, or a crash could leave an incomplete file under the final name.
     int err = posix::sync_all(fd_, temp_path_);
     const ScopedImpersonation as_owner(absolute_parent(path_));
     if (err == 0) err = posix::rename_file(temp_path_, path_.string());
+    // No rename can replace a mount point.
     if (err == EBUSY) return overwrite_mount_point();
     if (err == 0) temp_path_.clear();
     if (err == 0) err = posix::sync_dir(absolute_parent(path_).string());
@@ -279,6 +289,7 @@ Result<int> open_for_writing(const fs::path& path, WriteMode mode) {
     int err = 0;
     const int fd = posix::open_file(path.string(), flags, err);  // fails with ENXIO on a FIFO that has no reader
     if (fd < 0) return file_access_error("write", path, err);
+
     struct stat st {};
     const bool is_regular = ::fstat(fd, &st) == 0 && S_ISREG(st.st_mode);
     if (is_regular && (mode == WriteMode::append || ::ftruncate(fd, 0) == 0)) return fd;
@@ -300,6 +311,7 @@ Result<void> remove_file(const fs::path& path) {
     TRY_VOID(check_held_directories(path));
     const ScopedImpersonation as_owner(absolute_parent(path));
     std::error_code ec;
+
     const fs::file_type type = fs::symlink_status(path, ec).type();
     if (type == fs::file_type::not_found) return {};
     fs::remove(path, ec);
@@ -324,10 +336,12 @@ std::string member_data_dir(const fs::path& member_dir) {
 std::string resolve_data_dir(const std::string& path) {
     std::string dir = path;
     while (dir.size() > 1 && dir.ends_with('/')) dir.pop_back();
+
     std::error_code ec;
     const bool is_member_dir =
         !fs::exists(layout::identity_file(dir), ec) && fs::exists(layout::settings_file(dir), ec);
     if (!is_member_dir) return dir;
+
     const std::string data_dir = member_data_dir(dir);
     if (fs::equivalent(data_dir, dir + "/data", ec)) return dir + "/data";  // keeps a relative path short
     return fs::is_directory(data_dir, ec) && can_redirect_to(dir, data_dir) ? data_dir : dir;
@@ -351,16 +365,19 @@ static bool is_member_file(const fs::path& path, int depth) {
 
 Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const char* running_hint) {
     const ScopedImpersonation as_owner{fs::path(data_dir)};
+
     // An inaccessible path may still be a data directory. acquire_dir_lock() reports the actual error.
     std::error_code ec;
     auto has = [&](const char* name) { return fs::exists(layout::join(data_dir, name), ec) || ec; };
     if (!has(layout::kIdentityFile) && !has("wal") && !has("snapshot"))
         return error(Errc::not_found, data_dir + " is not a data directory: it has no identity.toml, wal or snapshot",
                      "specify a member's data directory, such as n1/data");
+
     auto lock = acquire_dir_lock(data_dir);
     if (!lock && lock.error().code == Errc::conflict)
         return wrap_error(lock.error(), Errc::conflict, lock.error().message, running_hint);
     if (!lock) return lock.error();
+
     // Check permissions first, so that an unreadable file is not mistaken for lost data.
     for (fs::recursive_directory_iterator entry(data_dir, ec), end; !ec && entry != end; entry.increment(ec)) {
         if (!is_member_file(entry->path(), entry.depth()))

@@ -36,6 +36,7 @@ User look_up_user(const FileOwner& owner) {
     user.id = owner.id;
     user.group = owner.group == 0 ? kNoGroup : owner.group;
     user.name = "user " + std::to_string(owner.id);
+
     std::vector<char> buffer(16384);
     passwd entry{}, *match = nullptr;
     if (::getpwuid_r(owner.id, &entry, buffer.data(), buffer.size(), &match) == 0 && match != nullptr) {
@@ -46,6 +47,7 @@ User look_up_user(const FileOwner& owner) {
         if (::getgrouplist(entry.pw_name, entry.pw_gid, user.groups.data(), &count) < 0) count = 0;
         user.groups.resize(static_cast<size_t>(count));
     }
+
     if (user.groups.empty()) user.groups = {user.group};
     return user;
 }
@@ -84,7 +86,9 @@ void enable_read_capability() {
 /// Switches the thread's file system credentials to `user`. Returns false if that is not permitted, as in a
 /// container without the capability. There, root has few extra privileges and continues as itself.
 bool begin_impersonation(const User& user) {
+    // Save the original groups before they change.
     original_groups();
+
     if (!set_thread_groups(user.groups)) return false;
     ::setfsgid(user.group);
     ::setfsuid(user.id);
@@ -92,6 +96,7 @@ bool begin_impersonation(const User& user) {
         end_impersonation();
         return false;
     }
+
     if (!user.can_reach_root) enable_read_capability();
     return true;
 }
@@ -112,15 +117,19 @@ PathOwners trace_path_owners(const fs::path& path) {
     prepend_components(remaining, fs::absolute(path, ec));
     fs::path current = "/";
     bool via_user_link = false;  // a symlink that a user controls can lead into anyone's directory
+
+    // Resolve the path one component at a time, as the kernel does, to see the owner of each directory and link.
     for (int links = 0; !remaining.empty() && links <= kSymlinksMax;) {
         const fs::path component = std::move(remaining.front());
         remaining.pop_front();
         if (component.empty() || component == "." || component == "/") continue;
+
         const fs::path next = component == ".." ? current.parent_path() : current / component;
         struct stat st {};
         if (::lstat(next.c_str(), &st) != 0) break;
         const bool is_link = S_ISLNK(st.st_mode);
         if (!is_link && !S_ISDIR(st.st_mode)) break;
+
         if (st.st_uid != kRootUid) {
             const FileOwner owner{st.st_uid, st.st_gid};
             if (owners.owned_root.empty())
@@ -128,10 +137,13 @@ PathOwners trace_path_owners(const fs::path& path) {
             else if (!via_user_link && !is_link)
                 owners.last = owner;
         }
+
         if (!is_link) {
             current = next;
             continue;
         }
+
+        // Continue with the components of the link's target.
         ++links;
         via_user_link |= !owners.owned_root.empty();
         const fs::path target = fs::read_symlink(next, ec);
@@ -148,10 +160,12 @@ std::optional<User> find_path_owner(const fs::path& path) {
     if (::geteuid() != 0 || is_impersonating || path.string().starts_with("/proc/self/fd/")) return {};
     const PathOwners owners = trace_path_owners(path);
     if (owners.owned_root.empty() || !begin_impersonation(look_up_user(owners.first))) return {};
+
     // The owner may be unable to reach the directory from /, for example if it is a container's volume.
     struct stat st {};
     const bool can_reach = ::lstat(owners.owned_root.c_str(), &st) == 0 || errno != EACCES;
     end_impersonation();
+
     User user = look_up_user(owners.last);
     user.owned_root = owners.owned_root;
     user.can_reach_root = can_reach;
@@ -161,6 +175,7 @@ std::optional<User> find_path_owner(const fs::path& path) {
 bool can_redirect_to(const fs::path& dir, const fs::path& path) {
     const std::optional<User> dir_owner = find_path_owner(dir);
     if (!dir_owner) return true;
+
     std::error_code ec;
     const fs::path real = fs::weakly_canonical(path, ec);
     const std::optional<User> target_owner = find_path_owner(real);
@@ -177,6 +192,8 @@ ScopedImpersonation::ScopedImpersonation(const fs::path& path) {
 
 ScopedImpersonation::~ScopedImpersonation() {
     if (!is_active_) return;
+
+    // The caller may still have to read the errno of the operation that ran as the owner.
     const int saved_errno = errno;
     end_impersonation();
     is_impersonating = false;

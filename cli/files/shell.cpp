@@ -50,12 +50,15 @@ static Result<std::string> collect_shell_output(pid_t pid, int fd, Duration time
     ::fcntl(fd, F_SETFL, O_NONBLOCK);
     std::string output((64 << 10) + 1, '\0');
     size_t size = 0;
+
     for (const Deadline deadline(timeout); deadline.wait_to_poll(milliseconds(10));) {
+        // Check for the exit before reading, so that the last read sees everything that the command has printed.
         siginfo_t child{};
         ::waitid(P_PID, static_cast<id_t>(pid), &child, WEXITED | WNOHANG | WNOWAIT);
         const ssize_t count = ::read(fd, output.data() + size, output.size() - size);
         if (count > 0) size += static_cast<size_t>(count);
         if (size == output.size()) return error(Errc::failed, "the command printed more than 64 KiB");
+
         if (child.si_pid == 0) continue;
         if (child.si_status == 0) return output.substr(0, size);
         const char* how = child.si_code == CLD_EXITED ? "failed with exit code " : "was killed by signal ";
@@ -66,17 +69,21 @@ static Result<std::string> collect_shell_output(pid_t pid, int fd, Duration time
 
 Result<std::string> read_shell_output(const std::string& command, Duration timeout) {
     ::signal(SIGCHLD, SIG_DFL);  // If the signal is ignored, the kernel discards the exit status.
+
     std::vector<std::string> variables;
     for (char** entry = environ; *entry != nullptr; ++entry) variables.emplace_back(*entry);
     int ends[2];
     if (::pipe2(ends, O_CLOEXEC) != 0) return os_error(Errc::failed, "cannot create a pipe", errno);
+
     const int null = ::open("/dev/null", O_RDWR | O_CLOEXEC);
     pid_t pid = 0;
     const int code = spawn_shell(command, std::move(variables), {null, ends[1], null}, POSIX_SPAWN_SETSID, pid);
     const Result<std::string> output =
         code == 0 ? collect_shell_output(pid, ends[0], timeout) : os_error(Errc::failed, "cannot run /bin/sh", code);
+
     for (const int fd : {null, ends[0], ends[1]}) ::close(fd);
     if (code != 0) return output;
+    // The command has its own process group, so this also kills the processes that it has started.
     if (!output) ::kill(-pid, SIGKILL);
     ::waitpid(pid, nullptr, 0);
     return output;
