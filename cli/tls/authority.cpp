@@ -183,6 +183,7 @@ Result<void> check_hosts(const std::vector<std::string>& hosts) {
         if (host.empty() || host.size() > 253) return false;
         return host.front() != '.' && !host.ends_with("..") && host.find_first_not_of(kAllowed) == std::string::npos;
     };
+
     for (const std::string& host : hosts)
         if (!is_ip_address(host) && !is_host_name(host))
             return error(Errc::bad_input, fmt::format("`{}` is not a valid host name or IP address", host),
@@ -194,18 +195,22 @@ Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal,
                                   const std::vector<std::string>& hosts, const std::string& old_key) {
     TRY(uri, make_principal_uri(principal));
     TRY_VOID(check_hosts(hosts));
+
     std::string names = "URI:" + uri;
     for (const std::string& written : hosts) {
         const std::string host = canonical_host(written);
         const std::string name = (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
         if ((names + ",").find(name + ",") == std::string::npos) names += name;
     }
+
     const OpensslPtr<X509> issuer = parse_pem_certificate(ca.certificate);
     const OpensslPtr<EVP_PKEY> signing_key = parse_pem_key(ca.key);
     if (issuer == nullptr || signing_key == nullptr || X509_check_private_key(issuer.get(), signing_key.get()) != 1)
         return error(Errc::bad_input, "the CA certificate and key are unreadable or do not match");
+
     OpensslPtr<X509> certificate(X509_new());
     OpensslPtr<EVP_PKEY> key(old_key.empty() ? OpensslPtr<EVP_PKEY>(EVP_EC_gen("P-256")) : parse_pem_key(old_key));
+    // Members and gateways accept connections, and also connect to members.
     const bool is_server = principal.member != NodeId{} || !hosts.empty();
     const bool ok = key != nullptr && set_common_fields(certificate.get(), key.get(), subject, days) &&
                     limit_expiry_to_issuer(certificate.get(), issuer.get()) &&
@@ -218,6 +223,7 @@ Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal,
                                     {NID_authority_key_identifier, "keyid:always"},
                                     {NID_subject_alt_name, names}}) &&
                     X509_sign(certificate.get(), signing_key.get(), EVP_sha256()) != 0;
+
     if (!ok) return openssl_error("create a certificate");
     return encode_pem(certificate.get(), key.get());
 }
@@ -236,17 +242,20 @@ Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, cons
     TRY_VOID(check_key_pair(pair));
     const OpensslPtr<X509> certificate = parse_pem_certificate(pair.certificate), issuer = parse_pem_certificate(ca);
     if (issuer == nullptr) return error(Errc::bad_input, "cannot read the CA certificate");
+
     CertificateInfo info;
     read_alt_names(certificate.get(), info);
     if (info.uri != uri_of(principal))
         return error(Errc::bad_input,
                      fmt::format("the certificate was issued to {}, not {}",
                                  info.uri.empty() ? "an unknown principal" : info.uri, uri_of(principal)));
+
     const OpensslPtr<X509_STORE> trusted(X509_STORE_new());
     const OpensslPtr<X509_STORE_CTX> chain(X509_STORE_CTX_new());
     if (X509_STORE_add_cert(trusted.get(), issuer.get()) != 1 ||
         X509_STORE_CTX_init(chain.get(), trusted.get(), certificate.get(), nullptr) != 1)
         return openssl_error("verify a certificate");
+
     X509_STORE_CTX_set_purpose(chain.get(),
                                principal.member != NodeId{} ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT);
     if (X509_verify_cert(chain.get()) != 1)
@@ -257,6 +266,7 @@ Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, cons
 Result<CertificateInfo> parse_certificate_info(const std::string& certificate) {
     const OpensslPtr<X509> x509 = parse_pem_certificate(certificate);
     if (x509 == nullptr) return error(Errc::bad_input, "not a valid certificate: " + openssl_reason());
+
     CertificateInfo info;
     std::string subject(256, '\0');
     const int length = X509_NAME_get_text_by_NID(X509_get_subject_name(x509.get()), NID_commonName, subject.data(),
@@ -264,6 +274,7 @@ Result<CertificateInfo> parse_certificate_info(const std::string& certificate) {
     info.subject = subject.substr(0, static_cast<size_t>(std::max(length, 0)));
     read_alt_names(x509.get(), info);
     info.key_id = io::asio::key_id_of(x509.get());
+
     const OpensslPtr<ASN1_TIME> epoch(ASN1_TIME_set(nullptr, 0));
     info.expires_at_s = seconds_between(epoch.get(), X509_get0_notAfter(x509.get()));
     info.remaining_s = seconds_between(nullptr, X509_get0_notAfter(x509.get()));

@@ -38,6 +38,7 @@ Result<Permissions> PermissionFlags::resolve() const {
         return error(Errc::bad_input,
                      fmt::format("a credential can have {} grants, but {} were given", kGrantsMax, grants.size()),
                      "combine grants with a pattern, such as 'read:order/*'");
+
     Permissions permissions{.topics_max = topics_max};
     for (const std::string& text : grants) {
         Result<Grant> grant = parse_grant(text);
@@ -46,12 +47,14 @@ Result<Permissions> PermissionFlags::resolve() const {
         else if (grant && grant->action == Permission::cursor && grant->pattern.text().starts_with(kGroupCursorPrefix))
             grant = error(Errc::bad_input, "a grant names a Kafka group without the prefix of its cursors",
                           "remove kafka/ from the pattern");
+
         if (!grant)
             return wrap_error(grant.error(), Errc::bad_input,
                               fmt::format("--allow {}: {}", shell_quote(text), grant.error().message),
                               grant.error().hint);
         permissions.grants.push_back(*grant);
     }
+
     if (topics_max != 0 && !has_permission(permissions, Permission::append, Subject::some()))
         return error(Errc::bad_input, "--topics-max has no effect without an append grant",
                      "add --allow 'append:PATTERN'");
@@ -60,6 +63,7 @@ Result<Permissions> PermissionFlags::resolve() const {
 
 std::string format_permission_flags(const Permissions& permissions) {
     if (!permissions.is_limited()) return "--permissions " + text_of(permissions);
+
     std::vector<std::string> flags;
     for (const Grant& grant : permissions.grants)
         flags.push_back("--allow " + shell_quote(text_of({.grants = {grant}})));

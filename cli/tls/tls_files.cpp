@@ -67,6 +67,7 @@ struct CaDirectory {
 Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
     const KeyPair pair = read_key_pair(ca_dir.pinned_path, name);
     const std::string file = (ca_dir.path / name).string();
+
     for (const auto& [text, suffix] : {std::pair{&pair.certificate, ".pem"}, std::pair{&pair.key, ".key"}})
         if (::access((ca_dir.pinned_path / (name + suffix)).c_str(), R_OK) != 0 && errno == EACCES)
             return error(Errc::denied,
@@ -76,6 +77,7 @@ Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
             return error(
                 Errc::not_found, fmt::format("cannot sign certificates: {}{} is missing or unreadable", file, suffix),
                 fmt::format("restore the file; if it is lost: rm -f {}.* && raftctl tls init", shell_quote(file)));
+
     TRY(info, parse_certificate_info(pair.certificate));
     if (!info.has_started)
         return error(Errc::failed, fmt::format("cannot sign certificates: {}.pem is not valid yet", file),
@@ -91,6 +93,7 @@ Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& 
                                   const std::string& subject, WrittenPaths& written) {
     std::error_code ec;
     if (fs::exists(ca_dir.pinned_path / (name + ".pem"), ec)) return {};
+
     TRY(ca, create_ca(subject));
     WrittenPaths pinned_paths;
     TRY_VOID(write_key_pair(builder, ca_dir.pinned_path, name, ca, pinned_paths));
@@ -118,8 +121,10 @@ Result<std::optional<std::string>> settings_with_tls(const fs::path& member_dir)
     if (!fs::exists(file, ec)) return std::optional<std::string>();
     TRY(settings, conf::load_node_settings(file));
     if (!settings.tls.dir.empty()) return std::optional<std::string>();
+
     TRY(text, conf::read_text_file(file));
     TRY(edited, conf::edit_node_toml(text, {"tls", "dir", kTlsDir}));
+
     const std::string default_exposure = conf::NodeSettings().listen_exposure;
     if (settings.listen_exposure == default_exposure) return std::optional(std::move(edited));
     TRY(reset, conf::edit_node_toml(edited, {"listen", "exposure", default_exposure}));
@@ -171,9 +176,12 @@ CertificateFile describe_external(const std::string& dir,
     CertificateFile result{files.certificate, text ? parse_certificate_info(*text) : text.error(),
                            ::stat(files.key.c_str(), &key) == 0 && (key.st_mode & S_IRWXO) != 0,
                            keys ? "" : keys.error().message};
+
     if (!keys || !result.info) return result;
     if (!result.info->has_started) result.problem = "the certificate is not valid yet, or the clock is wrong";
+
     const io::asio::Validity& chain = (*keys)->validity();
+    // The certificate is usable only as long as its whole chain is, so report the chain's dates.
     result.info->uri.clear();  // a URI means nothing in such a certificate
     result.info->remaining_s -= result.info->expires_at_s - chain.expiry_s;
     result.info->expires_at_s = chain.expiry_s;
@@ -255,6 +263,7 @@ Result<void> record_issued_key(DirectoryBuilder& builder, const ClusterCas& cas,
     TRY(info, parse_certificate_info(certificate));
     TRY(ca_dir, builder.create_pinned_dir(cas.cluster_dir / kTlsDir, kCaDir));
     TRY(list, load_key_list(cas.cluster_dir, ca_dir));
+
     const std::string line = to_hex(info.key_id) + " " + name + "\n";
     if (list.text.find(line) == std::string::npos) list.text += line;
     return store_key_list(builder, ca_dir, list);
@@ -275,6 +284,8 @@ std::optional<CertificateHolder> load_gateway_holder(const fs::path& dir) {
 
 CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& dir, const conf::ClusterSpec& spec,
                                  const conf::MemberSpec& member) {
+    // A new certificate keeps the permissions and hosts of the previous one. If the gateway is on another machine, only
+    // the saved copy has them.
     std::optional<CertificateHolder> previous = load_gateway_holder(dir);
     if (!previous) previous = load_gateway_holder(gateway_copy_dir(cluster_dir, member.name));
     CertificateHolder gateway{dir,
@@ -283,6 +294,9 @@ CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& di
                               {"localhost", "127.0.0.1", "::1"}};
     if (previous) gateway = {dir, previous->principal, previous->name, previous->hosts};
     gateway.principal.cluster = spec.id;  // a restored cluster has a new ID
+
+    // Add the host at which clients reach the gateway. If `http` names none, a first certificate uses the host of the
+    // member's client address.
     auto address = conf::parse_host_port(member.http);
     if (!previous && (!address || conf::is_wildcard_host(address->host)))
         address = conf::parse_host_port(member.client);
@@ -290,6 +304,7 @@ CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& di
         address && !conf::is_wildcard_host(address->host) && !(previous && conf::is_loopback(member.http));
     if (is_needed && std::ranges::count(gateway.hosts, canonical_host(address->host), canonical_host) == 0)
         gateway.hosts.insert(previous ? gateway.hosts.end() : gateway.hosts.begin(), canonical_host(address->host));
+
     add_advertised_hosts(cluster_dir, member, gateway.hosts);
     return gateway;
 }
@@ -300,6 +315,7 @@ void add_advertised_hosts(const fs::path& cluster_dir, const conf::MemberSpec& m
         if (std::ranges::count(hosts, canonical_host(host), canonical_host) == 0) hosts.push_back(canonical_host(host));
     };
     if (conf::has_kafka_listener(member)) add(conf::reachable_host(member.kafka, {}, &member));
+
     if (member.data.empty()) return;
     if (const auto settings = conf::load_member_gateway((cluster_dir / member.data).string(), member))
         for (const conf::KafkaListenerSettings& listener : settings->kafka) add(listener.advertised.host);
@@ -319,6 +335,7 @@ CaLocation locate_ca(const fs::path& cluster_dir, const conf::ClusterSpec& spec)
     if (io::asio::has_external_certificate(cluster_dir / kTlsDir) || !external_members(cluster_dir, spec).empty())
         return CaLocation::external;
     if (fs::exists(cluster_dir / kTlsDir / kCaDir, ec)) return CaLocation::local;
+
     // These certificates are created after the CAs, so finding one rules out an interrupted local setup.
     bool has_certificates = fs::exists(cluster_dir / kTlsDir / (std::string(kClientStem) + ".pem"), ec);
     for (const fs::path& dir : member_tls_dirs(cluster_dir, spec))
@@ -368,9 +385,11 @@ CertificateHolder admin_holder(const fs::path& cluster_dir, const conf::ClusterS
 CertificateHolder member_holder(const fs::path& member_dir, const conf::ClusterSpec& spec,
                                 const conf::MemberSpec& member) {
     CertificateHolder holder{member_dir / kTlsDir, {spec.id, member.id}, member.name};
+
     // cluster.toml lists a replacement member's ID only after it has caught up, so prefer identity.toml.
     const fs::path data = member_data_dir(member_dir);
     const auto identity = snapshot::parse_identity(read_text_or_empty(data / layout::kIdentityFile));
+
     // Another user may control identity.toml and must not be able to claim a different member's ID.
     const bool is_id_free = identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
                                 return other.id == identity->id && other.name != member.name;
@@ -392,20 +411,26 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
     const bool is_member = holder.principal.member != NodeId{};
     std::string name = kMemberStem;
     if (!is_member) name = holder.hosts.empty() ? kClientStem : kGatewayStem;
+
     TRY_VOID(builder.create_dir(holder.dir));
     TRY_VOID(write_ca_copy(builder, holder.dir, kMembersCaStem, cas.members, written));
     // The client CA also signs gateway certificates, so clients need a copy too.
     TRY_VOID(write_ca_copy(builder, holder.dir, kClientsCaStem, cas.clients, written));
+
     const KeyPair& signer = is_member ? cas.members : cas.clients;
     const KeyPair old = read_key_pair(holder.dir, name);
     const bool is_trusted = verify_certificate(old, signer.certificate, holder.principal).has_value();
+    // A gateway's key file also has the secret with which gateways sign producer keys. A file that lacks it is issued
+    // again.
     const std::string secret = name == kGatewayStem ? conf::make_signing_secret_line(cas.clients.key) : std::string();
     if (!issue_options.replace && is_trusted && old.key.ends_with(secret)) return {};
+
     // Renewal keeps the key, so the two files always match, even for a concurrent reader or after a crash. A
     // revoked key therefore stays revoked until its files are deleted.
     TRY(issued, issue_certificate(signer, holder.principal, make_subject(cas.cluster_name, name, holder.name),
                                   issue_options.days, holder.hosts, is_trusted ? old.key : ""));
     issued.key += secret;
+
     if (name == kClientStem) TRY_VOID(record_issued_key(builder, cas, holder.principal.name, issued.certificate));
     return write_key_pair(builder, holder.dir, name, issued, written);
 }
@@ -414,6 +439,7 @@ Result<IssuedKeys> find_issued_keys(const fs::path& cluster_dir, const std::stri
     TRY(pinned, PinnedDirectory::open(cluster_dir / kTlsDir, kCaDir, false));
     TRY(list, load_key_list(cluster_dir, pinned.path()));
     IssuedKeys keys{{}, list.is_complete, format_stamp(pinned.path())};
+
     std::istringstream lines(list.text);
     for (std::string line; std::getline(lines, line);) {
         std::istringstream fields(line);
@@ -456,23 +482,27 @@ static Result<void> check_ca_not_replaced(const ClusterCas& cas, const fs::path&
 
 Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& cluster_dir,
                                     const conf::ClusterSpec& spec, const IssueOptions& issue_options) {
+    // Prepare the settings first, so that an invalid raftd.toml fails before any file is written.
     TlsSetup setup;
     const auto members = local_member_dirs(cluster_dir, spec);
     for (const auto& [member, member_dir] : members) {
         TRY(text, settings_with_tls(member_dir));
         if (text) setup.settings.emplace_back(member_dir, std::move(*text));
     }
+
     const fs::path tls = cluster_dir / kTlsDir;
     TRY_VOID(builder.create_dir(tls));
     TRY(pinned, builder.create_pinned_dir(tls, kCaDir));
     const CaDirectory ca_dir{tls / kCaDir, pinned};
     for (const auto& [name, role] : {std::pair{kMembersCaStem, "members"}, std::pair{kClientsCaStem, "clients"}})
         TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir), setup.written));
+
     // A new client CA has certified no key, so the list is complete again, even in a copy of tls/authority.
     if (std::ranges::count(setup.written, clients_ca_file(ca_dir.path).string()) != 0) {
         TRY(list, load_key_list(cluster_dir, pinned));
         TRY_VOID(store_key_list(builder, pinned, {list.text, true}));
     }
+
     TRY(cas, load_cas(cluster_dir, spec.name));
     for (const auto& [member, member_dir] : members) TRY_VOID(check_ca_not_replaced(cas, member_dir));
 
@@ -480,6 +510,7 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
     // must therefore survive a later failure.
     if (setup.settings.size() < members.size()) builder.commit();
     TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster_dir, spec), issue_options, setup.written));
+
     for (const auto& [member, member_dir] : members) {
         const std::string trusted = read_text_or_empty(member_dir / kTlsDir / (std::string(kMembersCaStem) + ".pem"));
         setup.has_new_ca |= !trusted.empty() && trusted.find(cas.members.certificate) == std::string::npos;
@@ -502,6 +533,7 @@ Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
     TlsSetup setup;
     TRY(text, settings_with_tls(member_dir));
     if (text) setup.settings.emplace_back(member_dir, std::move(*text));
+
     TRY_VOID(ensure_certificate(builder, cas, member_holder(member_dir, spec, member), {}, setup.written));
     TRY_VOID(ensure_gateway_certificate(builder, cas, member_dir / kTlsDir, spec, member, {}, setup.written));
     return write_tls_settings(builder, setup);
@@ -512,6 +544,7 @@ Result<void> set_up_external_tls(DirectoryBuilder& builder, const fs::path& clus
     const std::string file = (member_dir / layout::kSettingsFile).string();
     TRY(current, conf::load_node_settings(file));
     if (!current.tls.dir.empty()) return {};
+
     conf::TlsSettings tls{kTlsDir, {}, {}, {}};
     if (const auto others = external_members(cluster_dir, spec); !others.empty()) {
         tls = others.front().settings.tls;
@@ -524,6 +557,7 @@ Result<void> set_up_external_tls(DirectoryBuilder& builder, const fs::path& clus
             if (const auto address = conf::parse_host_port(listed.peer))
                 tls.members += (tls.members.empty() ? "" : ",") + address->host;
     }
+
     TRY(text, conf::read_text_file(file));
     // Each edit must leave a valid file, and the lists require `dir`.
     for (const conf::StringSetting& setting : {conf::StringSetting{"tls", "dir", tls.dir},
@@ -544,6 +578,7 @@ std::vector<fs::path> member_tls_dirs(const fs::path& cluster_dir, const conf::C
 
 std::vector<fs::path> all_tls_dirs(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
     std::vector<fs::path> dirs{cluster_dir / kTlsDir / kCaDir, cluster_dir / kTlsDir}, users;
+    // A directory named NAME-tls counts only if its certificate belongs to this cluster.
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(cluster_dir, ec)) {
         if (!entry.path().filename().string().ends_with(kUserTlsDirSuffix)) continue;
@@ -553,6 +588,7 @@ std::vector<fs::path> all_tls_dirs(const fs::path& cluster_dir, const conf::Clus
         if (const auto gateway = load_gateway_holder(entry.path())) principal = gateway->principal;
         if (principal && principal->cluster == spec.id) users.push_back(entry.path());
     }
+
     std::ranges::sort(users);
     dirs.insert(dirs.end(), users.begin(), users.end());
     for (fs::path& dir : member_tls_dirs(cluster_dir, spec)) dirs.push_back(std::move(dir));
@@ -566,6 +602,7 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
         members_ca = read_text_or_empty(dirs.front() / (std::string(kMembersCaStem) + ".pem"));
         clients_ca = read_text_or_empty(dirs.front() / (std::string(kClientsCaStem) + ".pem"));
     }
+
     auto find_problem = [&](const KeyPair& pair, const CertificateInfo& info) -> std::string {
         if (auto matches = check_key_pair(pair); !matches) return matches.error().message;
         const auto principal = parse_principal(info.uri);
@@ -575,19 +612,23 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
                    ? ""
                    : "not signed by the cluster's current certificate authority";
     };
+
     auto add_certificate = [&](const fs::path& dir, const std::string& name) {
         const fs::path file = dir / (name + ".pem"), key = dir / (name + ".key");
         std::error_code ec;
         if (!fs::exists(file, ec)) return;
         auto text = conf::read_text_file(file.string());
+
         struct stat key_stat {};
         // A gateway that runs as its own user reads its key through the group.
         const mode_t forbidden = name == kGatewayStem ? 037 : 077;
         const bool is_exposed = ::stat(key.c_str(), &key_stat) == 0 && (key_stat.st_mode & forbidden) != 0;
+
         certificates.push_back({file.string(), text ? parse_certificate_info(*text) : text.error(), is_exposed});
         if (const KeyPair pair = read_key_pair(dir, name); certificates.back().info && !pair.key.empty())
             certificates.back().problem = find_problem(pair, *certificates.back().info);
     };
+
     for (const fs::path& dir : dirs) {
         const bool is_ca_dir = dir.filename() == kCaDir;  // CA files in other directories are copies
         for (const char* name : {is_ca_dir ? kMembersCaStem : kClientStem, is_ca_dir ? kClientsCaStem : kMemberStem})
@@ -605,6 +646,7 @@ std::vector<CertificateFile> list_cluster_certificates(const fs::path& cluster_d
         certificates.push_back(describe_external(member.settings.tls.dir, load_external_keys(member)));
         if (std::error_code ec; fs::equivalent(own_dir, member.settings.tls.dir, ec)) has_own = false;
     }
+
     if (has_own)
         certificates.push_back(
             describe_external(own_dir, io::asio::TlsKeys::load(io::asio::client_tls_files(own_dir))));
@@ -631,6 +673,7 @@ std::string renewal_hint(const CertificateFile& certificate, bool can_sign_here)
     if (certificate.file.ends_with(".crt"))
         return fmt::format("get a new certificate{} from its CA and replace the files",
                            certificate.is_revoked ? " with a new key" : "");
+
     const fs::path dir = fs::path(certificate.file).parent_path();
     const auto principal = certificate.info ? parse_principal(certificate.info->uri) : std::nullopt;
     if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix)) {
@@ -640,6 +683,7 @@ std::string renewal_hint(const CertificateFile& certificate, bool can_sign_here)
             "on a machine with the CA's keys, run {} --into DIR, then move the files from DIR to {} here", command,
             shell_quote(dir.string()));
     }
+
     // A renewal keeps the key, so a revoked certificate must be deleted.
     if (dir.filename() != kCaDir && !certificate.is_revoked) return "raftctl tls renew";
     if (dir.filename() != kCaDir && !can_sign_here)
@@ -651,6 +695,7 @@ std::string renewal_hint(const CertificateFile& certificate, bool can_sign_here)
 Result<void> remove_certificates(const fs::path& dir) {
     const auto pinned = PinnedDirectory::open(dir.parent_path(), dir.filename().c_str(), false);
     if (!pinned) return {};
+
     for (const char* name : {kMembersCaStem, kClientsCaStem, kClientStem, kMemberStem, kGatewayStem})
         for (const char* suffix : {".pem", ".key"})
             TRY_VOID(remove_file(pinned->path() / (std::string(name) + suffix)));
