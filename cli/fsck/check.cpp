@@ -28,6 +28,7 @@ std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::str
                         result.error == ENOENT ? std::string("is missing") : std::string(std::strerror(result.error)));
         return std::nullopt;
     }
+
     Result<T> parsed = parse(content);
     if (parsed) return std::move(*parsed);
     run.add_finding(Severity::corrupt, part, name, parsed.error().message, 0);
@@ -46,6 +47,7 @@ void fsck_unknown_files(FsckRun& run) {
         else if (!is_in(layout::kDataFiles) && !is_in(layout::kDataSubdirs))
             run.add_finding(Severity::leftover, "files", name, "does not belong in a data directory; ignored");
     }
+
     run.remove_leftovers(first, run.report.dir);
 }
 
@@ -90,9 +92,11 @@ void FsckRun::add_removable(const char* part, std::string file, std::string mess
 
 void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
     if (!can_repair()) return;
+
     // A killed daemon may have left an unsynced rename. Sync it first: if a power loss undid the rename, the
     // leftover files would be needed again.
     if (first_finding < report.findings.size() && context.files.sync_dir(dir).error != 0) return;
+
     bool removed = false;
     for (size_t i = first_finding; i < report.findings.size(); ++i) {
         FsckFinding& finding = report.findings[i];
@@ -105,6 +109,7 @@ void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
         finding.repair_action = "removed";
         removed = true;
     }
+
     if (removed) context.files.sync_dir(dir);
 }
 
@@ -118,6 +123,7 @@ void fsck_identity(FsckRun& run) {
         report.facts.emplace_back("identity", fmt::format("{} of {}, id {}, cluster {}", report.name, report.cluster,
                                                           run.identity->id, to_hex(run.identity->cluster_id)));
     }
+
     if (auto boots = parse_small_file<snapshot::BootsFile>(run, "boots", layout::kBootsFile, parse_boots_text)) {
         report.facts.emplace_back("boots", format_count(boots->boots.own.number, "start"));
         run.durable_end = boots->boots.durable_end;
@@ -130,7 +136,9 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     FsckReport report;
     report.dir = dir;
     FsckRun run{context, report, {}, {}, false, {}};
+
     fsck_identity(run);
+
     auto current = snapshot::read_and_correct_current(context.files, dir + "/snapshot");
     if (current)
         run.current = std::move(*current);
@@ -139,11 +147,15 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     if (current && !run.current->corrected_line.empty())
         run.add_finding(Severity::repairable, "snapshot", layout::kSnapshotCurrentFile,
                         "one byte is corrupt but can be recovered from the manifest");
+
+    // The checks across files make sense only if each file is readable. Every repair requires that they pass (see
+    // can_repair()).
     const bool is_corrupt = std::ranges::count(report.findings, Severity::corrupt, &FsckFinding::severity) != 0;
     if (!is_corrupt) {
         auto inspected = snapshot::inspect_data_dir(context.files, dir);
         run.is_metadata_valid = inspected.has_value();
         if (!inspected) run.add_finding(Severity::corrupt, "identity", inspected.error());
+
         for (FsckFinding& finding : report.findings) {
             if (!inspected || !run.can_repair()) break;
             if (finding.part == "boots" && snapshot::write_boots(context.files, dir, inspected->boots))
@@ -153,6 +165,7 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
                 finding.repair_action = "rewritten from the manifest";
         }
     }
+
     fsck_log(run);
     fsck_snapshot(run);
     fsck_state(run);

@@ -32,6 +32,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
     const std::string dir = run.path("wal");
     const std::vector<std::string> names = run.context.files.list(dir, err);
     if (err != 0) run.add_finding(Severity::corrupt, "log", "wal", std::strerror(err));
+
     const size_t first = run.report.findings.size();
     for (const std::string& name : names) {
         const std::string file = "wal/" + name;
@@ -40,6 +41,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
             run.add_removable("log", file, "temporary file left by an interrupted write");
         else if (!id)
             run.add_finding(Severity::leftover, "log", file, "is not a segment; ignored");
+
         if (!id || !run.context.should_continue(run.path(file))) continue;
         auto dumped = wal::dump_segment(run.context.files, run.path(file), wal::DumpFormat::none);
         if (dumped)
@@ -47,6 +49,7 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
         else
             run.add_finding(Severity::corrupt, "log", file, dumped.error().message);
     }
+
     run.remove_leftovers(first, dir);
     return segments;
 }
@@ -80,6 +83,7 @@ struct AssembledLog {
 
 std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<ScannedSegment>& segments) {
     if (!run.identity || !run.current) return std::nullopt;
+
     AssembledLog log;
     const wal::Options options = fsck_wal_options(run);
     auto recovery = wal::recover(run.context.files, options, log.recovered, wal::RecoveryMode::read_only);
@@ -88,11 +92,13 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
         run.log_options = options;
         return log;
     }
+
     if (log.recovered.stats.finished_reset) {
         run.report.facts.emplace_back("log",
                                       "a snapshot installation was interrupted; the next start will complete it");
         return std::nullopt;
     }
+
     // Do not report corruption that the scan of an individual segment has already found.
     FsckFinding finding = run.add_finding(Severity::corrupt, "log", recovery.error());
     run.report.findings.pop_back();
@@ -113,6 +119,7 @@ Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruptio
         case wal::SegmentPart::header:
         case wal::SegmentPart::group: break;
     }
+
     const wal::Segment* segment = log ? log->find_segment(scanned.id) : nullptr;
     // Entries that a later segment has superseded are never read again.
     const bool is_superseded = segment != nullptr && corruption.part == wal::SegmentPart::group && segment->is_sealed &&
@@ -122,6 +129,7 @@ Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruptio
 
 void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
                      const std::optional<AssembledLog>& log) {
+    // A segment that recovery would remove is either incomplete, or precedes the log.
     for (const ScannedSegment& scanned : segments) {
         if (log && log->is_torn(run.path(scanned.file))) {
             if (scanned.id > log->files.segments.front().key.id) {
@@ -133,13 +141,16 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
                 run.add_finding(Severity::repairable, "log", scanned.file, corruption.message, corruption.offset);
             continue;
         }
+
         if (log && !scanned.dumped.is_unused && log->find_segment(scanned.id) == nullptr) {
             run.add_finding(Severity::leftover, "log", scanned.file, "obsolete segment that a snapshot has replaced");
             continue;
         }
+
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
             run.add_finding(classify_corruption(scanned, corruption, log), "log", scanned.file, corruption.message,
                             corruption.offset);
+
         // If the seal is unreadable, the trailing bytes are a footer and not a torn write.
         const bool has_corrupt_seal =
             std::ranges::count(scanned.dumped.corruptions, wal::SegmentPart::seal, &wal::Corruption::part) != 0;
@@ -148,6 +159,7 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
                             "the last write is incomplete; the next start will truncate it",
                             scanned.dumped.torn_offset);
     }
+
     if (!log) return;
     const wal::RecoveryResult& recovered = log->recovered;
     run.report.facts.emplace_back(
@@ -164,6 +176,7 @@ void report_overwriting(FsckRun& run, const AssembledLog& log) {
     const auto config = entries.empty() ? std::optional(snapshot::cluster_config_at(*run.current, last))
                                         : state::decode_cluster_config(entries.back().index, entries.back().body);
     if (!config) return;
+
     const auto checked = snapshot::check_not_overwritten(run.context.files, run.report.dir, *run.current,
                                                          run.identity->id, *config, last);
     if (checked) return;
@@ -191,6 +204,7 @@ bool run_wal_recovery(FsckRun& run, const AssembledLog& log) {
 void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments, const std::optional<AssembledLog>& log) {
     if (!run.can_repair()) return;
     const bool is_recovered = log && run_wal_recovery(run, *log);
+
     std::set<std::string> not_rebuilt;  // these may read back intact from the page cache without being durable
     for (const ScannedSegment& scanned : segments)
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
@@ -198,6 +212,8 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments, const
                 is_still_corrupt(run, scanned.file, wal::SegmentPart::footer) &&
                 !wal::rebuild_footer(run.context.files, run.path(scanned.file)))
                 not_rebuilt.insert(scanned.file);
+
+    // Mark the findings that the recovery and the rebuilt footers have repaired.
     int err = 0;
     const std::vector<std::string> remaining = run.context.files.list(run.path("wal"), err);
     for (FsckFinding& finding : run.report.findings) {
@@ -240,9 +256,12 @@ std::optional<std::string> compare_with_log(FsckRun& run, const state::AppliedMa
                                             LogPoint last) {
     if (mark.cluster_id != run.identity->cluster_id || mark.incarnation != run.identity->incarnation)
         return "the state store belongs to another data directory";
+
     const Index applied = mark.applied.index;
     if (applied < first.index)
         return fmt::format("the state store is at entry {}, which is before the start of the log", applied);
+
+    // The store applies only entries that were in the log, so the log must still have the last applied entry.
     if (applied > last.index)
         run.add_finding(Severity::corrupt, "log", "wal",
                         fmt::format("the log ends at entry {}, but state/ has applied entry {}", last.index, applied));
@@ -264,6 +283,8 @@ void fsck_log(FsckRun& run) {
 
 void fsck_state(FsckRun& run) {
     if (run.context.store == nullptr) return;
+
+    // The block closes the store before a repair removes it.
     std::optional<std::string> reason;
     {
         auto store = run.context.store->open_existing();
@@ -283,10 +304,12 @@ void fsck_state(FsckRun& run) {
             reason = mark.error().message;
         }
     }
+
     if (!reason) return;
     FsckFinding& finding =
         run.add_finding(Severity::repairable, "state", "state",
                         *reason + "; the next start will rebuild the state store from the snapshot and the log");
+
     if (!run.can_repair()) return;
     auto removed = run.context.store->remove();
     if (removed)

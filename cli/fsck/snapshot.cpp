@@ -27,6 +27,7 @@ void report_corrupt_archive(FsckRun& run, const std::string& dir, const ArchiveI
                                                       run.context.files, dir + "/" + archive.name(), archive)
                                                 : failure;
     FsckFinding& finding = run.add_finding(reader ? Severity::repairable : Severity::corrupt, "snapshot", failure);
+
     if (!reader || !run.can_repair()) return;
     if (const Result<void> replaced = replace_archive_index(run.context.files, *reader, dir))
         finding.repair_action = "index rebuilt from the archive's entries";
@@ -44,6 +45,7 @@ bool is_described_by(const ArchiveInfo& found, const ArchiveInfo& listed) {
 void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& archive) {
     const std::string file = "snapshot/" + archive.name();
     if (!run.context.should_continue(run.path(file))) return;
+
     auto verified = snapshot::verify_archive(run.context.files, dir, archive.name());
     if (!verified && verified.error().code == Errc::not_found)
         run.add_finding(Severity::corrupt, "snapshot", file, "is listed in the manifest but is missing");
@@ -59,12 +61,14 @@ std::string find_contradiction(const snapshot::SnapshotManifest& manifest, const
     if (manifest.archive_count != archive_count)
         return fmt::format("counts {} archives, but {} counts {}", manifest.archive_count, manifest.state.name,
                            archive_count);
+
     if (manifest.cleaning.as_of != Index{}) return "";  // a later state has shaped the files
     const state::SharedPlan& plan = state.cleaning().plan();
     if (!plan) return manifest.kept.empty() ? "" : "lists kept files, but the cluster has never cleaned its log";
     if (manifest.cleaning.started > plan->round)
         return fmt::format("has files of round {}, but the last round of cleaning is {}", manifest.cleaning.started,
                            plan->round);
+
     if (manifest.is_pruned) return "";
     const Index cleaned_upto = manifest.cleaning.started != 0 ? plan->upto.first : Index{};
     const Index first = manifest.log_start().index + 1, needed = std::max(state.first_needed_index(), cleaned_upto);
@@ -76,12 +80,14 @@ void check_state_file(FsckRun& run, const std::string& dir) {
     const snapshot::SnapshotManifest& manifest = *run.current->snapshot;
     const std::string file = "snapshot/" + manifest.state.name;
     if (!run.context.should_continue(run.path(file))) return;
+
     auto state = snapshot::StateFile::open(run.context.files, dir, manifest.state);
     if (!state) {
         FsckFinding& finding = run.add_finding(Severity::corrupt, "snapshot", state.error());
         if (finding.file.empty()) finding.file = file;
         return;
     }
+
     if (state->at() != manifest.at)
         run.add_finding(Severity::corrupt, "snapshot", file,
                         "was taken at a different entry than the manifest specifies", 0);
@@ -92,13 +98,16 @@ void check_state_file(FsckRun& run, const std::string& dir) {
 }
 
 void check_leftovers(FsckRun& run, const std::string& dir) {
+    // The files of a snapshot that is being fetched are not in the manifest yet, but they are not leftovers.
     const auto incoming = snapshot::list_incoming_files(run.context.files, dir);
     auto names = snapshot::find_leftovers(run.context.files, dir, *run.current, incoming);
     const size_t first = run.report.findings.size();
     if (!names) return void(run.add_finding(Severity::corrupt, "snapshot", names.error()));
+
     for (const std::string& name : *names)
         run.add_removable("snapshot", "snapshot/" + name, "is not referenced by CURRENT");
     run.remove_leftovers(first, dir);
+
     if (!incoming.empty())
         run.report.facts.emplace_back("incoming", fmt::format("a snapshot is being fetched: {} so far",
                                                               format_count(incoming.size() - 1, "file")));
@@ -108,6 +117,7 @@ void check_leftovers(FsckRun& run, const std::string& dir) {
 
 void fsck_snapshot(FsckRun& run) {
     if (!run.current) return;
+
     const std::string dir = run.path("snapshot");
     std::string summary = "the genesis";
     run.report.is_only_member = run.current->genesis.members.size() == 1;
@@ -121,6 +131,7 @@ void fsck_snapshot(FsckRun& run) {
         if (manifest->cleaning.finished != 0)
             summary += fmt::format(", cleaned in round {}", manifest->cleaning.finished);
     }
+
     run.report.facts.emplace_back("snapshot", summary);
     check_leftovers(run, dir);
 }
