@@ -39,6 +39,7 @@ std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec
     using Kind = AddressProblem::Kind;
     io::asio::Address address;
     if (!io::asio::parse_address(text, address) || address.is_unix) return std::nullopt;
+
     const std::string& name = member.spec.name;
     const io::asio::Resolution resolution = io::asio::resolve_blocking(address, kAddressLookupTimeout);
     const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
@@ -89,12 +90,15 @@ std::vector<AddressProblem> find_address_problems(const LocatedCluster& cluster,
                                                   const std::vector<LocalMember>& members) {
     std::vector<AddressProblem> problems;
     if (members.empty()) return problems;
+
+    // Start all lookups before waiting for any, so that their timeouts overlap.
     const auto prefetch = [](const std::string& text) {
         if (io::asio::Address address; io::asio::parse_address(text, address) && !address.is_unix)
             io::asio::start_lookup(address);
     };
     for (const conf::MemberSpec& member : cluster.spec->members) prefetch(member.peer);
     for (const LocalMember& member : members) std::ranges::for_each(listen_addresses(cluster, member), prefetch);
+
     for (const LocalMember& member : members)
         for (const std::string& address : listen_addresses(cluster, member))
             if (auto problem = check_listen_address(*cluster.spec, member, address)) {

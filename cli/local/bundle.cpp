@@ -22,9 +22,11 @@ std::string read_file_tail(const std::string& path, uint64_t bytes_max) {
     std::error_code ec;
     if (!fs::is_regular_file(fs::symlink_status(path, ec)))
         return "";  // never read a symlink or FIFO that another user may have planted
+
     std::ifstream file(path, std::ios::binary | std::ios::ate);
     const auto size = static_cast<uint64_t>(std::max<std::streamoff>(file.tellg(), 0));
     if (!file || size == 0) return "";
+
     const uint64_t length = std::min(size, bytes_max);
     std::string text(length, '\0');
     file.seekg(static_cast<std::streamoff>(size - length));
@@ -51,9 +53,11 @@ std::string list_file_sizes(const std::string& dir) {
             if (!entry_ec) lines.push_back(it->path().lexically_relative(dir).string() + "  " + std::to_string(bytes));
         }
     }
+
     std::ranges::sort(lines);
     if (lines.size() == kListedFilesMax) lines.emplace_back("... and more");
     if (ec) lines.push_back(fmt::format("cannot list {}: {}", dir, ec.message()));
+
     std::string text;
     for (const std::string& line : lines) text += line + "\n";
     return text;
@@ -80,6 +84,7 @@ void Bundle::add_log(const MemberProgram& program, const std::string& name) {
         if (!journal.empty()) add(name, std::move(journal));
         return;
     }
+
     // Otherwise, a symlink could add a file that only root may read.
     const ScopedImpersonation as_owner{fs::path(program.member.dir)};
     for (const char* suffix : {".1", ""})  // the log may have been rotated a moment ago
@@ -96,8 +101,10 @@ void Bundle::add_member_files(const LocalMember& member) {
             !text.empty())
             add(name + "." + layout::kGatewaySettingsFile, std::move(text));
     }
+
     add_log(daemon_of(member), name + "." + layout::kDaemonLogFile);
     add_log(gateway_of(member), name + "." + layout::kGatewayLogFile);
+
     const ScopedImpersonation as_owner{fs::path(member.dir)};
     add(name + ".files.txt", list_file_sizes(member.data_dir));
 }
@@ -109,6 +116,7 @@ void Bundle::add_black_boxes(const LocalMember& member) {
         std::error_code ec;
         const uintmax_t bytes = fs::file_size(paths[i], ec);
         const std::string name = member.spec.name + "." + fs::path(paths[i]).filename().string();
+
         // A truncated black box cannot be replayed, so include all of it or nothing.
         if (i >= kBlackBoxesMax || ec || bytes > kBundleBytesMax)
             omitted_.push_back(name);

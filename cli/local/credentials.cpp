@@ -35,6 +35,8 @@ CredentialsSource find_credentials(const Context& context, const std::string& cl
 
 const std::shared_ptr<const io::asio::TlsKeys>& current_credentials() {
     if (loaded_tls_keys == nullptr || !(watched->watcher.poll_changed() || watched->has_failed)) return loaded_tls_keys;
+
+    // Keep the old keys if the new files cannot be loaded, and try again at the next call.
     auto renewed = io::asio::TlsKeys::reload_client(watched->files, *loaded_tls_keys);
     watched->has_failed = !renewed;
     if (renewed) loaded_tls_keys = std::move(*renewed);
@@ -47,8 +49,10 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
     const CredentialsSource source = find_credentials(context, cluster_dir);
     loaded_tls_keys.reset();
     if (source.dir.empty()) return std::string();
+
     const io::asio::TlsFiles files = io::asio::client_tls_files(source.dir);
     watched = WatchedFiles{files, io::asio::FileWatcher(files.paths())};
+
     auto loaded = io::asio::TlsKeys::load(files);
     if (!loaded) {
         Error failure = loaded.error();
@@ -60,6 +64,7 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
                              "raftctl tls client NAME --permissions append+read";
         return failure;
     }
+
     loaded_tls_keys = std::move(*loaded);
     const Principal& self = loaded_tls_keys->principal();
     print_verbose(context,

@@ -34,6 +34,7 @@ Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& en
                          "raftctl --endpoint 127.0.0.1:7201 status");
         cluster.endpoints.push_back(endpoint);
     }
+
     if (cluster.endpoints.empty()) return error(Errc::bad_input, origin + " contains no endpoints");
     return cluster;
 }
@@ -55,6 +56,7 @@ Result<LocatedCluster> cluster_from_file(const Context& context, const fs::path&
         return error(Errc::not_found, fmt::format("{}: {} does not exist", origin, file.string()),
                      missing_cluster_file_hint(file));
     if (!spec) return spec.error();
+
     LocatedCluster cluster;
     cluster.origin = origin;
     cluster.file = file.string();
@@ -110,6 +112,7 @@ Result<ClusterPath> search_parent_dirs() {
                             "run the command as the owner of that directory or as root");
         if (dir == dir.parent_path()) break;
     }
+
     const bool has_run_dir = fs::exists(fs::path("cluster") / layout::kClusterFile, ec);  // the default of raftctl run
     return error(Errc::not_found, "no cluster found: there is no cluster.toml in this directory or its parents",
                  has_run_dir
@@ -133,10 +136,12 @@ bool has_cluster_files_beside(const fs::path& file) {
 Result<ClusterPath> follow_cluster_path(const std::string& path, const std::string& origin) {
     std::error_code ec;
     if (!fs::is_symlink(path, ec) || !fs::is_regular_file(path, ec)) return ClusterPath{path, origin};
+
     const fs::path target = fs::canonical(path, ec);
     const bool is_shortcut = has_cluster_files_beside(target) &&
                              (fs::path(path).filename() != layout::kClusterFile || !has_cluster_files_beside(path));
     if (!is_shortcut) return ClusterPath{path, origin};
+
     TRY(file, follow_argument(path));
     return ClusterPath{file, origin};
 }
@@ -152,7 +157,10 @@ Result<LocatedCluster> search_cluster(const Context& context, bool local_only, S
     if (!context.endpoints.empty() && !local_only) return cluster_from_endpoints(context.endpoints, "--endpoint");
     const char* value = context.cluster.empty() && !local_only ? nonempty_env("RAFTCTL_ENDPOINTS") : nullptr;
     if (value != nullptr) return cluster_from_endpoints(split_at_commas(value), "$RAFTCTL_ENDPOINTS");
+
     TRY(location, find_cluster_path(context));
+
+    // While `raftctl run` is waiting to run its member, its reason is the most useful error.
     const fs::path dir = location.path.filename() == layout::kClusterFile ? location.path.parent_path() : location.path;
     if (auto reason = query_waiting_reason(dir.empty() ? "." : dir.string(), kWaitingQueryTimeout)) return *reason;
     return cluster_from_file(context, location.path, location.origin, load);
@@ -170,15 +178,19 @@ Result<LocatedCluster> locate_cluster(const Context& context, bool local_only, S
     TRY(cluster, search_cluster(context, local_only, load));
     add_unlisted_endpoints(context, cluster);
     print_verbose(context, "cluster found via " + cluster.origin);
+
+    // If --endpoint is given too, --cluster supplies only the cluster's ID and the default certificate.
     std::string credentials_parent = cluster.dir;
     if (!cluster.spec && !context.cluster.empty()) {
         TRY(named, search_cluster(context, true, load));
         cluster.expected_id = named.spec->id;
         credentials_parent = named.dir;
     }
+
     auto tls = load_credentials(context, credentials_parent);
     if (tls) cluster.tls_dir = std::move(*tls);
     if (tls || !local_only) return tls ? Result<LocatedCluster>(std::move(cluster)) : tls.error();
+
     // Commands that manage local processes and files work without a certificate.
     print_warning(context, fmt::format("{} ({})", tls.error().message, tls.error().hint));
     return cluster;
@@ -238,6 +250,7 @@ std::vector<std::string> read_new_endpoints(const LocatedCluster& cluster) {
     if (!cluster.spec || !fs::is_regular_file(cluster.file, ec)) return {};
     const auto spec = conf::load_cluster_spec(cluster.file);
     if (!spec || spec->id != cluster.spec->id) return {};
+
     std::vector<std::string> endpoints;
     for (const conf::MemberSpec& member : spec->members)
         if (std::ranges::count(cluster.spec->members, member.client, &conf::MemberSpec::client) == 0)
@@ -255,6 +268,7 @@ void add_unlisted_endpoints(const Context& context, LocatedCluster& cluster) {
         const bool may_follow_file = is_listed && conf::has_config_index(*cluster.spec);
         if (may_follow_file && !has_changed_since(cluster.file, daemon_of(member).pid_file()))
             continue;  // the member read its addresses from the current file
+
         const std::optional<pid_t> pid = visible_pid(find_process(daemon_of(member)));
         if (!pid || std::ranges::count(cluster.endpoints, member.admin_endpoint()) != 0) continue;
         if (!is_listed || !listens_at(*pid, listed->client)) cluster.endpoints.push_back(member.admin_endpoint());
@@ -276,11 +290,13 @@ Result<LocatedCluster> load_cluster_file(const Context& context) {
     TRY(file, find_cluster_file(context));
     auto spec = load_with_warnings(context, file);
     if (!spec) return find_local_cluster(context);  // produces a more helpful error
+
     LocatedCluster cluster;
     cluster.file = file;
     cluster.dir = fs::absolute(file).parent_path().lexically_normal().string();
     cluster.spec = std::move(*spec);
     identify_members(cluster);
+
     const bool is_from_env = context.cluster.empty() && nonempty_env("RAFTCTL_CLUSTER") != nullptr;
     cluster.origin = is_from_env ? "$RAFTCTL_CLUSTER" : file;
     return cluster;
@@ -301,6 +317,7 @@ Result<std::string> find_cluster_file(const Context& context) {
 Result<std::string> find_run_cluster_file(const Context& context) {
     const auto location = find_cluster_path(context);
     if (!location && location.error().code != Errc::not_found) return location.error();
+
     const fs::path path = fs::absolute(location ? location->path : "cluster").lexically_normal();
     std::error_code ec;
     const bool is_file = fs::is_regular_file(path, ec) || path.extension() == ".toml";

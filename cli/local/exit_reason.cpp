@@ -13,6 +13,7 @@ ExitReason to_exit_reason(const LogRecord& record) {
     ExitReason exit_reason{escape_unprintable(record.field("message")), escape_unprintable(record.field("hint"))};
     if (exit_reason.message.empty() || record.event == "check_failed")
         return {escape_unprintable(record.event_text()), ""};  // keep all fields of a failed check
+
     exit_reason.is_fatal = record.event == "fatal";
     const std::string exit = escape_unprintable(record.field("exit"));
     if (!exit.empty()) exit_reason.message += fmt::format(" (exit code {})", exit);

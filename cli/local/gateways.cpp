@@ -41,6 +41,7 @@ std::string gateway_url(const LocalMember& member) {
     const std::string tls = tls_directory(member);
     if (tls.empty())
         return "http://" + conf::format_host_port(view::locate_listener(member.spec, member.spec.http, {})->address);
+
     const auto holder = load_gateway_holder(tls);
     auto address = conf::parse_host_port(member.spec.http);
     if (conf::is_wildcard_host(address->host) && holder && !holder->hosts.empty())
@@ -58,6 +59,7 @@ bool can_listen_remotely(const std::string& member_dir) {
 void add_addresses(const LocalMember& member, GatewayAddresses& addresses) {
     addresses.members.push_back(member.spec.name);
     addresses.urls.push_back(gateway_url(member));
+
     const auto settings = conf::load_member_gateway(member.dir, member.spec);
     if (!settings || settings->kafka.empty()) return;
     conf::HostPort address = settings->kafka.front().advertised;
@@ -86,6 +88,7 @@ bool is_bound_to(pid_t pid, const std::string& address) {
     const auto bound = bound_address(pid, address);
     io::asio::Address parsed;
     if (!bound || !io::asio::parse_address(address, parsed)) return false;
+
     const auto candidates = io::asio::resolve_blocking(parsed, kGatewayCheckTimeout).addresses;
     return candidates.empty() || std::ranges::any_of(candidates, [&](const io::asio::SocketAddress& candidate) {
                return io::asio::host_of(io::asio::address_to_bind(candidate)) == io::asio::host_of(*bound);
@@ -102,6 +105,7 @@ bool is_gateway_listening(const LocalMember& member) {
 bool wait_for_systemd_gateway(const LocatedCluster& cluster, const LocalMember& member) {
     const auto unit = find_unit(gateway_of(member));
     if (!unit || !*unit) return false;
+
     for (const Deadline deadline(kGatewayStartTimeout); deadline.wait_to_poll(kGatewayPollInterval);)
         if (is_gateway_listening(member)) return is_gateway_serving(cluster, member);
     return false;
@@ -115,13 +119,16 @@ Result<void> provide_gateway_certificate(const Context& context, const LocatedCl
     const std::string tls = tls_directory(member);
     if (tls.empty() || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local || !can_redirect_to(member.dir, tls))
         return {};
+
     const std::optional<CertificateHolder> existing = load_gateway_holder(tls);
     if (existing && existing->hosts == gateway_holder(cluster.dir, tls, *cluster.spec, member.spec).hosts) return {};
+
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
     TRY(cas, load_cas(cluster.dir, cluster.spec->name));
     DirectoryBuilder builder;
     WrittenPaths written;
     TRY_VOID(ensure_gateway_certificate(builder, cas, tls, *cluster.spec, member.spec, {}, written));
+
     builder.commit();
     print_note(context, "issued a certificate for the gateway on " + member.spec.name);
     return {};
@@ -132,16 +139,20 @@ Result<std::vector<std::string>> prepare_gateway(const Context& context, const L
                                                  const LocalMember& member) {
     const MemberProgram gateway = gateway_of(member);
     TRY(program, find_program(gateway.executable()));
+
     // Keep the running gateway if its replacement would be unable to start.
     if (is_gateway_running(member)) {
         TRY_VOID(check_gateway_addresses(cluster, member.spec));
         TRY_VOID(check_gateway_settings(member.dir, member.spec));
     }
+
     TRY_VOID(provide_gateway_certificate(context, cluster, member));
+
     auto stopped = stop_programs(context, {gateway});
     // A hung gateway ignores SIGTERM, and has no state to lose.
     if (!stopped && stopped.error().reason == Reason::stop_timeout) stopped = stop_programs(context, {gateway}, true);
     if (!stopped) return stopped.error();
+
     wait_for_orphans(cluster.dir);
     return std::vector<std::string>{program, "--config", member.config_file()};
 }
@@ -151,6 +162,7 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
     TRY(args, prepare_gateway(context, cluster, member));
     if (is_supervised(member.dir)) return {};  // `raftctl run` starts the new process
     TRY(launched, launch(context, std::move(args), gateway_of(member)));
+
     const Deadline deadline(std::max(kGatewayStartTimeout, context.timeout));
     while (true) {
         poll_exit(launched);
@@ -159,10 +171,13 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
             return std::ranges::any_of(lines,
                                        [&](const std::string& line) { return LogRecord::parse(line).event == name; });
         };
+
+        // A detached gateway logs when it has started. For a systemd unit, the sockets are checked instead.
         if ((launched.unit ? is_gateway_listening(member) : has_logged("started")) && !launched.exit_code) return {};
         const bool has_failed = launched.exit_code || (!launched.unit && has_logged("listen_waiting"));
         if (!has_failed && deadline.wait_to_poll(kGatewayPollInterval)) continue;
         if (!has_failed && is_interrupted()) return error(Errc::failed, "interrupted");
+
         std::string text = launched.exit_code ? "exited immediately" : "is not listening yet";
         for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
         return error(Errc::failed, text);
@@ -192,11 +207,13 @@ GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cl
     GatewayAddresses addresses;
     for (const LocalMember& member : local_members_named(cluster, names)) {
         if (!conf::has_gateway(member.spec)) continue;
+
         if (!is_gateway_serving(cluster, member) && !wait_for_systemd_gateway(cluster, member)) {
             if (!warn_if_failed(context, member, start_gateway(context, cluster, member))) continue;
             if (std::ranges::find(running, member.spec.name) != running.end())
                 print_note(context, "started the gateway for " + member.spec.name);
         }
+
         add_addresses(member, addresses);
     }
     return addresses;
@@ -255,6 +272,8 @@ void probe_gateways(std::vector<GatewayView>& gateways, const std::function<Dura
     std::map<GatewayView*, io::asio::HealthProbe> probes;
     for (GatewayView& gateway : gateways)
         if (!gateway.address.empty()) probes.try_emplace(&gateway, gateway.address, gateway.url.starts_with("https:"));
+
+    // `clock` only measures the elapsed time. Each probe has its own timeout.
     for (const Deadline clock(seconds(3600)); !probes.empty();) {
         for (auto entry = probes.begin(); entry != probes.end();) {
             const Duration timeout = timeout_of(*entry->first);
@@ -269,6 +288,7 @@ void probe_gateways(std::vector<GatewayView>& gateways, const std::function<Dura
 
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member) {
     if (!is_gateway_listening(member)) return false;
+
     conf::ClusterSpec single_member;
     single_member.members = {member.spec};
     std::vector<GatewayView> gateways =
@@ -281,6 +301,7 @@ std::string actual_listener_address(const LocalMember& member, const conf::Liste
     const std::string configured = key.value_or_off(member.spec);
     const ProcessState state = find_inspectable_gateway(member);
     if (!has_process(state)) return conf::kListenerOff;
+
     const bool is_http = key.address == &conf::MemberSpec::http;
     if (is_hidden(state)) return is_http && !conf::has_gateway(member.spec) ? "unknown" : configured;
 
@@ -288,6 +309,7 @@ std::string actual_listener_address(const LocalMember& member, const conf::Liste
     if (is_bound_to(pid, configured)) return configured;
     const std::vector<std::string> addresses = listening_addresses(pid);  // the HTTP listener is opened first
     if (is_http) return addresses.empty() ? "starting" : addresses.front();
+
     // A Kafka port is closed until the gateway has registered, and other ports may belong to named listeners.
     std::vector<GatewayView> gateway{{member.spec.name, "", addresses.empty() ? "" : addresses.front()}};
     probe_gateways(gateway, [](const GatewayView&) { return kGatewayCheckTimeout; });
@@ -299,13 +321,17 @@ std::string actual_listener_address(const LocalMember& member, const conf::Liste
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
                                    const conf::ListenerKey& key, const std::string& address) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
+
     // Without TLS, a member that has a non-loopback address must have the unencrypted exposure.
     const bool is_allowed = local
                                 ? can_listen_remotely(local->dir)
                                 : !cluster.tls_dir.empty() || (!member.peer.empty() && !conf::is_loopback(member.peer));
     if (const auto checked = conf::require_loopback(address, &member); !checked && !is_allowed)
         return error(Errc::bad_input, checked.error().message, checked.error().hint);
+
     const std::string hint = fmt::format("raftctl member set {} --{} HOST:PORT", member.name, key.name);
+    // A loopback or wildcard address exists on every machine, so only members on loopback addresses can conflict with
+    // it.
     const bool is_per_machine =
         conf::is_loopback(address) || conf::is_wildcard_host(conf::parse_host_port(address)->host);
     for (const conf::MemberSpec& other : cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>()) {
@@ -319,6 +345,8 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
         if (other.peer == address || other.client == address || std::ranges::any_of(conf::kListenerKeys, is_assigned))
             return error(Errc::conflict, fmt::format("{} is already assigned to {}", address, other.name), hint);
     }
+
+    // The address can be probed only on the gateway's own machine.
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
 
     // The running gateway will release its ports. If it is hidden, it may be the one that occupies the address.
@@ -346,6 +374,7 @@ Result<void> check_gateway_settings(const std::string& member_dir, const conf::M
                                  "callers",
                                  settings.certificate),
                      "raftctl tls init");
+
     if (can_listen_remotely(member_dir)) return {};
     for (const conf::KafkaListenerSettings& listener : settings.kafka)
         TRY_VOID(conf::require_loopback(listener.listen, &member));

@@ -18,21 +18,26 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
                      "three voters tolerate one failure, and five tolerate two");
     if (count > conf::kMembersMax)
         return error(Errc::bad_input, fmt::format("cannot create {} members: a cluster has at most 16", count));
+
     PortAllocator ports(options.host, options.parent_directory, options.replaced_cluster);
     PortAllocator other_host_ports(options.http_host, options.parent_directory, options.replaced_cluster);
+    // Listeners on the same host share an allocator, so that no port is returned twice.
     PortAllocator& http_ports = options.http_host == options.host ? ports : other_host_ports;
+
     uint32_t peer = options.base_port, client = options.base_port + kClientPortOffset;
     for (uint32_t i = 1; i <= count; ++i) {
         TRY(peer_port, ports.allocate(peer));
         TRY(client_port, ports.allocate(client));
         peer = peer_port + 1u;
         client = client_port + 1u;
+
         conf::MemberSpec member;
         member.id = NodeId{i};
         member.name = member.data = "n" + std::to_string(i);
         member.peer = conf::format_host_port(conf::HostPort{options.host, peer_port});
         member.client = conf::format_host_port(conf::HostPort{options.host, client_port});
         member.learner = i > options.voters;
+
         member.http = conf::kListenerOff;
         if (!options.http_host.empty()) {
             TRY(http_port, http_ports.allocate(client_port + kClientPortOffset));
@@ -40,6 +45,7 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
         }
         spec.members.push_back(std::move(member));
     }
+
     for (conf::MemberSpec& member : spec.members) {
         if (!options.has_kafka || !conf::has_gateway(member)) continue;
         TRY(port, http_ports.allocate(conf::parse_host_port(member.http)->port + kKafkaPortOffset));
@@ -52,10 +58,12 @@ Result<void> check_member_addresses(const std::vector<conf::MemberSpec>& members
     for (const conf::MemberSpec& member : members)
         for (const std::string& address : {member.peer, member.client})
             if (!in_use.contains(address)) TRY_VOID(conf::check_member_address(member.name, address));
+
     for (const conf::MemberSpec& member : members)
         for (const conf::MemberSpec& other : members) {
             if (!conf::is_loopback(member.peer) || conf::is_loopback(other.peer)) continue;
             if (in_use.contains(member.peer) && in_use.contains(other.peer)) continue;
+            // An address that cannot be bound here belongs to another machine.
             if (probe_listen_errno(other.peer) != EADDRNOTAVAIL) continue;
             return error(
                 Errc::bad_input,
@@ -88,8 +96,10 @@ Result<std::string> find_unused_address(std::string_view protocol, const conf::M
             if (const auto address = conf::parse_host_port(text); address && shares_machine)
                 used_ports.insert(address->port);
     };
+
     reserve(member);
     std::ranges::for_each(others, reserve);
+
     for (uint32_t port = first_port; port <= UINT16_MAX; ++port) {
         const std::string address = conf::format_host_port(conf::HostPort{host, static_cast<uint16_t>(port)});
         if (!used_ports.contains(port) && (!is_local || can_listen(address))) return address;

@@ -47,6 +47,7 @@ public:
     ExecArgs(std::vector<std::string> args, bool is_other_user) : args_(std::move(args)) {
         for (std::string& arg : args_) argv_.push_back(arg.data());
         argv_.push_back(nullptr);
+
         for (char** variable = environ; *variable != nullptr; ++variable) {
             const std::string_view text = *variable;
             const auto has_prefix = [&](std::string_view name) { return text.starts_with(name); };
@@ -104,6 +105,7 @@ struct Supervision {
     // Changing the user would clear the signal for the parent's death, so it comes first.
     const bool is_prepared = (user == nullptr || become_user(*user)) && ::chdir(dir) == 0;
     const auto tie_to_parent = [&] {
+        // If the parent has exited before the prctl(), no signal will come.
         return ::prctl(PR_SET_PDEATHSIG, SIGKILL) == 0 && ::getppid() == supervision->parent;
     };
     if (is_prepared && (!supervision || tie_to_parent())) exec_args.exec();
@@ -129,13 +131,17 @@ Result<pid_t> spawn(std::vector<std::string> args, const LocalMember& member, in
     const std::optional<User> user = find_path_owner(member.dir);
     int report[2];
     if (::pipe2(report, O_CLOEXEC) != 0) return launch_errno_error("create a pipe");
+
     ExecArgs exec_args(std::move(args), user.has_value());
     exec_args.hide_service_manager();
     if (supervision) exec_args.add_variable(fmt::format("NOTIFY_SOCKET={}", io::asio::kNotifyThroughStdin));
+
     const pid_t pid = ::fork();
     if (pid == 0) exec_in_child(exec_args, member.dir.c_str(), user ? &*user : nullptr, log_fd, report[1], supervision);
     int err = pid < 0 ? errno : 0;
     ::close(report[1]);
+
+    // A successful exec closes the pipe without a write, so data in the pipe is the errno of a failure.
     int child_errno = 0;
     if (err == 0 && ::read(report[0], &child_errno, sizeof child_errno) == sizeof child_errno) err = child_errno;
     ::close(report[0]);
@@ -145,12 +151,15 @@ Result<pid_t> spawn(std::vector<std::string> args, const LocalMember& member, in
 
 Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const MemberProgram& program) {
     if (is_supervised(program.member.dir)) return error(Errc::conflict, "raftctl run supervises " + program.subject());
+
     TRY(log_fd, open_for_writing(program.log_file(), WriteMode::append));
     const auto log_offset = static_cast<uint64_t>(std::max<off_t>(::lseek(log_fd, 0, SEEK_END), 0));
     const Result<pid_t> spawned = spawn(std::move(args), program.member, log_fd, std::nullopt);
     ::close(log_fd);
     if (!spawned) return spawned.error();
+
     LaunchedProcess launched{program, *spawned, {}, log_offset};
+
     // The PID file is only informational. The lock on the data directory is authoritative.
     if (auto pid = open_for_writing(program.pid_file(), WriteMode::truncate)) {
         ::dprintf(*pid, "%d\n", launched.pid);
@@ -168,6 +177,7 @@ Result<LaunchedProcess> launch(const Context& context, const std::string& daemon
 Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args, const MemberProgram& program) {
     TRY(unit, find_unit(program));
     if (!unit) return spawn_detached(std::move(args), program);
+
     LaunchedProcess launched{program, 0, {}, file_size_or_zero(unit->log_file), unit};
     TRY_VOID(start_unit(context, *unit));
     return launched;
@@ -186,6 +196,7 @@ void poll_exit(LaunchedProcess& launched) {
         launched.pid = state.pid;
         launched.exit_code = state.exit_code;
     }
+
     if (launched.unit || launched.exit_code || ::waitpid(launched.pid, &status, WNOHANG) != launched.pid) return;
     launched.exit_code = exit_code_of(status);
     (void)remove_file(launched.program.pid_file());
@@ -193,6 +204,7 @@ void poll_exit(LaunchedProcess& launched) {
 
 std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, size_t count) {
     if (launched.unit && launched.unit->log_file.empty()) return read_log_tail(launched.program, count);
+
     std::ifstream file(launched.unit ? launched.unit->log_file : launched.program.log_file(), std::ios::binary);
     file.seekg(static_cast<std::streamoff>(launched.log_offset));
     std::deque<std::string> last;
@@ -212,11 +224,13 @@ int exit_code_of(int status) { return WIFEXITED(status) ? WEXITSTATUS(status) : 
 Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeout) {
     int output[2];
     if (::pipe2(output, O_CLOEXEC) != 0) return launch_errno_error("create a pipe");
+
     const std::string program = args.front();
     const ExecArgs exec_args(std::move(args), false);
     const pid_t child = ::fork();
     if (child == 0) exec_in_child(exec_args, "/", nullptr, output[1], -1);
     ::close(output[1]);
+
     ProcessOutput result;
     const Deadline deadline(timeout);
     bool is_eof = child < 0;
@@ -228,8 +242,10 @@ Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeou
         is_eof = count <= 0;
         if (!is_eof) result.text.append(bytes, static_cast<size_t>(count));
     }
+
     ::close(output[0]);
     if (child < 0) return launch_errno_error("run " + program);
+
     if (!is_eof) ::kill(child, SIGKILL);
     int status = 0;
     ::waitpid(child, &status, 0);

@@ -151,18 +151,23 @@ Result<std::string> resolve_data_path(const Context& context, const std::string&
         std::error_code ec;  // a path that cannot be examined may exist
         return fs::exists(path, ec) || ec;
     };
+
     const fs::path path = argument;
     const bool has_data = exists(path / layout::kIdentityFile) || exists(member_data_dir(path));
     const bool is_found_here = has_data && context.cluster.empty() && !exists(path / layout::kSupersededFile);
     if (argument.empty() || path.is_absolute() || is_found_here) return argument;
+
     const auto cluster = load_cluster_file(context);
     if (!cluster && !context.cluster.empty() && !exists(path)) return cluster.error();
     if (!cluster) return argument;
+
+    // A member's name stands for its data directory, unless a regular file has that name.
     std::error_code ec;
     if (conf::find_member(*cluster->spec, argument) != nullptr && !fs::is_regular_file(path, ec)) {
         TRY(members, local_members(*cluster, {argument}));
         return members.front().data_dir;
     }
+
     const fs::path in_cluster = cluster->dir / path;
     return !exists(path) && exists(in_cluster) ? in_cluster.string() : argument;
 }
@@ -171,6 +176,7 @@ std::set<std::string> list_candidate_dirs(const LocatedCluster& cluster) {
     std::set<std::string> dirs;
     for (const conf::MemberSpec& spec : cluster.spec->members)
         if (!spec.data.empty()) dirs.insert(spec.data);
+
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(cluster.dir, ec))
         if (entry.is_directory(ec)) dirs.insert(entry.path().filename().string());
@@ -184,11 +190,13 @@ std::vector<LocalMember> read_member_dirs(const LocatedCluster& cluster, const s
         if (!can_redirect_to(cluster.dir, member.dir)) continue;
         member.data_dir = member_data_dir(member.dir);
         if (!can_redirect_to(member.dir, member.data_dir)) continue;
+
         std::ifstream file = open_regular_file(layout::identity_file(member.data_dir));
         std::string text(size_t{kIdentityBytesMax}, '\0');
         text.resize(static_cast<size_t>(file.read(text.data(), kIdentityBytesMax).gcount()));
         const auto identity = snapshot::parse_identity(text);
         if (!identity || identity->cluster_id != cluster.spec->id) continue;
+
         member.spec.id = identity->id;
         member.spec.name = identity->name;
         member.spec.data = dir;
@@ -213,18 +221,22 @@ Result<void> match_member_dirs(const LocatedCluster& cluster, const std::vector<
     const auto make_error = [&](std::string message) {
         return error(Errc::bad_input, std::move(message) + "; nothing was changed", "correct it in " + cluster.file);
     };
+
     for (const conf::MemberSpec& member : cluster.spec->members) {
         if (member.data.empty() || !is_member_selected(names, member.name)) continue;
         const std::string data = fmt::format("data = \"{}\" for {}", member.data, member.name);
+
         // IDs only increase. A higher ID on disk comes from an interrupted replacement, which repeating the
         // command completes.
         const auto is_same_member = [&](const LocalMember& local) {
             if (local.spec.name != member.name) return false;
             return member.id == NodeId{} ? !local.is_superseded : local.spec.id >= member.id;
         };
+
         const auto in_dir =
             std::ranges::find(on_disk, member.data, [](const LocalMember& local) { return local.spec.data; });
         if (in_dir == on_disk.end()) {
+            // Missing data may be lost or not created yet. It is an error only if another directory has it.
             const auto other = std::ranges::find_if(on_disk, is_same_member);
             if (other == on_disk.end()) continue;
             Error wrong = make_error(
@@ -240,6 +252,7 @@ Result<void> match_member_dirs(const LocatedCluster& cluster, const std::vector<
                             "successor",
                             data, layout::kSupersededFile));
         } else if (!is_same_member(*in_dir)) {
+            // The name matches, so the directory has the lower ID of an earlier member.
             Error mismatch = make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
             mismatch.hint = fmt::format(
                 "if {0} was replaced, {1} has its former data: mount the current disk there, or move that data away "
@@ -274,6 +287,7 @@ Result<std::string> find_program(const std::string& name) {
     std::error_code ec;
     fs::path sibling = fs::read_symlink("/proc/self/exe", ec).parent_path() / name;
     if (!ec && ::access(sibling.c_str(), X_OK) == 0) return sibling.string();
+
     const char* path = std::getenv("PATH");
     std::istringstream dirs(path == nullptr ? "" : path);
     for (std::string dir; std::getline(dirs, dir, ':');)
@@ -292,6 +306,7 @@ std::vector<std::string> list_black_boxes(const LocalMember& member) {
         if (is_black_box && entry.is_regular_file(entry_ec) && !entry.is_symlink(entry_ec))
             paths.push_back(entry.path().string());
     }
+
     std::sort(paths.rbegin(), paths.rend());
     return paths;
 }

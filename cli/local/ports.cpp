@@ -30,6 +30,7 @@ io::asio::SocketAddress parse_proc_address(const std::string& hex) {
     uint32_t words[4] = {};
     for (size_t i = 0; i < 4 && (i + 1) * kWordDigits <= hex.size(); ++i)
         std::from_chars(hex.data() + i * kWordDigits, hex.data() + (i + 1) * kWordDigits, words[i], 16);
+
     io::asio::SocketAddress address;
     if (hex.size() == kWordDigits) {
         address.storage.ss_family = AF_INET;
@@ -59,10 +60,12 @@ std::map<std::string, ListeningSocket> list_listening_sockets(const std::string&
             // A busy machine has thousands of connections, so they are skipped before parsing.
             constexpr const char* kListenState = " 0A ";  // no other field can have this value
             if (line.find(kListenState) == std::string::npos) continue;
+
             std::istringstream fields(line);
             std::string slot, local, remote, state, queues, timer, retries, timeout, inode;
             uid_t user = 0;
             fields >> slot >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >> inode;
+
             const auto bound = static_cast<uint16_t>(std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16));
             if (port != 0 && bound != port) continue;
             io::asio::SocketAddress address = parse_proc_address(local.substr(0, local.rfind(':')));
@@ -117,6 +120,7 @@ std::map<std::string, ListeningSocket> list_conflicting_sockets(const std::strin
     if (!parsed) return {};
     const auto host = resolve_own_address(*parsed);
     if (!host) return {};
+
     auto sockets = list_listening_sockets("self", parsed->port);
     std::erase_if(sockets, [&](const auto& socket) { return !hosts_overlap(socket.second.address, *host); });
     return sockets;
@@ -125,6 +129,7 @@ std::map<std::string, ListeningSocket> list_conflicting_sockets(const std::strin
 /// Returns true if the busy `port` of `host` becomes free when `processes` exit.
 bool is_occupied_only_by(std::span<const pid_t> processes, const io::asio::SocketAddress& host, uint16_t port) {
     if (processes.empty()) return false;
+
     bool has_own = false;
     for (const auto& socket : list_listening_sockets("self", port)) {
         if (!hosts_overlap(socket.second.address, host)) continue;
@@ -145,11 +150,13 @@ int probe_listen_errno(const std::string& address, std::span<const pid_t> stoppi
     if (!parsed) return EINVAL;
     const auto local_address = resolve_own_address(*parsed);
     if (!local_address) return EADDRNOTAVAIL;
+
     int err = 0;
     if (const int probe = io::asio::bind_socket(*local_address, err); probe >= 0) {
         err = io::asio::start_listening(probe);
         ::close(probe);
     }
+
     if (err == EADDRINUSE && is_occupied_only_by(stopping, *local_address, parsed->port)) return 0;
     return err;
 }
@@ -175,6 +182,7 @@ bool accepts_connections(const std::string& address, Duration timeout) {
         int err = 0;
         const int fd = io::asio::begin_connect(candidate, err);
         if (fd < 0) return false;
+
         pollfd event{fd, POLLOUT, 0};
         const int timeout_ms = static_cast<int>(timeout.ns / milliseconds(1).ns);
         int ready = ::poll(&event, 1, timeout_ms);
@@ -194,6 +202,7 @@ pid_t find_listener(std::span<const pid_t> processes, const std::string& address
 pid_t find_conflicting_listener(const std::string& address, std::span<const pid_t> stopping) {
     const auto sockets = list_conflicting_sockets(address);
     if (sockets.empty()) return 0;
+
     std::vector<pid_t> others = list_processes();
     for (const pid_t pid : stopping) std::erase(others, pid);
     return find_socket_owner(others, sockets);
@@ -238,6 +247,7 @@ std::string lookup_error(const std::string& address, Duration timeout) {
 PortAllocator::PortAllocator(std::string host, fs::path directory, ClusterId replaced_cluster)
     : host_(std::move(host)) {
     wait_for_orphans(directory);  // a cluster that starts over gets its previous ports
+
     std::error_code ec;
     while (!fs::exists(directory, ec) && directory.has_relative_path()) directory = directory.parent_path();
     reserve_cluster(directory, replaced_cluster);
@@ -250,6 +260,7 @@ void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replace
     if (std::error_code ec; !fs::is_regular_file(file, ec)) return;
     const auto spec = conf::load_cluster_spec(file.string());
     if (!spec || spec->id == replaced_cluster) return;
+
     const bool is_loopback = conf::is_loopback(conf::format_host_port(conf::HostPort{host_, 1}));
     for (const conf::MemberSpec& member : spec->members)
         for (const std::string& text : {member.peer, member.client, member.http, member.kafka}) {
@@ -266,6 +277,7 @@ Result<uint16_t> PortAllocator::allocate(uint32_t first) {
     if (!conf::parse_host_port(conf::format_host_port(conf::HostPort{host_, 1})))
         return error(Errc::bad_input, fmt::format("`{}` is not a valid host name", host_),
                      "use a name or an address without a port, such as 127.0.0.1, ::1 or db1.example.org");
+
     for (uint32_t port = first; port < 32768; ++port)
         if (can_listen(conf::format_host_port(conf::HostPort{host_, static_cast<uint16_t>(port)})) &&
             reserved_.insert(port).second)

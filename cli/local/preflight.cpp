@@ -34,6 +34,7 @@ Result<void> check_member_certificates(const LocalMember& member, const conf::No
     // refusal leaves that member running.
     if (const auto address = conf::parse_host_port(peer.empty() && is_running ? member.spec.peer : peer))
         TRY_VOID(check_own_host(keys->principal(), address->host, dir));
+
     const auto identity = read_identity(member.data_dir);
     if (!identity) return {};  // the daemon reports problems with its data directory
     return snapshot::check_certificate(*identity, keys->principal(), dir);
@@ -63,11 +64,13 @@ Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings&
             text.error(), text.error().code,
             fmt::format("{}: data_dir: {}", member.config_file(), text.error().message),
             "correct data_dir in that file; if the data is lost: raftctl member replace " + member.spec.name);
+
     const auto identity = snapshot::parse_identity(*text);
     if (!identity && identity.error().code == Errc::too_new)
         return wrap_error(identity.error(), Errc::too_new, settings.data_dir + ": " + identity.error().message,
                           identity.error().hint);
     if (!identity) return {};  // the daemon reports a malformed identity file
+
     for (const std::string& name : {settings.name, member.spec.name})
         if (auto checked = snapshot::check_owner(*identity, settings.data_dir, cluster_id, name); !checked)
             return wrap_error(checked.error(), Errc::bad_input, checked.error().message, checked.error().hint);
@@ -89,9 +92,11 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
                      fmt::format("{} cannot start: cannot resolve {}: {}", member.spec.name, listener.address, reason),
                      "check the name, the name server and /etc/hosts");
     }
+
     const int err = probe_listen_errno(listener.address, running);
     if (err == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
     if (err == 0) return {};
+
     const std::string message =
         fmt::format("{} cannot start: {}", member.spec.name, describe_listen_error(listener.address, err, running));
     if (const pid_t pid = find_conflicting_listener(listener.address, running); has_lost_directory(pid))
@@ -101,6 +106,7 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
             Errc::conflict, message,
             fmt::format("set a different {} address under [listen] in {}", listener.key, member.config_file()));
 
+    // A member takes new addresses only from a file whose `config_index` is at least that of its membership.
     const auto spec = conf::load_cluster_spec(cluster_file);
     const char* base = spec && !conf::has_config_index(*spec) ? ", add config_index = 999999999999 for now" : "";
     return error(Errc::conflict, message,
@@ -135,11 +141,13 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
     TRY(daemon, find_daemon());
     for (const LocalMember& member : members)
         if (const auto replacement = find_replacement(member)) return *replacement;
+
     std::vector<ListenAddress> listeners;
     for (const LocalMember& member : members) {
         if (is_generated(member.config_file())) return environment_decides_error("start " + member.spec.name);
         if (is_supervised(member.dir))
             return error(Errc::conflict, "raftctl run supervises " + member.spec.name, "restart that process instead");
+
         TRY(settings, conf::load_node_settings(member.config_file()));
         const std::string cluster_file = conf::resolve_relative_to_file(member.config_file(), settings.cluster);
         std::error_code ec;
@@ -150,6 +158,7 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
             cluster_id = spec.id;
             used = predict_addresses(spec, member);
         }
+
         TRY_VOID(check_data_dir(member, settings, cluster_id, !running.empty()));
         TRY_VOID(check_no_copy_running(member, settings));
         TRY_VOID(check_member_certificates(member, settings, used.peer, !running.empty()));
@@ -163,6 +172,7 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
             listeners.push_back(listener);
         }
     }
+
     if (wait == AddressWait::none) TRY_VOID(check_distinct(listeners));  // otherwise, their lookups may block
     return daemon;
 }

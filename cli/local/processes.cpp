@@ -25,6 +25,7 @@ char process_state(pid_t pid) {
     std::ifstream stat("/proc/" + std::to_string(pid) + "/stat");
     std::string line;
     std::getline(stat, line);
+    // The state follows the program's name in parentheses, and the name may itself contain ") ".
     const size_t name_end = line.rfind(") ");
     return name_end == std::string::npos || name_end + 2 >= line.size() ? '\0' : line[name_end + 2];
 }
@@ -49,6 +50,7 @@ bool is_closing_files(pid_t pid) {
     std::error_code ec;
     (void)fs::read_symlink(proc_dir / "exe", ec);
     if (ec != std::errc::no_such_file_or_directory) return false;
+
     const uintmax_t links = fs::hard_link_count(proc_dir / "task", ec);
     return !ec && (!has_exited(pid) || links > kLinksOfSingleThread);
 }
@@ -78,6 +80,7 @@ static std::string find_config_argument(std::istream& command_line) {
     std::string program, config;
     std::getline(command_line, program, '\0');
     const bool is_daemon = fs::path(program).filename().string().starts_with("raftd");
+
     for (std::string argument; std::getline(command_line, argument, '\0');) {
         if (argument == "--config") std::getline(command_line, config, '\0');
         if (!is_daemon) break;
@@ -91,6 +94,7 @@ std::string process_config_file(pid_t pid) {
     std::ifstream command_line(proc_dir / "cmdline", std::ios::binary);
     const std::string config = find_config_argument(command_line);
     if (config.empty()) return "";
+
     std::error_code ec;
     const fs::path path = fs::read_symlink(proc_dir / "cwd", ec) / config;
     return conf::is_own_descriptor(path) ? "" : path.string();
@@ -162,11 +166,13 @@ std::optional<uint64_t> process_open_file_limit(pid_t pid) {
 bool has_lost_directory(pid_t pid) {
     const std::string config = is_member_or_gateway(pid) ? process_config_file(pid) : "";
     if (config.empty()) return false;
+
     const auto lacks = [pid](const std::string& dir) {
         const auto descriptors = io::asio::find_descriptors(pid, dir);
         return descriptors && descriptors->empty();
     };
     if (lacks(fs::path(config).parent_path().string())) return true;
+
     const auto settings = load_process_settings(config);
     return settings && process_name(pid) == "raftd" && lacks(settings->data_dir);
 }

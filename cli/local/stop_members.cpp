@@ -51,15 +51,18 @@ Result<std::vector<StopTarget>> find_stop_targets(const std::vector<MemberProgra
 
 Result<void> signal_all(const Context& context, std::vector<StopTarget>& targets, bool kill) {
     const int signal_number = kill ? SIGKILL : SIGTERM;
+
     // Stop services first, so that no member has been stopped yet if systemd refuses.
     std::vector<StopTarget*> order;
     for (const bool by_systemd : {true, false})
         for (StopTarget& target : targets)
             if (target.unit.has_value() == by_systemd) order.push_back(&target);
+
     for (const StopTarget* next : order) {
         const StopTarget& target = *next;
         // Check again just before signaling, because the PID may have been reused.
         if (target.pid && visible_pid(find_process(target.program)) != target.pid) continue;
+
         if (target.unit) {  // systemd would restart a member that was signaled directly
             TRY_VOID(stop_unit(context, *target.unit, kill));
             continue;
@@ -90,6 +93,7 @@ Result<void> wait_until_stopped(const Context& context, std::vector<StopTarget>&
     while (!poll_all_stopped(targets)) {
         if (deadline.wait_to_poll(milliseconds(10))) continue;
         if (is_interrupted()) return error(Errc::failed, "interrupted; the members are still stopping");
+
         std::string names;
         for (const StopTarget& target : targets)
             if (!target.is_stopped) names += (names.empty() ? "" : ", ") + target.program.subject();

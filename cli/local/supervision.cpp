@@ -36,13 +36,16 @@ std::optional<Error> query_waiting_reason(const std::string& cluster_dir, Durati
     int err = 0;
     const int fd = io::asio::begin_connect_unix(cluster_dir + kWaitingSocket, err);
     if (fd < 0 && err != EAGAIN) return std::nullopt;  // EAGAIN means that the backlog is full
+
     pollfd event{fd, POLLIN, 0};
     const bool has_responded = fd >= 0 && ::poll(&event, 1, Deadline(timeout).remaining_ms()) == 1;
     char bytes[16 << 10];
     const ssize_t count = has_responded ? ::read(fd, bytes, sizeof bytes) : 0;
     if (fd >= 0) ::close(fd);
+
     if (!has_responded) return error(Errc::unreachable, "raftctl run is not responding", "restart it");
     if (count <= 0) return std::nullopt;  // the wait has just ended
+
     const LogRecord record = LogRecord::parse_event({bytes, static_cast<size_t>(count)});
     return error(Errc::unavailable, record.field("message"), record.field("hint"));
 }

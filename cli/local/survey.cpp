@@ -93,6 +93,7 @@ std::vector<MemberProcess> list_member_processes(const std::function<bool(pid_t)
         if (config.empty() || !is_wanted(pid)) continue;
         if (!config.ends_with(std::string("/") + layout::kSettingsFile) && !process_name(pid).starts_with("raftd"))
             continue;
+
         const auto settings = load_process_settings(config);  // they may have been damaged since the start
         const std::string dir = conf::resolve_relative_to_file(config, ".");
         const std::string cluster = settings ? settings->cluster : layout::kClusterFileFromMember;
@@ -126,9 +127,11 @@ bool is_of_another_dir(const MemberProcess& process, const std::string& file) {
 bool is_claimed_by_another_dir(const MemberProcess& process, const LocatedCluster& cluster) {
     std::error_code ec;
     if (!is_of_another_dir(process, cluster.file) || !fs::is_regular_file(process.cluster_file, ec)) return false;
+
     const auto spec = conf::load_cluster_spec(process.cluster_file);
     if (!spec) return process.has_settings;
     if (spec->id != cluster.spec->id) return false;
+
     const auto names_dir = [&](const conf::MemberSpec& member) {
         return fs::equivalent(conf::resolve_relative_to_file(process.cluster_file, member.data), process.dir, ec);
     };
@@ -140,6 +143,7 @@ bool is_unidentified(const MemberProcess& process, const std::string& file) {
     if (fs::path(process.config).is_relative()) return true;  // its working directory is hidden
     if (is_of_another_dir(process, file)) return false;
     if (!can_inspect(process.pid)) return true;
+
     // A gateway does not hold the data directory, so only its settings identify it.
     std::error_code ec;
     const bool has_invalid_settings = !process.has_settings && fs::exists(process.config, ec);
@@ -287,9 +291,11 @@ conf::ClusterSpec reconstruct_cluster_spec(const std::string& file) {
     spec.name = cluster_dir.filename().string();
     for (const fs::path dir : dirs) {
         if (!can_redirect_to(cluster_dir, dir)) continue;
+
         const std::string config = (dir / layout::kSettingsFile).string();
         const auto settings = conf::load_node_settings(config);
         if (settings && !fs::equivalent(conf::resolve_relative_to_file(config, settings->cluster), file, ec)) continue;
+
         const LocalMember local{{}, dir.string(), settings ? settings->data_dir : (dir / "data").string()};
         const auto identity = read_identity(local.data_dir);
         if (!identity || (!settings && dir.parent_path() != cluster_dir)) continue;
@@ -322,6 +328,7 @@ Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSe
 
         const auto other_identity = read_identity(other_settings->data_dir);
         if (!other_identity) continue;
+
         if (other_identity->cluster_id == identity->cluster_id && other_identity->name == identity->name &&
             other_identity->incarnation == identity->incarnation)
             return error(Errc::conflict,
@@ -352,6 +359,7 @@ std::optional<Error> find_replacement(const LocalMember& member) {
     const std::string listener_config = process_config_file(listener);
     const auto settings = load_process_settings(listener_config);
     if (!settings) return std::nullopt;
+
     const auto own = snapshot::inspect_data_dir(files, member.data_dir);
     const auto other = snapshot::inspect_data_dir(files, settings->data_dir);
     if (!own || !other || !other->genesis.replaces(own->genesis.cluster_id)) return std::nullopt;

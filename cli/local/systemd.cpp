@@ -42,6 +42,8 @@ Result<std::vector<SystemdUnit>> list_loaded_units(bool is_user_unit) {
         run_systemctl(is_user_unit, {"show", "--all", "--property=Id,MainPID,SubState,ExecStart", "*.service"});
     if (!output && output.error().code == Errc::not_found) return std::vector<SystemdUnit>();
     if (!output) return output.error();
+
+    // The output has one block of properties for each unit, and an empty line between blocks.
     std::vector<SystemdUnit> units(1);
     std::istringstream lines(output->exit_code == 0 ? output->text : "");
     for (std::string line; std::getline(lines, line);) {
@@ -55,6 +57,7 @@ Result<std::vector<SystemdUnit>> list_loaded_units(bool is_user_unit) {
         unit.config = argument_after(line, " --config ");
         unit.log_file = argument_after(line, " --log-file ");
     }
+
     for (SystemdUnit& unit : units) unit.is_user_unit = is_user_unit;
     return units;
 }
@@ -108,6 +111,7 @@ Result<std::optional<SystemdUnit>> find_unit(const MemberProgram& program) {
     if (is_hidden(state) || (pid && !can_be_systemd_child(*pid))) return std::optional<SystemdUnit>();
 
     const auto matches = [&](const SystemdUnit& unit) { return pid ? unit.pid == *pid : is_unit_for(unit, program); };
+    // A running program is identified by its process ID, and a stopped one by the command line of a unit.
     if (!pid) {
         if (const auto it = std::ranges::find_if(known_units, matches); it != known_units.end()) {
             it->pid = 0;
@@ -118,10 +122,12 @@ Result<std::optional<SystemdUnit>> find_unit(const MemberProgram& program) {
     for (const bool is_user_unit : {false, true}) {
         if (is_user_unit && (::geteuid() == 0 || std::getenv("XDG_RUNTIME_DIR") == nullptr)) continue;
         if (!pid && has_queried[is_user_unit]) continue;
+
         TRY(units, list_loaded_units(is_user_unit));
         has_queried[is_user_unit] = true;
         std::ranges::copy_if(units, std::back_inserter(known_units),
                              [](const SystemdUnit& unit) { return !unit.config.empty(); });
+
         const auto match = std::ranges::find_if(units, matches);
         if (match == units.end()) continue;
         if (pid) {  // the unit may start the daemon through a wrapper script
@@ -150,6 +156,7 @@ Result<void> stop_unit(const Context& context, const SystemdUnit& unit, bool kil
 void print_disable_unit_hint(const Context& context, const LocalMember& member) {
     const auto unit = find_unit(daemon_of(member));
     if (!unit || !*unit || (*unit)->pid != 0) return;
+
     const auto output = run_systemctl((*unit)->is_user_unit, {"is-enabled", (*unit)->name});
     if (output && output->text.starts_with("enabled"))
         print_hint(context, fmt::format("systemctl {}disable {}", (*unit)->is_user_unit ? "--user " : "",
@@ -171,6 +178,7 @@ void print_enable_unit_hint(const Context& context, const LocalMember& member, c
             shell_quote(name.substr(0, name.size() - suffix.size()) + "-" + escape_unit_name(member.spec.data)));
         break;
     }
+
     if (!previous_unit && enable_command.empty()) return;
     print_note(context, member.spec.name + " is not managed by systemd yet");
     print_hint(context, enable_command + "raftctl restart " + member.spec.name);
@@ -182,13 +190,16 @@ UnitState query_unit_state(const SystemdUnit& unit) {
         run_systemctl(unit.is_user_unit,
                       {"show", "--property=MainPID,Job,ActiveState,SubState,ExecMainCode,ExecMainStatus", unit.name});
     if (!output || output->exit_code != 0) return state;
+
     const std::string text = "\n" + output->text;
     const auto contains = [&](const char* line) { return text.find(line) != std::string::npos; };
     const auto read_number = [&](const char* name) {
         const size_t pos = text.find(name);
         return pos == std::string::npos ? 0 : std::atoi(text.c_str() + pos + std::string_view(name).size());
     };
+
     state.pid = read_number("\nMainPID=");
+
     // While a start job is pending, the exit status still describes the previous run.
     const bool is_down = contains("\nActiveState=failed\n") || contains("\nSubState=auto-restart\n");
     constexpr int kExited = 1;  // CLD_EXITED; other codes mean a signal
@@ -205,6 +216,7 @@ Result<std::vector<std::string>> JournalReader::read(size_t count) {
                             kSystemctlTimeout));
     if (output.exit_code != 0)
         return error(Errc::denied, "journalctl: " + escape_unprintable(output.text.substr(0, output.text.find('\n'))));
+
     constexpr std::string_view kCursor = "-- cursor: ";
     std::vector<std::string> result;
     std::istringstream lines(output.text);
