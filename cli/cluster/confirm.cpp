@@ -37,6 +37,7 @@ Error ambiguous_target_error(const Context& context, const std::string& subject,
 Result<void> check_endpoints_match(const Context& context, const LocatedCluster& local) {
     auto target = find_cluster(context);
     if (!target || target->spec) return {};
+
     for (const std::string& endpoint : target->endpoints)
         if (std::ranges::find(local.endpoints, endpoint) != local.endpoints.end()) return {};
     if (query_cluster_id(context, *target) == local.spec->id) return {};
@@ -47,9 +48,12 @@ Result<void> check_endpoints_match(const Context& context, const LocatedCluster&
 
 Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster, Target kind) {
     if (kind == Target::directory && context.cluster.empty()) TRY_VOID(check_endpoints_match(context, cluster));
+
+    // Only an environment variable can be forgotten. A flag is the user's explicit choice.
     if (!cluster.origin.starts_with('$')) return {};
     const auto local = find_enclosing_cluster();
     if (!local) return {};
+
     std::error_code ec;
     const bool is_same = kind == Target::directory
                              ? std::filesystem::equivalent(local->file, cluster.file, ec)
@@ -62,18 +66,22 @@ std::optional<Result<Report>> confirm(const Context& context, const LocatedClust
                                       const ConfirmOptions& confirm_options, const std::string& loss,
                                       const std::string& expected, Json details) {
     if (auto checked = check_unambiguous_target(context, cluster); !checked) return checked.error();
+
     if (confirm_options.dry_run) {
         const Json json = details.add("dry_run", true).add("loss", null_if_empty(loss));
         return Report(json).data(loss.empty() ? "nothing would be lost\n"
                                               : "this would " + escape_unprintable(loss) + "\n");
     }
+
     if (loss.empty() || confirm_options.yes) return std::nullopt;
     if (::isatty(STDIN_FILENO) != 1 || ::isatty(STDERR_FILENO) != 1)
         return error(Errc::bad_input, fmt::format("this would {}; nothing was done", loss),
                      command_line_with_flag(context, "--yes"));
+
     // The prompt is printed even with --quiet.
     std::cerr << "This would " << escape_unprintable(loss) << ". "
               << (expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected)) << std::flush;
+
     if (read_confirmation(expected)) return std::nullopt;
     if (is_interrupted()) return interrupted_error();
     return error(Errc::failed, "canceled; nothing was done");

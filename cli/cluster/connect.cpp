@@ -32,6 +32,7 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
     if (code == Errc::denied)
         return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported ? access_denied_hint(failure.reason)
                                                                                     : "raftctl tls show";
+
     if (code != Errc::unreachable) return {};
     if (const std::string step = next_step_hint({}, cluster); !step.empty())
         return step;  // the processes may be running but hung
@@ -85,6 +86,7 @@ Result<ClusterConnection> open_connection(const Context& context, client::Sessio
         has_noted_wait = true;
         return sleep_while_following(kReconnectPause);
     };
+
     auto cluster = find_cluster(context);
     while (!cluster && wait_through(cluster.error())) cluster = find_cluster(context);
     if (!cluster) return cluster.error();
@@ -96,6 +98,7 @@ Result<ClusterConnection> open_connection(const Context& context, client::Sessio
     options.timeout = context.timeout;
     options.fail_fast = true;
     if (!options.should_cancel) options.should_cancel = is_interrupted;
+
     TRY(client, client::open_client(std::move(options)));
     ClusterConnection connection{std::move(*cluster), std::move(client), requirement};
     const FailureExplainer explain = make_explainer(context, connection);
@@ -115,6 +118,7 @@ Result<ClusterConnection> open_connection(const Context& context, client::Sessio
         return with_prefix("no member of the cluster responded: ", explain(failure));
     }
 
+    // Without a quorum, no leader can be elected, so fail now instead of waiting for the timeout.
     if (requirement == Requirement::leader && !connection.admin.connect_leader(kLeaderCheckTimeout) &&
         is_election_impossible(connection.cluster))
         return explain(error(Errc::unavailable, "there is no leader"));
@@ -130,6 +134,7 @@ Result<ClusterConnection> connect(const Context& context, client::SessionOptions
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node) {
     for (const auto& member : connection.admin.cluster().members)
         if (member.name == node && member.connected) return {};
+
     Error failure = error(Errc::unreachable, node + " is not running");
     const bool is_up =
         poll_briefly_until(connection.cluster, [&](const ClusterView& view, const DownPredicate& is_down) {

@@ -23,8 +23,13 @@ public:
     void run(uint64_t from_lsn) {
         const uint64_t end = std::min(reference_.chain->commit_index(), member_.chain->commit_index());
         uint64_t begin = std::max(reference_.chain->base_index(), member_.chain->base_index());
+
+        // Each hash covers all earlier entries, so the logs are equal if the last entry that both have committed is.
         auto at_end = query_both(end);
         if (!at_end || at_end->is_equal()) return;
+
+        // Bisection needs an entry at which the chains still match. If they differ even at the start of the range, the
+        // first difference may be out of reach.
         if (from_lsn != 0) begin = std::max(begin, index_before(from_lsn));
         auto at_begin = query_both(begin);
         if (!at_begin) return;
@@ -55,6 +60,7 @@ private:
                 chain.set_chain(chain.base_chain());
                 continue;
             }
+
             auto response = query_(*source, request);
             if (!response) {
                 report_not_compared(source->name + ": " + response.error().message);
@@ -67,6 +73,7 @@ private:
     }
     bool check_usable(const MemberReport& source, const pb::Chain& chain) {
         if (chain.availability() == pb::Chain::AVAILABLE) return true;
+
         if (chain.availability() == pb::Chain::CORRUPT)
             result_.differences.push_back(
                 {"corruption", source.name, "", chain.index(), 0, chain.file(), chain.message()});
@@ -98,6 +105,7 @@ private:
                 first_different = std::move(*pair);
             }
         }
+
         report_difference(first_different, false);
     }
     void report_difference(const ChainPair& pair, bool or_before) {
@@ -151,10 +159,13 @@ void compare_states(const std::vector<MemberReport>& members, uint64_t (*index)(
     for (const MemberReport& member : members)
         if (member.read_back && index(*member.read_back) != 0)
             by_index[index(*member.read_back)].groups[digest(*member.read_back)].push_back(&member);
+
+    // A digest is compared only with those of the same entry, and the most common one counts as correct.
     for (const auto& [entry, tally] : by_index) {
         size_t count = 0;
         for (const auto& [value, group] : tally.groups) count += group.size();
         if (count < 2) continue;
+
         for (const auto& [value, group] : tally.groups)
             for (const MemberReport* member : group) {
                 compared[member->name] = true;
@@ -178,6 +189,7 @@ void drop_lagging_members(std::vector<const MemberReport*>& members, Comparison&
             return other->chain->base_index() > member->chain->commit_index();
         });
     };
+
     while (!members.empty()) {
         const MemberReport* member = members.front();
         auto other = find_disjoint(member);
@@ -200,14 +212,19 @@ void compare_chains(const std::vector<MemberReport>& members, uint64_t from_lsn,
     drop_lagging_members(reachable, result);
     result.member_count = reachable.size();
     if (reachable.empty()) return;
+
     for (const MemberReport* member : reachable)
         if (member->chain->commit_index() < result.target_index)
             result.not_compared.push_back({member->name, "log",
                                            fmt::format("it has committed only {} of {} entries",
                                                        member->chain->commit_index(), result.target_index)});
+
     const MemberReport* slowest = reachable.front();
     result.index = slowest->chain->commit_index();
     result.lsn = slowest->chain->commit_lsn();
+
+    // The reference is a member whose chain at that entry is the most common one, so that the odd member is the one
+    // reported.
     std::map<const MemberReport*, uint64_t> chains;
     pb::ChainRequest request;
     request.set_index(result.index);
@@ -215,6 +232,7 @@ void compare_chains(const std::vector<MemberReport>& members, uint64_t from_lsn,
         auto response = query(*member, request);
         if (response && response->availability() == pb::Chain::AVAILABLE) chains[member] = response->chain();
     }
+
     const MemberReport* reference = choose_reference(reachable, chains);
     for (const MemberReport* member : reachable)
         if (member != reference) ChainBisection(*reference, *member, query, result).run(from_lsn);
@@ -232,9 +250,11 @@ void compare_archives(const std::vector<MemberReport>& members, uint64_t from_ls
             lsns[archive.first()] = archive.lsn_first();
         }
     }
+
     auto name = [](uint64_t first, const Archive& archive) {
         return fmt::format("{}-{}-{}", first, archive.first, archive.second.substr(0, kArchiveNameHashDigits));
     };
+
     for (const auto& [first, tally] : by_first) {
         if (tally.groups.size() < 2) continue;
         const MemberReport* reference = tally.plurality_member();
@@ -256,6 +276,7 @@ void compare_kept_files(const std::vector<MemberReport>& members, Comparison& re
     for (const MemberReport& member : members)
         if (member.snapshots && member.snapshots->finished_round() != 0)
             by_round[member.snapshots->finished_round()].groups[member.snapshots->kept_digest()].push_back(&member);
+
     for (const auto& [finished, tally] : by_round) {
         const MemberReport* reference = tally.plurality_member();
         const uint64_t expected = reference->snapshots->kept_digest();
@@ -267,6 +288,7 @@ void compare_kept_files(const std::vector<MemberReport>& members, Comparison& re
             for (const MemberReport* member : group)
                 result.differences.push_back({"archive", member->name, reference->name, 0, 0, "", what});
         }
+
         const bool is_alone = tally.groups.size() == 1 && tally.groups.begin()->second.size() == 1;
         if (is_alone && members.size() > 1)
             result.not_compared.push_back({reference->name, "kept files",
@@ -284,6 +306,8 @@ void compare_read_back(const std::vector<MemberReport>& members, Comparison& res
             result.differences.push_back({"corruption", member.name, "", corruption.first(), corruption.lsn(),
                                           corruption.file(), corruption.message()});
     }
+
+    // Compare the states in the snapshots, and then those in memory.
     std::map<std::string, bool> compared;
     compare_states(
         members, [](const pb::VerifyProgress& v) { return v.state_index(); },
@@ -291,6 +315,7 @@ void compare_read_back(const std::vector<MemberReport>& members, Comparison& res
     compare_states(
         members, [](const pb::VerifyProgress& v) { return v.applied_index(); },
         [](const pb::VerifyProgress& v) { return v.applied_digest(); }, "memory", compared, result);
+
     for (const MemberReport& member : members)
         if (member.read_back && !compared[member.name] && read_count > 1)
             result.not_compared.push_back({member.name, "state",

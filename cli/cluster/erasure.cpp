@@ -75,9 +75,11 @@ std::vector<Error> find_erasure_obstacles(const pb::RetentionInfo& info) {
 std::string describe_erasure_outlook(ClusterConnection& connection, Lsn before) {
     const std::string promise = "the records leave the disks within a day";
     if (before == Lsn{}) return promise;
+
     const Result<pb::RetentionInfo> info = query_leader(connection, raw(before));
     if (const auto obstacles = info ? find_erasure_obstacles(*info) : std::vector<Error>(); !obstacles.empty())
         return fmt::format("{} ({})", obstacles.front().message, obstacles.front().hint);
+
     const bool are_obstacles_known = info && info->has_erasure();  // the leader hides them from limited clients
     return are_obstacles_known ? promise : promise + ", unless a hold or a checkpoint keeps them";
 }
@@ -94,10 +96,12 @@ Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection&
     request.set_before(raw(scope.before));
     request.set_omits_superseded(scope.omits_superseded);
     request.set_topic(raw(scope.topic));
+
     const auto show_progress = [&](const pb::Erasure& erasure) {
         print_progress(context, erasure.obstacles().empty() ? "erasing on " + client::list_unerased_members(erasure)
                                                             : "waiting: " + erasure.obstacles(0).message());
     };
+
     TRY(info, client::await_erasure(connection.client, request, context.timeout, show_progress));
     const pb::Erasure& erasure = info.erasure();
     if (erasure.state() == pb::Erasure::DONE) return ErasureOutcome{};

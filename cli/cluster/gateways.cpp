@@ -19,6 +19,7 @@ bool is_registering(const LocatedCluster& cluster, const ClusterView& view, cons
     // The gateway of a member that has not joined yet cannot register.
     const auto member = std::ranges::find(view.members, listed == nullptr ? 0 : raw(listed->id), &MemberView::id);
     if (view.leader == nullptr || view.refusal() == Reason::no_majority || member == view.members.end()) return false;
+
     const bool has_table = view::find_gateway_table(view) != nullptr;
     if (!gateway.health) return has_table && member->status && gateway.state == GatewayView::State::down;
     // The health check is newer than the table, so the gateway may have registered in between.
@@ -37,6 +38,7 @@ ClusterView wait_for_gateways(const Context& context, const LocatedCluster& clus
         ClusterView view = observe(cluster, kChangeQueryTimeout);
         check_gateways(cluster, view, kGatewayCheckTimeout);
         if (!cluster.spec) return view;
+
         std::vector<const GatewayView*> required;
         bool is_waiting = false;
         for (const GatewayView& gateway : view.gateways) {
@@ -45,7 +47,9 @@ ClusterView wait_for_gateways(const Context& context, const LocatedCluster& clus
             if (gateway.is_local && (is_named || names.empty())) required.push_back(&gateway);
             is_waiting |= !required.empty() || ((gateway.is_local || is_named) && !grace.has_expired());
         }
+
         if (is_waiting && deadline.wait_to_poll(kRegistrationPollInterval)) continue;
+
         for (const GatewayView* gateway : required) {
             print_important_warning(fmt::format("{} has not registered with the leader", gateway->subject()));
             print_hint(context, fmt::format("look for the reason in {}'s raftgate.log", gateway->member));
@@ -77,12 +81,15 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster, const st
 
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members) {
     if (!cluster.spec) return {};
+
+    // Only a remote member whose `http` is unknown needs a guess.
     const std::vector<LocalMember> local = scan_member_dirs(cluster);
     std::erase_if(members, [&](const conf::MemberSpec& member) {
         const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
         return (listed != nullptr && !listed->http.empty()) ||
                std::ranges::any_of(local, [&](const LocalMember& candidate) { return candidate.spec.id == member.id; });
     });
+
     conf::ClusterSpec candidates;
     std::vector<conf::MemberSpec> known = cluster.spec->members;
     for (conf::MemberSpec& member : members) {
@@ -91,6 +98,7 @@ std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, s
         known.push_back(member);
     }
     candidates.members = members;
+
     std::vector<GatewayView> gateways = list_gateways(candidates, cluster.dir, !cluster.tls_dir.empty()).gateways;
     probe_gateways(gateways, [](const GatewayView&) { return kGatewayCheckTimeout; });
     std::erase_if(members, [&](const conf::MemberSpec& member) {
@@ -103,14 +111,18 @@ std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, s
 void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout) {
     view::ConfiguredGateways configured;
     if (cluster.spec) configured = list_gateways(*cluster.spec, cluster.dir, !cluster.tls_dir.empty());
+
+    // The members already report the state of the remote gateways. A gateway without an address is not probed.
     for (GatewayView& gateway : configured.gateways)
         if (!gateway.is_local && view::find_gateway_table(view) != nullptr) gateway.address.clear();
+
     probe_gateways(configured.gateways, [&](const GatewayView& gateway) {
         // Do not wait a second time for a machine that is probably down.
         const MemberView* member = view.find(gateway.member);
         const bool has_responded = member != nullptr && (member->status || member->is_denied || is_stopped(*member));
         return has_responded ? timeout : std::min(timeout, kSilentMachineTimeout);
     });
+
     // A response does not name the cluster, so it proves little if another cluster has taken some of the addresses.
     const bool has_other_cluster = std::ranges::any_of(view.members, &MemberView::is_wrong_cluster);
     for (GatewayView& gateway : configured.gateways) {
@@ -119,6 +131,7 @@ void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration t
         if (has_other_cluster && is_member_silent && gateway.state == GatewayView::State::up)
             gateway = {gateway.member, gateway.url, gateway.address, gateway.is_local};
     }
+
     add_gateways(view, std::move(configured));
 }
 

@@ -44,6 +44,7 @@ std::string format_quantile(const Histogram<3>& times, double fraction) {
 LatencyBreakdown::LatencyBreakdown(const LocatedCluster& cluster) {
     for (const MemberView& member : observe(cluster, kLatencyQueryTimeout).members)
         if (member.status) members_.push_back({member.id, member.name, member.client});
+
     const auto readings = query_members();
     for (size_t i = 0; i < members_.size(); ++i) members_[i].baseline = readings[i];
 }
@@ -51,8 +52,10 @@ LatencyBreakdown::LatencyBreakdown(const LocatedCluster& cluster) {
 std::vector<std::optional<pb::Times>> LatencyBreakdown::query_members() const {
     std::vector<std::string> addresses;
     for (const MemberLatencies& member : members_) addresses.push_back(member.address);
+
     pb::Request request;
     request.mutable_times();
+
     std::vector<std::optional<pb::Times>> readings;
     for (const MemberResponse& reply : query_each(addresses, request, kLatencyQueryTimeout, std::nullopt)) {
         readings.emplace_back();
@@ -74,6 +77,7 @@ void LatencyBreakdown::add_reading(MemberLatencies& member, const pb::Times& now
     add_difference(member.steps[queue], before.log_waits(), now.log_waits());
     add_difference(member.steps[sync], before.log_syncs(), now.log_syncs());
     add_difference(member.steps[commit], before.commits(), now.commits());
+
     // A follower's latencies are measured by whichever member was its leader.
     for (MemberLatencies& other : members_) {
         const pb::Times::Follower &old = find_follower_times(before, other.id),
@@ -92,12 +96,14 @@ std::string LatencyBreakdown::to_text() const {
             for (const double fraction : {0.5, 0.99})
                 rows[step + 1].push_back(format_quantile(member.steps[step], fraction));
     }
+
     return fmt::format("client   p50 {}  p99 {}\n{}", format_quantile(client_, 0.5), format_quantile(client_, 0.99),
                        format_table(rows, "l" + std::string(2 * members_.size(), 'r')));
 }
 
 void LatencyBreakdown::add_to_json(Json& json) const {
     add_quantiles(json, "client", client_);
+
     Json list = Json::array();
     for (const MemberLatencies& member : members_) {
         Json entry = Json::object().add("name", member.name);

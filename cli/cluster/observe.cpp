@@ -34,8 +34,10 @@ bool has_alarms(const ClusterView& view) {
 Result<void> check_not_hidden(const LocatedCluster& cluster, const MemberView& member) {
     const std::set<uid_t> users = list_users_of_hidden_listeners(member.client);
     if (users.empty()) return {};
+
     const std::string message = escape_unprintable(fmt::format(
         "{} is still running at {} on this machine, in a process that you cannot inspect", member.name, member.client));
+
     const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
     const bool is_listed_as_remote = listed != nullptr && listed->data.empty();
     const bool has_cluster_user =
@@ -44,6 +46,7 @@ Result<void> check_not_hidden(const LocatedCluster& cluster, const MemberView& m
         return error(Errc::conflict, message,
                      "run the command as root; if the member belongs to another directory, list it without `data` in " +
                          cluster.file);
+
     print_important_warning(message);
     return {};
 }
@@ -65,7 +68,11 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
         if (endpoints.empty()) return;
         for (MemberResponse& reply : query(endpoints)) replies.push_back(std::move(reply));
     };
+
+    // If no member responds, the members may have moved, and cluster.toml may have their new addresses by now.
     if (std::ranges::none_of(replies, &MemberResponse::has_status)) query_also(read_new_endpoints(cluster));
+
+    // The responses can name members that the endpoints omit.
     std::vector<std::string> more;
     for (const MemberView& member : build_cluster_view(replies, cluster.spec).members) {
         bool is_queried = member.status.has_value() || member.client.empty() ||
@@ -84,6 +91,7 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
         query_also(up);
     }
     ClusterView view = build_cluster_view(replies, cluster.spec);
+
     // A newly elected leader needs a moment to learn the commit index.
     Deadline deadline(kNewTermTimeout);
     while (view.refusal() == Reason::new_term && deadline.wait_to_poll(kNewTermPollInterval)) {
@@ -110,10 +118,13 @@ ClusterView observe_while_waiting(const LocatedCluster& cluster, const Deadline&
 
 void find_other_histories(ClusterView& view, Duration timeout) {
     if (view.leader == nullptr) return;
+
     for (const MemberView& member : view.members) {
         if (!member.status || member.is_connected) continue;
+        // Members with the same history have the same hash at the last entry that both have committed.
         const uint64_t index = std::min(member.status->commit_index(), view.leader->status->commit_index());
         if (index == 0) continue;
+
         pb::Request request;
         request.mutable_chain()->set_index(index);
         std::set<uint64_t> chains;
@@ -132,9 +143,11 @@ bool poll_briefly_until(const LocatedCluster& cluster,
         if (auto local = local_members(cluster, {}))
             for (const LocalMember& member : *local)
                 if (is_member_running(member)) running.insert(member.spec.name);
+
     const DownPredicate is_down = [&](const MemberView& member) {
         return is_stopped(member) && !running.contains(member.name);
     };
+
     for (const Deadline deadline(kRestartGracePeriod); deadline.wait_to_poll(kGracePollInterval);)
         if (condition(observe(cluster, kVoterTimeout), is_down)) return true;
     return is_interrupted();
@@ -147,6 +160,7 @@ bool is_election_impossible(const LocatedCluster& cluster) {
                    return link.id() == member.status->leader() && link.connected();
                });
     };
+
     return !poll_briefly_until(cluster, [&](const ClusterView& view, const DownPredicate& is_down) {
         const VoterCount may_vote = view.count_voters([&](const MemberView& member) { return !is_down(member); });
         return view.leader != nullptr || view.members.empty() || may_vote.has_quorum() ||
@@ -177,6 +191,7 @@ Result<void> check_no_hidden_members(const Survey& survey, const std::vector<Loc
 std::string describe_impairment(const ClusterView& view, const MemberView& member) {
     if (!member.is_connected) return member.name + " is not connected to the leader";
     if (!member.status) return {};
+
     for (const std::string& text : member.status->alarms()) {
         const AlarmInfo* alarm = find_alarm(text);
         if (alarm == nullptr || (alarm->kind == AlarmKind::disk_full && view.refusal() == Reason::disk_full)) continue;
@@ -190,6 +205,7 @@ std::string describe_impairment(const ClusterView& view, const MemberView& membe
 uint64_t CatchUpMeter::measure(const ClusterView& view) {
     if (view.leader == nullptr) return steps_;
     if (!target_index_) target_index_ = view.leader->status->last_index();
+
     const std::map<uint64_t, uint64_t> before = std::exchange(behind_, {});
     for (const pb::FollowerStatus& follower : view.leader->status->followers()) {
         const auto member = std::ranges::find(view.members, follower.id(), &MemberView::id);
@@ -208,6 +224,7 @@ uint64_t CatchUpMeter::measure(const ClusterView& view) {
 std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause) {
     constexpr size_t kSurvivesOne = 3;
     if (view.leader == nullptr) return "the cluster has no leader";
+
     std::string problems;
     VoterCount others;
     for (const MemberView& member : view.members) {
@@ -216,10 +233,12 @@ std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_paus
         for (const pb::FollowerStatus& follower : view.leader->status->followers())
             if (problem.empty() && follower.id() == member.id && !follower.caught_up())
                 problem = member.name + " has not caught up";
+
         ++others.total;
         others.matching += problem.empty() && member.id != id;
         if (!problem.empty()) problems += (problems.empty() ? "" : "; ") + problem;
     }
+
     const bool is_pause_acceptable = can_pause && others.total < kSurvivesOne && problems.empty();
     if (others.has_quorum() || is_pause_acceptable) return {};
     return problems.empty() ? "the cluster has fewer than three voters" : problems;
@@ -257,15 +276,19 @@ std::string find_replacement_hint(const ClusterView& view, const LocatedCluster&
 }
 
 NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster) {
+    // Problems that starting a member cannot solve come first.
     if (std::string hint = find_replacement_hint(view, cluster); !hint.empty()) return {std::move(hint)};
     if (cluster_error_code(view) == Errc::denied)
         return {access_denied_hint(std::ranges::find_if(view.members, &MemberView::is_denied)->reason)};
     if (cluster_error_code(view) == Errc::conflict) return {kWrongClusterHint};
     if (!view.diverged_members.empty()) return {kOtherHistoryHint};
     if (std::string hint = find_quorum_lost_hint(view); !hint.empty()) return {std::move(hint)};
+
     if (!cluster.spec || (view.state == ClusterState::healthy && !has_alarms(view))) return {};
     auto local = local_members(cluster, {});
     if (!local) return {};
+
+    // Collect the local members and gateways that `raftctl start` would bring back.
     std::string names;
     size_t down = 0;
     for (const LocalMember& member : *local) {
@@ -276,6 +299,7 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
         names += " " + member.spec.name;
         ++down;
     }
+
     for (const GatewayView* gateway : failed_gateways(view))
         if (gateway->health && !gateway->health->failure.empty() &&  // `start` leaves a responsive gateway alone
             std::ranges::any_of(*local,
@@ -283,6 +307,7 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
             names += " " + gateway->member;
             ++down;
         }
+
     if (down == 0 || is_generated(cluster.file)) return {"raftctl why"};
     return {down == cluster.spec->members.size() ? "raftctl start" : "raftctl start" + names, true};
 }

@@ -38,6 +38,7 @@ client::Admin open_admin(const std::vector<std::string>& endpoints, std::optiona
                          Duration timeout, std::function<bool()> should_cancel = is_interrupted) {
     // The runner's timeout is longer so that the client's timeout expires first.
     auto runner = client::make_asio_runner(current_credentials(), timeout * 2);
+
     client::SessionOptions options;
     options.endpoints = endpoints;
     options.cluster = cluster_id;
@@ -80,6 +81,7 @@ MemberResponse record_reply(const std::string& endpoint, client::Reply reply, Du
         result.failure = first_error.message;
         result.reason = first_error.reason;
     }
+
     record_endpoint_result(endpoint, result.response ? "ok" : result.failure);
     if (result.response) remember_denial(*result.response);
     if (result.is_denied)
@@ -98,8 +100,10 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
                                        Duration timeout, std::optional<ClusterId> cluster_id) {
     std::vector<MemberResponse> results(endpoints.size());
     std::erase_if(hung_endpoints, [](const auto& entry) { return entry.second.expiry.has_expired(); });
+
     std::vector<size_t> order[2];  // indexes of the responsive endpoints, then of the hung ones
     for (size_t i = 0; i < endpoints.size(); ++i) order[hung_endpoints.contains(endpoints[i])].push_back(i);
+    // The hung endpoints get their own call, with a shorter timeout.
     for (const std::vector<size_t>& indexes : order) {
         if (indexes.empty()) continue;
         const Duration attempt_timeout = &indexes == order ? timeout : std::min(timeout, kHungTimeout);
@@ -109,6 +113,7 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
         for (size_t i = 0; i < indexes.size(); ++i)
             results[indexes[i]] = record_reply(subset[i], std::move(replies[i]), attempt_timeout);
     }
+
     for (const MemberResponse& result : results)
         if (request.has_status() && result.response && is_denial(*result.response))
             status_denial = raftd::decode_error(result.response->error());
@@ -126,6 +131,7 @@ Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, c
         if (!gave_up && check_after.has_expired()) gave_up = should_give_up();
         return is_interrupted() || gave_up.value_or(false);
     };
+
     auto response = open_admin(endpoints, cluster_id, timeout, should_cancel).call_leader(request);
     if (response) remember_denial(*response);
     return response;
@@ -135,6 +141,7 @@ Result<MemberConnection> connect_to_member(const std::string& endpoint, std::opt
                                            Duration timeout) {
     MemberConnection connection{open_admin({endpoint}, cluster_id, timeout), nullptr, timeout};
     connection.call = &connection.admin.open_call(endpoint);
+
     auto status = query_member(connection, make_status_request());
     if (status) return connection;
     if (status.error().code != Errc::unavailable) return status.error();
@@ -150,6 +157,7 @@ Result<pb::Response> receive_response(MemberConnection& connection) {
     client::Reply reply = connection.admin.wait(*connection.call, connection.timeout);
     const Errc code = reply.timed_out && is_interrupted() ? Errc::failed : reply.code;
     MemberResponse result = record_reply(connection.call->endpoint(), std::move(reply), connection.timeout);
+
     if (result.response) return std::move(*result.response);
     if (code == Errc::denied) return *last_denial;
     return error(code, result.reason,
@@ -198,6 +206,7 @@ Result<pb::Response> query_leader(const Context& context, const LocatedCluster& 
 static Result<pb::Response> query_again(const Error& cause, const LeaderQuery& query,
                                         const std::function<ClusterView()>& observe_cluster) {
     if (is_interrupted()) return change_interrupted_error();
+
     const ClusterView view = observe_cluster();
     if (cluster_error_code(view) == Errc::conflict)
         return error(Errc::conflict, format_summary(view), kWrongClusterHint);
@@ -206,6 +215,7 @@ static Result<pb::Response> query_again(const Error& cause, const LeaderQuery& q
                                     "raftctl start"));
     if (view.leader == nullptr)
         return error(Errc::unavailable, error_reason(view), format_summary(view), "raftctl why");
+
     // The previous leader may be hung, and this leader was elected in the meantime.
     const auto response = query({view.leader->client});
     if (response) return response;

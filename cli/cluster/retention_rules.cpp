@@ -27,7 +27,9 @@ state::TopicPolicy policy_of(const RetentionRule& rule) {
 
 /// Returns the policy that `topic` has under `rule`, which may be null.
 state::TopicPolicy predict_policy(const TopicInfo& topic, const RetentionRule* rule) {
+    // A rule for exactly this topic overrides the topic's settings, and the settings override a rule for a prefix.
     if (rule != nullptr && !rule->pattern.ends_with('*')) return policy_of(*rule);
+
     using Cleanup = state::TopicSettings::Cleanup;
     const TopicInfo::Settings& own = topic.settings;
     state::TopicSettings settings{to_stored_ms(own.retention), to_stored_ms(own.tombstone_age),
@@ -54,6 +56,7 @@ Result<RankedRules> rank_changed_rules(std::vector<RetentionRule> rules, const P
         return error(Errc::not_found, "there is no retention rule for " + change.rule.pattern,
                      "raftctl retention show");
     if (change.op == ProposedRule::Op::set) rules.push_back(change.rule);
+
     RankedRules ranked;
     for (const RetentionRule& rule : rules) {
         TRY(pattern, Pattern::parse(rule.pattern));
@@ -73,6 +76,7 @@ const RetentionRule* find_rule(const RankedRules& rules, const TopicInfo& topic)
 /// the default of `log`.
 bool is_age_shorter(uint64_t from_ms, uint64_t to_ms, const RetentionInfo& log) {
     if (from_ms == to_ms) return false;
+
     const uint64_t default_ms = log.policy.age ? to_stored_ms(log.policy.age) : state::kForeverMs;
     const bool has_other_limits = log.policy.bytes || log.policy.records || log.first_lsn > Lsn{1};
     if (to_ms == 0) return has_other_limits || default_ms < from_ms;
@@ -87,6 +91,7 @@ std::string describe_shortening(const state::TopicPolicy& from, const state::Top
         changes.push_back(
             fmt::format("{}from {} to {}", subject, format_stored_age(from_ms), format_stored_age(to_ms)));
     };
+
     if (is_age_shorter(from.age_ms, to.age_ms, log)) add_times("", from.age_ms, to.age_ms);
     if (to.bytes_max != 0 && (from.bytes_max == 0 || to.bytes_max < from.bytes_max))
         changes.push_back("keeps at most " + format_bytes(to.bytes_max));
@@ -108,6 +113,7 @@ std::string describe_resumption(const TopicInfo& topic) {
 std::string format_kept_topics(std::vector<RetentionRule> rules) {
     std::erase_if(rules, [](const RetentionRule& rule) { return rule.topics == 0; });
     std::ranges::stable_sort(rules, std::greater(), &RetentionRule::data_bytes);
+
     uint64_t topics = 0;
     std::vector<std::string> items;
     for (const RetentionRule& rule : rules) {
@@ -128,6 +134,7 @@ std::optional<TopicInfo> find_largest_topic(const LocatedCluster& cluster) {
     request.mutable_get_topics();
     const auto response = ask_leader_briefly(cluster, request);
     if (!response) return std::nullopt;
+
     std::vector<TopicInfo> topics = client::decode_topics(response->topics());
     std::erase_if(topics, [](const TopicInfo& topic) { return topic.has_gaps; });
     if (topics.empty()) return std::nullopt;
@@ -215,8 +222,10 @@ Result<RuleEffect> predict_rule_change(Client& client, const ProposedRule& chang
     TRY(retention, client.retention());
     TRY(after, rank_changed_rules(retention.rules, change));
     if (is_resume && !retention.is_expiry_paused) return RuleEffect{};
+
     TRY(pattern, Pattern::parse(is_resume ? "*" : change.rule.pattern));
     TRY(topics, client.topics(pattern.literal()));
+
     RuleEffect effect;
     std::vector<std::string> items;
     for (const TopicInfo& topic : topics) {
@@ -225,11 +234,13 @@ Result<RuleEffect> predict_rule_change(Client& client, const ProposedRule& chang
         const state::TopicPolicy to = predict_policy(topic, rule);
         const bool has_new_rule = rule != nullptr && rule->pattern == change.rule.pattern;
         if (has_new_rule && to != policy_of(*rule)) effect.overriding.push_back(topic.name);
+
         const std::string how = is_resume ? describe_resumption(topic) : describe_shortening(from, to, retention);
         if (how.empty()) continue;
         effect.topics.push_back(topic.name);
         items.push_back(fmt::format("{} ({})", topic.name, how));
     }
+
     if (!items.empty())
         effect.loss = fmt::format("delete the records of {} sooner, possibly at once: {}",
                                   format_count(items.size(), "topic"), format_short_list(items));
@@ -241,6 +252,7 @@ std::string find_kept_space_hint(const LocatedCluster& cluster) {
     request.mutable_retention()->set_with_rules(true);
     const auto response = ask_leader_briefly(cluster, request);
     if (!response) return {};
+
     const std::string advice = advise_on_topics(cluster, client::decode_retention(response->retained()));
     const std::vector<Error> obstacles = find_erasure_obstacles(response->retained());
     if (obstacles.empty()) return advice;
@@ -274,12 +286,14 @@ Result<client::RetentionChange> parse_retention_change(const LimitTexts& limits)
     client::RetentionChange change;
     TRY(bytes, parse_size_limit("--bytes", limits.bytes));
     change.bytes = bytes;
+
     if (limits.age == "off") {
         change.age_ms = 0;
     } else if (!limits.age.empty()) {
         TRY(age, parse_age_limit(limits.age, " or `off`"));
         change.age_ms = static_cast<uint64_t>(age.count());
     }
+
     if (limits.records == "off") {
         change.records = 0;
     } else if (!limits.records.empty()) {
@@ -292,6 +306,7 @@ Result<client::RetentionChange> parse_retention_change(const LimitTexts& limits)
                 fmt::format("invalid value `{}` for --records: expected a positive number or `off`", limits.records),
                 "--records 1000000");
     }
+
     if (!change.bytes && !change.age_ms && !change.records)
         return error(Errc::bad_input, "nothing to set: specify --bytes, --age or --records",
                      "raftctl retention set --bytes 10GiB");

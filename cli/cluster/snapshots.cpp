@@ -40,6 +40,7 @@ std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshot
         return fmt::format("{} has {}-{} {}", member.name(), archive.first(), archive.last(),
                            archive.hash().substr(0, kDifferenceHashDigits));
     };
+
     for (const pb::Snapshots& member : members) {
         for (const pb::Archive& archive : member.archives()) {
             auto [it, first] = seen.try_emplace(archive.first(), Seen{&member, &archive});
@@ -76,8 +77,10 @@ Result<std::vector<pb::Archive>> query_kept_files(const std::string& endpoint, D
         pb::Request request = make_snapshots_request(files.empty() ? 0 : files.back().last() + 1);
         request.mutable_snapshots()->set_kept(true);
         const MemberResponse reply = query_each({endpoint}, request, timeout, cluster_id).front();
+
         if (!reply.response || !reply.response->has_snapshots())
             return error(Errc::unavailable, endpoint + ": " + describe_query_failure(reply, "invalid response"));
+
         const auto& page = reply.response->snapshots().archives();
         if (page.empty()) return files;
         files.insert(files.end(), page.begin(), page.end());
@@ -100,11 +103,13 @@ std::map<std::string, std::string> find_unwritable_members(const LocatedCluster&
 Result<uint64_t> begin_snapshot(const Context& context, const LocatedCluster& cluster) {
     pb::Request request;
     request.mutable_take_snapshot();
+
     for (;;) {
         TRY(response, query_leader(context, cluster, request));
         const pb::SnapshotStarted& begun = response.snapshot_started();
         if (response.has_error()) return decode_error(response.error());
         if (begun.wait_ms() == 0) return begun.index();
+
         // The request was rate limited. A snapshot that another client requests in the meantime is sufficient
         // if it reaches `covers`.
         const Duration wait = milliseconds(static_cast<int64_t>(begun.wait_ms()));

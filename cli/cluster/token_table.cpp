@@ -13,6 +13,7 @@ Result<pb::Request> start_token_change(const Context& context, const LocatedClus
     pb::Request request;
     request.mutable_change_tokens();
     request.mutable_precondition();
+    // The leader rejects the empty precondition, and its error has a valid one.
     TRY(response, query_leader(context, cluster, request));
     if (!response.error().has_precondition()) return decode_error(response.error());
     *request.mutable_precondition() = response.error().precondition();
@@ -27,13 +28,16 @@ Result<TokenChange> replicate_change(const Context& context, const LocatedCluste
         TRY(table, query_tokens(context, cluster));
         deadline.restart_on_progress(table.version());
         TRY(change, plan(table));
+
         if (change.ByteSizeLong() == 0) {  // a response may have been lost, so this waits for the gateways
             const Result<pb::Response> waited = query_leader(context, cluster, request);
             return TokenChange{table.version(), waited && waited->has_tokens()};
         }
+
         has_sent = false;  // the table lacks the change, and the precondition of any earlier attempt has expired
         if (deadline.has_expired())
             return error(Errc::unavailable, "the leader did not accept the change in time", "raftctl why");
+
         *request.mutable_change_tokens() = std::move(change);
         has_sent = true;
         TRY(response, query_leader(context, cluster, request));
@@ -58,8 +62,10 @@ std::vector<uint64_t> query_revoked_keys(const LocatedCluster& cluster) {
         if (!member.client.empty()) endpoints.push_back(member.client);
     if (const auto local = local_members(cluster, {}))
         for (const LocalMember& member : *local) endpoints.push_back(member.admin_endpoint());
+
     pb::Request request;
     request.mutable_status()->set_with_metrics(true);
+
     pb::Status newest;
     for (const MemberResponse& reply : query_each(endpoints, request, kChangeQueryTimeout, cluster.spec->id))
         if (reply.has_status() && reply.response->status().applied_index() > newest.applied_index())
@@ -71,6 +77,7 @@ Result<TokenChange> change_tokens(const Context& context, const LocatedCluster& 
     bool has_sent = false;
     const Result<TokenChange> result = replicate_change(context, cluster, plan, has_sent);
     if (result || !has_sent) return result;
+
     if (result.error().code == Errc::conflict || result.error().code == Errc::bad_input) return result;
     return error(Errc::unknown, proto::unknown_outcome(result.error()).message,
                  "check with raftctl token list or raftctl tls revoked");
