@@ -17,12 +17,14 @@ Result<BackupDirLock> BackupDirLock::acquire(const std::string& dir, Mode mode) 
     const std::string path = dir + "/LOCK";
     const ScopedImpersonation as_owner{std::filesystem::path(dir)};
     TRY(held, hold_directory(dir));
+
     int err = 0;
     // On NFS, an exclusive lock requires a file that is open for writing.
     TRY(fd, is_writer ? open_for_writing(path, WriteMode::append)
                       : Result<int>(io::asio::posix::open_file(path, O_RDONLY, err)));
     BackupDirLock lock(held, fd);
     if (err == 0 && ::flock(lock.fd_, (is_writer ? LOCK_EX : LOCK_SH) | LOCK_NB) != 0) err = errno;
+
     if (err == EWOULDBLOCK)
         return error(Errc::conflict, dir + " is in use by another process", "try again when that process has exited");
     if (err != 0 && is_writer) return io::file_error("lock", path, err);

@@ -35,14 +35,18 @@ Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConn
                                        const pb::BeginBackup& params, const std::string& node, Duration timeout) {
     pb::Request request;
     *request.mutable_begin_backup() = params;
+
     Deadline deadline(timeout);
     for (;;) {
         notify_watchdog();
         TRY(response, query_member(connection, request));
         if (response.has_backup_started()) return std::move(*response.mutable_backup_started());
+
         const bool is_retryable = static_cast<Errc>(response.error().code()) == Errc::unavailable;
         if (is_retryable) deadline.restart_on_progress(query_written_bytes(connection));
         if (!is_retryable || deadline.has_expired()) return decode_error(response.error());
+
+        // Waiting is pointless if the requested member cannot write its snapshot.
         const auto unwritable = node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
         if (const auto match = unwritable.find(node); match != unwritable.end())
             return error(Errc::unavailable, response.error().message() + ": " + match->second,
@@ -57,6 +61,7 @@ Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedC
                                           const pb::BeginBackup& params, const std::string& node, Duration retry_time) {
     TRY(endpoints, backup_endpoints(context, cluster, node));
     const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
+
     Error last_error;
     for (const Duration timeout : {std::min(context.timeout, kFirstBackupTimeout), context.timeout})
         for (const std::string& endpoint : endpoints) {
@@ -67,6 +72,7 @@ Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedC
                 connection->timeout = context.timeout;  // the short timeout is only for choosing a member
                 return BackupSession{std::move(*connection), std::move(*info)};
             }
+
             last_error = info.error();
             const bool is_retryable = last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
             if (!is_retryable || is_interrupted()) return last_error;
@@ -85,6 +91,7 @@ Result<BackupSession> begin_current_backup(const Context& context, const Located
                                            const std::string& node, uint64_t finished_min) {
     TRY(index, begin_snapshot(context, cluster));
     if (index == 0) return backup::empty_log_error();
+
     pb::BeginBackup params;
     params.set_index_min(index);
     params.set_finished_min(finished_min);
@@ -93,6 +100,7 @@ Result<BackupSession> begin_current_backup(const Context& context, const Located
 
 Result<void> download_backup(const Context& context, MemberConnection& connection, client::BackupFetcher& fetch) {
     TRY_VOID(fetch.start());
+
     uint64_t reported_bytes = 0;
     while (!fetch.is_done()) {
         notify_watchdog();
@@ -101,12 +109,14 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
         if (response.has_error() && static_cast<Errc>(response.error().code()) == Errc::conflict)
             return error(Errc::conflict, response.error().message(), response.error().hint());
         TRY_VOID(fetch.on_response(response));
+
         const uint64_t total_bytes = fetch.bytes_total();
         if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
             reported_bytes = fetch.bytes_received();
             print_progress(context, fmt::format("{} of {}", format_bytes(reported_bytes), format_bytes(total_bytes)));
         }
     }
+
     pb::Request end;
     end.mutable_end_backup()->set_id(fetch.info().id());
     (void)query_member(connection, end);  // the download is complete, so a failure is harmless

@@ -15,6 +15,8 @@ constexpr Duration kBusyMemberRetryTime = milliseconds(500);
 Result<pb::LogEntries> ClusterOrigin::read_entries(Index after) {
     Result<pb::LogEntries> log = query_entries(after);
     if (log) return log;
+
+    // Remember a failure that no retry can cure, so that check_settings() ends the saver.
     const Error& failure = log.error();
     if (failure.code == Errc::denied || failure.code == Errc::too_new || failure.reason == Reason::unknown_member)
         settings_ = failure;
@@ -27,6 +29,7 @@ Result<pb::LogEntries> ClusterOrigin::query_entries(Index after) {
     if (!response || !response->log_entries().is_leader()) reader_.reset();  // the next read looks for the leader
     if (!response) return response.error();
     if (!response->has_log_entries()) return decode_error(response->error());
+
     gapless_lsn_ = Lsn{response->log_entries().gapless_lsn()};
     return std::move(*response->mutable_log_entries());
 }
@@ -42,6 +45,7 @@ Result<pb::BackupStarted> ClusterOrigin::begin_backup(Index index_min, uint64_t 
     params.set_index_min(raw(index_min));
     params.set_finished_min(finished_min);
     params.set_accepts_pruned(true);
+
     // No entries are uploaded meanwhile, so only a snapshot that is still being taken is worth a long wait.
     const Duration retry_time = index_min == requested_snapshot_ ? context_.timeout : kBusyMemberRetryTime;
     TRY(session, begin_backup_on_any(context_, cluster_, params, options_.node, retry_time));
@@ -62,6 +66,7 @@ Result<Duration> ClusterOrigin::find_longest_uptime() {
 
 Result<void> ClusterOrigin::report(const backup::SaverProgress& progress) {
     if (is_ending()) return {};
+
     pb::EndBackup report;
     report.set_saver(saver_id_);
     report.set_hold(options_.hold);
@@ -78,16 +83,20 @@ Result<void> ClusterOrigin::report(const backup::SaverProgress& progress) {
         report.set_problem(escape_unprintable(progress.problem->message));
         report.set_hint(escape_unprintable(progress.problem->hint));
     }
+
     if (progress.has_gap && !had_gap_)
         warn("retention has removed records before they were saved; the backup continues from a new snapshot");
     had_gap_ = progress.has_gap;
     if (report.has_followed() && printed_lsn_ != report.followed().lsn()) print_restorable(report.followed());
+
     if (may_report_) send_report(report);
     // The members do not learn of this saver's problems, so only the age of the last backup can reveal them.
     if (!may_report_ && progress.restorable && !progress.problem) report_stored(*progress.restorable);
+
     if (options_.hold.empty() || !progress.saved_lsn_next) return {};
     const Result<void> held = keep_hold(progress);
     if (held) return {};
+
     Error failure = held.error();
     failure.message = "cannot move the hold: " + failure.message;
     if (failure.code == Errc::bad_input) settings_ = failure;
@@ -107,6 +116,7 @@ void ClusterOrigin::send_report(const pb::EndBackup& report) {
         if (!reply.response || !reply.response->has_error()) continue;
         const Error failure = decode_error(reply.response->error());
         if (failure.code != Errc::denied) continue;
+
         may_report_ = false;
         return warn("raftctl status and the alerts will not show this saver: " + failure.message +
                     "; to monitor the saver, restart it with a certificate that has the admin permission");
@@ -127,6 +137,7 @@ void ClusterOrigin::warn(const std::string& warning) {
 Result<void> ClusterOrigin::connect() {
     const ClusterView view = observe(cluster_, std::min(context_.timeout, kFirstBackupTimeout));
     TRY_VOID(check_status_allowed());
+
     const MemberView* best = view.leader;
     for (const MemberView& member : view.members) {
         if (view.leader || !member.status) continue;
@@ -135,6 +146,7 @@ Result<void> ClusterOrigin::connect() {
     if (!options_.node.empty()) best = view.find(options_.node);
     if (best == nullptr && !options_.node.empty() && view.count_up() != 0)
         return unknown_member_error(view, options_.node);
+
     if (best == nullptr || !best->status) {
         // A view without members lacks the cause, such as a rejected certificate or another cluster.
         if (view.members.empty())
@@ -144,22 +156,27 @@ Result<void> ClusterOrigin::connect() {
         return error(is_fatal ? code : Errc::unreachable,
                      best ? best->name + ": " + best->failure : format_summary(view), next_step_hint(view, cluster_));
     }
+
     uint64_t uptime_ms = best->status->uptime_ms();
     for (const MemberView& member : view.members)
         if (member.status && member.is_connected) uptime_ms = std::max(uptime_ms, member.status->uptime_ms());
     longest_uptime_ = milliseconds(static_cast<int64_t>(uptime_ms));
+
     // Another cluster may take over the address of a removed member, and must not get the reports or the hold.
     if (!cluster_.spec && view.id) cluster_.spec = conf::ClusterSpec{view.name, *view.id, 0, {}};
+
     // Snapshots come from the address in the specification, but the member may have moved.
     if (cluster_.spec)
         for (conf::MemberSpec& member : cluster_.spec->members)
             if (member.name == options_.node) member.client = best->client;
+
     // Keeps the given endpoints, which may be the only ones that this machine can reach.
     std::vector<std::string>& endpoints = cluster_.endpoints;
     for (const MemberView& member : view.members)
         if (member.status && std::ranges::count(endpoints, member.client) == 0) endpoints.push_back(member.client);
     std::stable_partition(endpoints.begin(), endpoints.end(),
                           [&](const std::string& each) { return each == best->client; });
+
     // The timeout covers an entire response, which can have a batch of 16 MiB.
     TRY(connection, connect_to_member(endpoints.front(), known_cluster_id(cluster_), context_.timeout));
     reader_.emplace(std::move(connection));
@@ -176,10 +193,12 @@ Result<void> ClusterOrigin::keep_hold(const backup::SaverProgress& progress) {
 Result<void> ClusterOrigin::check_existing_cursor(const backup::SaverProgress& progress) {
     TRY(cursor, query_hold());
     if (!cursor) return {};
+
     if (!cursor->hold())
         return error(Errc::conflict,
                      fmt::format("cursor {} exists without a hold, so it may belong to a consumer", options_.hold),
                      "restart the saver with another name for --hold, or delete the cursor if nothing uses it");
+
     // A cursor has no owner. It may be the hold of this backup's predecessor, for example after a restore.
     if (!progress.restorable)
         warn(
@@ -193,6 +212,7 @@ Result<void> ClusterOrigin::check_existing_cursor(const backup::SaverProgress& p
 void ClusterOrigin::warn_of_lost_hold(Lsn saved_lsn_next) {
     const Result<std::optional<pb::CursorInfo>> found = query_hold();
     if (!found) return;
+
     const std::optional<pb::CursorInfo>& cursor = *found;
     if (cursor && cursor->hold() && Lsn{cursor->lsn()} <= std::max(saved_lsn_next, held_lsn_)) return;
     warn(fmt::format("cursor {} was changed or deleted, and no longer holds the records that this saver has not saved",
@@ -218,12 +238,14 @@ Result<void> ClusterOrigin::move_hold(Lsn saved_lsn_next) {
     last_record_held_.restart_on_progress(raw(saved_lsn_next));
     const Lsn lsn = std::max(last_record_held_.has_expired() ? saved_lsn_next : saved_lsn_next - 1, gapless_lsn_);
     if (lsn == held_lsn_) return {};
+
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_name(options_.hold);
     change.set_lsn(raw(lsn));
     change.set_hold(true);
     change.set_hold_bytes_max(options_.hold_bytes_max);
+
     TRY_VOID(call_leader(request));
     held_lsn_ = lsn;
     return {};

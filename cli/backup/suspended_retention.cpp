@@ -17,6 +17,7 @@ std::string format_retention_command(const state::RetentionPolicy& policy) {
     constexpr uint64_t kBytesMax = INT64_MAX, kAgeMsMax = Duration{INT64_MAX}.ms(),
                        kRecordsMax = 999'999'999'999'999'999;
     const Duration age = milliseconds(static_cast<int64_t>(std::min(policy.age_ms, kAgeMsMax)));
+
     std::string flags;
     if (policy.bytes != 0) flags += " --bytes " + conf::format_bytes(std::min(policy.bytes, kBytesMax));
     if (policy.age_ms != 0) flags += " --age " + conf::format_duration(age);
@@ -31,6 +32,7 @@ Json add_retention_json(Json json, const SuspendedRetention& retention) {
                       .add("name", name)
                       .add("lsn", raw(hold.held_from()))
                       .add("hold_max_bytes", null_if_empty(hold.hold_bytes_max)));
+
     json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
     json.add("resume_rules", null_if_empty(std::string(retention.has_paused_rules ? kResumeRulesCommand : "")));
     return add_topic_losses(std::move(json), retention.topic_losses);
