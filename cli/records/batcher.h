@@ -53,6 +53,7 @@ public:
     bool flush() {
         if (batch_.size() == 0) return true;
         if (!connection_.client.submit(batch_, options_.append)) return false;
+
         clear_condition();
         batch_.clear();
         payload_bytes_ = metadata_bytes_ = 0;

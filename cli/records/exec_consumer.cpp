@@ -26,6 +26,7 @@ public:
              .topic = scope_,
              .on_warning = [this](const Error& problem) { on_warning(problem); },
              .allow_gaps = options_.allow_gaps});
+
         if (!save_failure_) return state_ == State::reached_end ? Result<void>() : with_skip_hint(result);
         // Report both failures, because the hint of the first one assumes that the cursor is up to date.
         if (state_ == State::command_failed) print_warning(context_, result.error().message);
@@ -46,10 +47,12 @@ private:
             has_noted_gap_ = true;
             print_note(context_, gap_warning(as_lsn(next_)));
         }
+
         if (is_interrupted() || number > options_.to || timestamp_ms(record) > options_.to_ms) {
             state_ = State::reached_end;
             return error(Errc::failed, "the record is outside the requested range");
         }
+
         auto result = run_shell_command(options_.command, record, fmt::format("{} {}", scope_.unit(), number), [&] {
             if (!is_interrupted() || has_noted_interrupt_) return;
             has_noted_interrupt_ = true;
@@ -59,6 +62,7 @@ private:
             state_ = State::command_failed;
             return error(Errc::failed, result.error().message, retry_hint(number));
         }
+
         next_ = number + 1;
         ++processed_;
         return {};
@@ -70,6 +74,7 @@ private:
             save_failure_ = problem;
             return;
         }
+
         print_warning(context_, problem.message + (is_skip ? "; skipping the trimmed records" : "; retrying"));
         if (!is_skip || scope_.is_pattern()) return;
         if (const auto first = client_.locate(Location::first(), scope_)) next_ = *first;  // may be after --to
@@ -112,6 +117,7 @@ Result<Cursor> announce_new_cursor(const Context& context, Client& client, const
         context,
         fmt::format("cursor {} does not exist; creating it at the first record{}", escape_unprintable(name),
                     first == Position{1} ? "" : fmt::format(" that was not trimmed, {} {}", scope.unit(), first)));
+
     // Client::consume() would create the cursor of a topic at position 1, because it cannot tell the user about the
     // gap.
     if (scope.is_topic()) {
@@ -120,6 +126,7 @@ Result<Cursor> announce_new_cursor(const Context& context, Client& client, const
         if (!created && created.error().reason == Reason::cursor_moved) return client.cursor(name, scope);
         if (!created) return created.error();
     }
+
     Cursor cursor;
     cursor.position = first;
     return cursor;
@@ -132,6 +139,8 @@ Result<Cursor> prepare_cursor(const Context& context, Client& client, const Scop
     if (!cursor && (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic))
         return cursor.error();
     if (!cursor) return announce_new_cursor(context, client, scope, name);
+
+    // Move the cursor to where it already is, to find out before any command runs whether this client may write it.
     const Location next = client::in_scope(cursor->position, scope);
     const Result<void> written = client.advance_cursor(name, next, next, scope);
     if (!written && written.error().reason != Reason::trimmed) return written.error();

@@ -19,10 +19,12 @@ Result<uint64_t> total_input_bytes(const std::vector<std::string>& files) {
             is_size_known = false;
             continue;
         }
+
         const bool is_readable = ::access(file.c_str(), R_OK) == 0 && ::stat(file.c_str(), &st) == 0;
         if (!is_readable || S_ISDIR(st.st_mode))
             return os_error(Errc::bad_input, "cannot read " + file, is_readable ? EISDIR : errno,
                             "specify a readable file, or - for standard input");
+
         is_size_known &= S_ISREG(st.st_mode);
         bytes += static_cast<uint64_t>(st.st_size);
     }
@@ -36,6 +38,7 @@ Error unfinished_record_error(const std::string& path, Framing framing) {
     const std::string writer = is_lines ? "echo" : "printf '\\0'";
     const std::string command = path == "-" ? fmt::format("{{ cat; {}; }} | raftctl append ...", writer)
                                             : fmt::format("{} >> {}", writer, shell_quote(path));
+
     return error(Errc::bad_input,
                  fmt::format("the last {} of {} does not end with a {}, so it may be unfinished and was not appended",
                              unit, path == "-" ? "standard input" : path, delimiter),

@@ -16,6 +16,7 @@ Result<uint32_t> parse_max_lag_ms(Duration max_lag, bool stale, bool follow) {
     if (!stale)
         return error(Errc::bad_input, "--max-lag requires --stale; other reads are always up to date",
                      "raftctl tail --stale --max-lag 500ms");
+
     int64_t ms = max_lag.ms();
     if (ms < 1 || ms > UINT32_MAX) return error(Errc::bad_input, "--max-lag must be between 1ms and 1193h");
     return static_cast<uint32_t>(ms);
@@ -40,6 +41,7 @@ std::array<Flag, 2> MetadataColumns::add_flags(Command& command) {
 void MetadataColumns::write(std::string& into, const Record& record) const {
     if (headers) into += escape_unprintable(headers_to_json(record)) + "\t";
     if (!key) return;
+
     for (const char byte : escape_unprintable(record.key.value_or("")))
         into += byte == '\t' ? std::string_view("\\x09") : std::string_view(&byte, 1);
     if (!record.is_tombstone) into += '\t';

@@ -11,6 +11,7 @@ RecordDecoder::RecordDecoder(const MetadataFlags& flags, view::LineRouter::Optio
         put_header(headers_, {header.substr(0, equals),
                               equals == header.npos ? std::nullopt : std::optional(header.substr(equals + 1))});
     }
+
     RecordMetadata metadata{.is_null = flags.tombstone, .headers = headers_};
     if (!flags.key.empty()) metadata.key = flags.key;
     record_.metadata = metadata.encode_if_needed();
@@ -31,6 +32,7 @@ Result<std::optional<DecodedRecord>> RecordDecoder::decode(ByteView input) {
         RecordMetadata{.key = as_text(input.first(key_end)), .headers = headers_}.encode(record_.metadata);
         input = input.subspan(key_end + flags_.key_separator.size());
     }
+
     return std::optional(DecodedRecord{input, as_bytes(record_.metadata), topic_});
 }
 

@@ -18,12 +18,16 @@ std::string ResumeSkipper::describe_shortfall(const std::string& producer) const
 
 Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata, TopicId topic) {
     ++skipped_;
+    // Only the most recent batches have a checksum. The records before them are skipped unchecked.
     if (skipped_ <= compared_ || batches_.empty()) return {};
+
     if (partial_batch_.empty()) topic_ = topic;
     has_mixed_topics_ |= topic != topic_;
     partial_batch_.push_back({std::string(as_text(record)), std::string(as_text(metadata))});
     const client::BatchInfo& expected = batches_.back();
     if (partial_batch_.size() < expected.count) return {};
+
+    // The batch is complete, so encode it as the client would have, and compare the checksums.
     std::vector<ByteView> values, items;
     for (const view::InputRecord& seen : partial_batch_) {
         values.push_back(as_bytes(seen.data));
@@ -44,6 +48,7 @@ Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata, TopicId top
                                                   "previously appended starting at LSN {}{}",
                                                   compared_ + 1, skipped_, expected.first_lsn, or_topic));
     }
+
     compared_ = skipped_;
     partial_batch_.clear();
     batches_.pop_back();

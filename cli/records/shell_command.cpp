@@ -37,8 +37,11 @@ std::vector<std::string> record_environment(const Record& record) {
     if (record.key) variables.push_back("RAFTD_KEY_BASE64=" + encode_base64(as_bytes(*record.key)));
     if (!record.headers.empty()) variables.push_back("RAFTD_HEADERS=" + headers_to_json(record));
     if (record.is_tombstone) variables.emplace_back("RAFTD_TOMBSTONE=1");
+
     // Linux cannot start a program with a variable of 128 KiB, so such a record would block the consumer forever.
     std::erase_if(variables, [](const std::string& variable) { return variable.size() >= (128u << 10); });
+
+    // Inherit the rest of the environment. An inherited variable must not pass for a field that this record lacks.
     for (char** entry = environ; *entry != nullptr; ++entry) {
         const std::string_view variable = *entry;
         const std::string_view name = variable.substr(0, variable.find('='));
@@ -52,6 +55,7 @@ Result<pid_t> start_shell_command(const std::string& command, const Record& reco
     // the command cannot receive a partial record if raftctl is killed.
     const int input = ::memfd_create("record", MFD_CLOEXEC);
     if (input < 0) return shell_command_error(label, errno);
+
     pid_t pid = 0;
     int code = io::asio::posix::write_at(input, 0, as_bytes(record.data)).error;
     if (code == 0) code = spawn_shell(command, record_environment(record), {input, 1, 2}, 0, pid);
@@ -80,6 +84,7 @@ Result<void> run_shell_command(const std::string& command, const Record& record,
         exited = ::waitpid(pid, &status, WNOHANG);
         if (exited < 0) return shell_command_error(label, errno);
     }
+
     if (WIFSIGNALED(status))
         return error(Errc::failed, fmt::format("the command for {} was killed by signal {}", label, WTERMSIG(status)));
     if (WEXITSTATUS(status) == 0) return {};

@@ -29,6 +29,7 @@ inline std::string topic_flag(const Scope& scope) {
 inline Result<Scope> find_scope(const Context& context, Client& client, const std::string& name,
                                 TopicId expected_id = kNoTopic) {
     if (!named_scope(name).is_topic()) return named_scope(name);
+
     TRY(topic, client::find_topic(client, {name, expected_id}));
     if (client::check_partitioned_name(name) && client.topic(partition_name(name, 1)))
         print_warning(context, "--topic selects only partition 0 of " + name + "; partition 1 is " +
@@ -56,6 +57,7 @@ inline Flag add_topic_flag(Command& command, std::string& target, const std::str
             TRY_VOID(Pattern::parse(text));
             return {};
         };
+
         target = text;
         const Result<void> valid = check();
         if (valid) return std::string();

@@ -21,6 +21,7 @@ Result<bool> is_trimmed_with_log(Client& client, const RetentionInfo& retention,
         TRY(topic, client.topic(scope.name()));
         return follows_default(topic);
     }
+
     TRY(pattern, Pattern::parse(scope.name()));
     TRY(topics, client.topics(pattern.literal()));
     return std::ranges::any_of(
@@ -32,6 +33,7 @@ Result<bool> is_overtaken(Client& client, const RetentionInfo& retention, const 
     const Scope scope = cursor.scope();
     if (scope.is_topic() && (cursor.lag_records == 0 || cursor.is_trimmed)) return cursor.is_trimmed;
     if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was done");
+
     TRY(is_affected, is_trimmed_with_log(client, retention, scope));
     if (!is_affected) return false;
     if (!scope.is_topic()) return as_lsn(cursor.position) < before;
@@ -52,6 +54,7 @@ TrimEffect make_trim_effect(std::string loss, std::vector<Cursor> overtaken) {
 Result<Lsn> first_retained_lsn(Client& client, const RetentionPolicy& policy) {
     TRY(estimate, client::Admin(client).estimate_trim({}, policy.bytes.value_or(0)));
     const state::RetentionPolicy limits{policy.bytes.value_or(0), age_limit_ms(policy), policy.records.value_or(0)};
+
     state::LimitPositions log{.beyond_bytes = estimate.keep_from, .end = estimate.log.next_lsn};
     if (limits.age_ms != 0 && limits.age_ms < estimate.time_ms) {
         TRY(first_recent, client.locate(Location::unix_ms(estimate.time_ms - limits.age_ms)));
@@ -61,6 +64,8 @@ Result<Lsn> first_retained_lsn(Client& client, const RetentionPolicy& policy) {
 }
 
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
+    // Holds limit the trim. The hold that is being released counts separately, because only the records that it alone
+    // keeps are of interest.
     TRY(cursors, client.cursors());
     state::TrimLimit remaining{trim.before, {}}, released{trim.before, {}};
     for (const Cursor& cursor : cursors) {
@@ -68,6 +73,8 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
         state::TrimLimit& limit = cursor.name == trim.released_cursor ? released : remaining;
         limit.respect({cursor.name, as_lsn(cursor.position), cursor.hold_expired});
     }
+
+    // The records from `from` up to `before`, exclusive, would be removed.
     Lsn before = remaining.lsn;
     Lsn from = trim.released_cursor.empty() ? Lsn{} : released.lsn;
     client::Admin admin(client);
@@ -75,18 +82,21 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     before = std::min(before, estimate.log.next_lsn);
     from = std::max(from, estimate.log.first_lsn);
     if (before <= from) return TrimEffect{.loss = {}, .overtaken = {}, .hold = remaining};
+
     uint64_t bytes = estimate.trimmable_bytes;
     if (from > estimate.log.first_lsn) {
         TRY(kept, admin.estimate_trim(from));
         bytes -= std::min(bytes, kept.trimmable_bytes);
     }
     std::string loss = fmt::format("remove about {}, LSN {} to {}", format_bytes(bytes), from, raw(before) - 1);
+
     TRY(checkpoints, client.checkpoints());
     Lsn newest = trim.checkpoint;
     for (const Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
     if (newest != Lsn{} && state::is_checkpoint_obsolete(newest, before))
         loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
+
     TRY(retention, client.retention());
     std::vector<Cursor> overtaken;
     for (const Cursor& cursor : cursors) {
@@ -95,6 +105,7 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
         const bool is_released = cursor.name == trim.released_cursor && cursor.topic.empty();
         if (is_behind && *is_behind && !is_released) overtaken.push_back(cursor);
     }
+
     TrimEffect effect = make_trim_effect(std::move(loss), std::move(overtaken));
     if (const std::string kept = describe_keeping(retention); !kept.empty()) effect.loss += "; " + kept;
     effect.hold = remaining;
@@ -117,6 +128,7 @@ namespace {
 Result<TrimEffect> examine_topic_trim(Client& client, const Scope& scope, const TopicInfo& topic, Position before) {
     TRY(first, client.locate(Location::first(), scope));
     if (before <= first) return TrimEffect{};
+
     TRY(cursors, client.cursors());
     TRY(last, client::find_record(client, scope, before - 1));
     // If compaction has removed the last trimmed record and all later ones, any unread record may be among them.
@@ -126,6 +138,7 @@ Result<TrimEffect> examine_topic_trim(Client& client, const Scope& scope, const 
         const Result<Pattern> pattern = Pattern::parse(cursor.topic);
         return !pattern || !pattern->covers(topic.name) || as_lsn(cursor.position) >= end;
     });
+
     TrimEffect effect = make_trim_effect(
         fmt::format("remove {} {} from topic {}, position {} to {}", topic.has_gaps ? "up to" : "about",
                     format_bytes(estimate_topic_bytes(topic, before - first)), topic.name, first, before - 1),
@@ -154,6 +167,7 @@ Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Positi
         return error(Errc::not_found, Reason::beyond_end,
                      fmt::format("cannot trim before position {}: the next position of topic {} is {}", before,
                                  topic.name, topic.next_position));
+
     Result<TrimEffect> effect = examine_topic_trim(client, scope, topic, before);
     // An `admin` grant allows the trim, but neither reads nor a list of cursors, and a trim is the remedy for records
     // that cannot be repaired. In both cases, the user must still confirm the trim.
@@ -170,16 +184,19 @@ Result<TrimEffect> predict_erasure(ClusterConnection& connection, TrimEffect eff
     TRY(unerased_end, find_unerased_end(connection));
     const Lsn end = std::max(unerased_end, effect.topic_end);
     if (end == Lsn{}) return effect;
+
     const auto cursors = connection.client.cursors();
     if (!cursors && cursors.error().code != Errc::denied) return cursors.error();
     effect.are_cursors_known &= cursors.has_value();
     if (!cursors) return with_gaps(std::move(effect), "its cursors");
+
     std::set<std::string> named;
     for (const Cursor& cursor : effect.overtaken)
         if (cursor.scope().is_log()) named.insert(cursor.name);
     std::vector<Cursor> exposed;
     for (const Cursor& cursor : *cursors)
         if (is_exposed_to_gaps(cursor, end) && !named.contains(cursor.name)) exposed.push_back(cursor);
+
     if (exposed.empty()) return effect;
     effect.overtaken.insert(effect.overtaken.end(), exposed.begin(), exposed.end());
     return with_gaps(std::move(effect), format_overtaken_cursors(exposed));
