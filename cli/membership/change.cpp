@@ -47,6 +47,7 @@ public:
 
     Result<Report> run() {
         TRY_VOID(complete_edit());
+
         if (options_.show_plan) {
             TRY(plan, request_plan(context_, cluster_, list_, edit_));
             if (options_.confirm.dry_run) return report_dry_run(plan);
@@ -97,6 +98,7 @@ private:
     /// Fills impaired_ if the edit can reduce the number of voters.
     void find_impairments() {
         if (edit_.removals.empty() && std::ranges::none_of(edit_.upserts, &conf::MemberSpec::learner)) return;
+
         const ClusterView view = make_cluster_access(context_, cluster_).observe();
         if (view.leader == nullptr) return;
         for (const MemberView& member : view.members)
@@ -137,11 +139,14 @@ private:
         TRY_VOID(check_environment());
         TRY(is_resumed, fill_member_defaults(cluster_, list_, edit_));
         is_resumed_ = is_resumed;
+
         std::set<std::string> names;
         for (const pb::MemberInfo& member : list_.members())
             if (!edit_.removals.contains(NodeId{member.id()})) names.insert(member.name());
         for (const conf::MemberSpec& member : edit_.upserts) names.insert(member.name);
         remove_replaced_members();
+
+        // Only an edit that adds members can exceed the limit. A replacement does not count, because it reuses a name.
         const uint32_t max = list_.max_members();
         if (max != 0 && names.size() > max && names.size() > static_cast<size_t>(list_.members_size()))
             return error(
@@ -149,6 +154,8 @@ private:
                 fmt::format("cannot grow to {}: the cluster was created with --max-members {}; nothing was changed",
                             format_count(names.size(), "member"), max),
                 "remove a member first: raftctl member remove NAME");
+
+        // In a resumed change, the new member may already be listening on its addresses.
         if (!is_resumed_) TRY_VOID(check_new_addresses(cluster_, list_, edit_.upserts));
         std::set<std::string> in_use;
         for (const pb::MemberInfo& member : list_.members()) in_use.insert({member.peer(), member.client()});
@@ -167,10 +174,12 @@ private:
             const std::optional<LocalMember> local = find_local_member(cluster_, member.name);
             std::error_code ec;
             const bool has_data = local && fs::exists(fs::path(local->data_dir) / layout::kIdentityFile, ec);
+            // A local member whose data is already lost has nothing more to lose.
             if (listed != nullptr && !listed->data.empty() && !has_data) continue;
             return fmt::format("permanently remove {}; its data directory cannot be used again", member.name);
         }
 
+        // A file without `config_index` may be outdated, so each removal, demotion and move in it needs a confirmation.
         const std::string tolerance_loss = describe_tolerance_loss(list_, edit_, impaired_);
         const std::string disruptions = edit_.has_base ? "" : describe_disruptions(list_, edit_);
         if (disruptions.empty()) return tolerance_loss;
@@ -179,6 +188,7 @@ private:
 
     Result<NodeId> identify(const conf::MemberSpec& member, Duration timeout) const {
         TRY(id, probe_identity(member, cluster_, std::min(context_.timeout, timeout)));
+
         const pb::MemberInfo* existing = find_by_id(list_, id);
         if (existing == nullptr && raw(id) < list_.next_id())
             return error(Errc::conflict,
@@ -204,6 +214,7 @@ private:
                 fmt::format("{} is already running at {}, so no directory was created", member.name, member.client),
                 is_old ? "to replace that member, stop it and then run the same command again"
                        : "to let that member join, run the same command without --prepare-dir");
+
         if (!is_old) return {};
         return error(Errc::conflict,
                      fmt::format("the current {} (id {}) is running at {}, so nothing was replaced", member.name, id,
@@ -227,6 +238,7 @@ private:
     /// Identifies the new remote members, and creates and starts the new local members. Returns false if the
     /// command should stop because it has created a directory for --prepare-dir.
     Result<bool> provision() {
+        // No local member is created until every new remote member is running.
         std::optional<Result<bool>> remote_result;
         for (conf::MemberSpec& member : edit_.upserts) {
             if (!is_joining(member) || !member.data.empty()) continue;
@@ -240,6 +252,7 @@ private:
             member.id = known_id;
         }
         if (remote_result) return *remote_result;
+
         TRY_VOID(check_distinct_ids());
         for (conf::MemberSpec& member : edit_.upserts) {
             if (member.data.empty() || !(is_joining(member) || is_replacement(member))) continue;
@@ -249,6 +262,7 @@ private:
             TRY_VOID(start_local_member(context_, cluster_, list_, member, std::move(local)));
             TRY_VOID(wait_until_up(member));
         }
+
         remove_replaced_members();
         return true;
     }
@@ -281,6 +295,7 @@ private:
             return wrap_error(failure, failure.code, failure.message,
                               "add --prepare-dir DIR to create the member's directory, move the directory to "
                               "its machine, start the member, and then run the command again");
+
         const fs::path dir =
             is_requested ? fs::path(options_.prepare_dir) : fs::path(cluster_.dir) / ("for-" + member.name);
         const std::string host = conf::parse_host_port(member.peer)->host;
@@ -288,6 +303,7 @@ private:
         const bool exists = fs::exists(dir / member.name / "data", ec);
         // An existing directory is updated too, because the addresses may have changed.
         TRY_VOID(create_remote_member_dir(context_, cluster_, list_, member, dir));
+
         if (!exists) {
             print_note(context_, fmt::format("created {} and {}: move all of {} to {}", (dir / member.name).string(),
                                              (dir / layout::kClusterFile).string(), dir.string(), host));
@@ -297,6 +313,7 @@ private:
                     fmt::format("or, to run {0} on this machine, add data = \"{0}\" to its [[member]] section in {1}",
                                 member.name, cluster_.file));
         }
+
         const std::string next =
             "on that machine: raftctl start --wait ready; then rerun the same command on this machine";
         if (!is_requested)
@@ -312,6 +329,7 @@ private:
         if (!is_provisioned) return false;
         lock_.reset();  // the rest can be slow and must not block commands that start or stop members
 
+        // Move the members that can move now. The others get a last attempt at the end, when there may be more voters.
         defer_readdressing();
         TRY_VOID(readdress_members(false));
 
@@ -324,6 +342,7 @@ private:
             TRY(grown, change_members(context_, cluster_, join_step));
             record_members(grown);
         }
+
         for (const conf::MemberSpec& member : edit_.upserts)
             if (const pb::MemberInfo* current = find_by_id(list_, member.id);
                 current != nullptr && !current->voter() && !member.learner)
@@ -335,6 +354,7 @@ private:
         access.query = [&, query = access.query](const pb::Request& request) {
             auto response = query(request);
             if (!response || response->has_error() || !request.has_change_members()) return response;
+
             pb::MemberList accepted_list = list_;
             *accepted_list.mutable_members() = request.change_members().target();
             (void)update_files(accepted_list);
@@ -342,6 +362,7 @@ private:
             stage_ = Stage::accepted;
             return response;
         };
+
         auto final_step = [&](const pb::MemberList& current) -> Result<TargetMembers> {
             TRY(rebased, rebase_edit(base_, current, edit_));
             return members_after_edit(current, rebased);
@@ -370,6 +391,7 @@ private:
     /// Fails if a change of a gateway's addresses was lost, because those are stored only in cluster.toml.
     Result<void> check_listeners_stored() const {
         if (file_update_) return {};
+
         for (const conf::MemberSpec& member : edit_.upserts) {
             const conf::MemberSpec* listed = find_listed_member(cluster_, member.name);
             if (listed == nullptr || find_by_id(base_, member.id) == nullptr) continue;
@@ -377,6 +399,7 @@ private:
                 return !(member.*key.address).empty() && member.*key.address != key.value_or_off(*listed);
             };
             if (std::ranges::none_of(conf::kListenerKeys, is_changed)) continue;
+
             const Error& cause = file_update_.error();
             return wrap_error(cause, cause.code,
                               fmt::format("the gateway of {} was not changed: {}", member.name, cause.message),
@@ -411,6 +434,7 @@ private:
         for (pb::MemberInfo& info : *for_file.mutable_members())
             for (const conf::MemberSpec& member : edit_.upserts)
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
+
         file_update_ = update_files(for_file);
         if (!file_update_) {
             print_warning(context_, "the membership changed, but " + file_update_.error().message);
@@ -436,6 +460,8 @@ private:
     Result<void> readdress_members(bool is_last_attempt) {
         for (auto member = readdressed_.begin(); member != readdressed_.end();) {
             const bool is_local = find_local_member(cluster_, member->name).has_value();
+            // The member must listen at its new addresses before the membership names them, so that no client is
+            // redirected to an address that is not in use.
             if (!is_at_new_address(cluster_, *member)) {
                 TRY(moved, is_local ? restart_at_new_address(context_, cluster_, list_, *member, is_last_attempt)
                                     : Result<bool>(false));
@@ -445,6 +471,7 @@ private:
                     continue;
                 }
             }
+
             cluster_.endpoints.push_back(member->client);
             TRY(changed,
                 change_members(context_, cluster_, [&](const pb::MemberList& current) -> Result<TargetMembers> {
@@ -456,6 +483,7 @@ private:
                         }
                     return target;
                 }));
+
             for (conf::MemberSpec& staged : edit_.upserts)
                 if (staged.id == member->id) {
                     staged.peer = member->peer;
@@ -510,6 +538,7 @@ private:
         warn_of_few_voters();
         print_note(context_, format_member_summary(list_));
         Report report(plan_ ? plan_to_json(*plan_) : members_to_json(list_));
+
         if (const auto stopped = stop_former_members(context_, cluster_, list_); !stopped)
             return report.fail(stopped.error(), Formats::all);
 

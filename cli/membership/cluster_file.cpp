@@ -52,6 +52,7 @@ const conf::MemberSpec* find_spec(const std::vector<conf::MemberSpec>& members, 
 std::string find_member_dir(const LocatedCluster& cluster, const conf::MemberSpec& member,
                             const std::vector<conf::MemberSpec>& edited_members) {
     if (const conf::MemberSpec* edited = find_spec(edited_members, member.id)) return edited->data;
+
     std::vector<LocalMember> candidates = scan_member_dirs(cluster);
     std::erase_if(candidates, [&](const LocalMember& local) { return local.spec.id != member.id; });
     for (const LocalMember& local : candidates)
@@ -84,16 +85,19 @@ void preserve_listeners(const conf::ClusterSpec& before, conf::ClusterSpec& spec
     for (conf::MemberSpec& member : spec.members) {
         const conf::MemberSpec* old = conf::find_member(before, member.name);
         if (old == nullptr) continue;
+
         const auto from = conf::parse_host_port(old->client), to = conf::parse_host_port(member.client);
         for (const conf::ListenerKey& key : conf::kListenerKeys) {
             std::string& address = member.*key.address;
             if (!address.empty()) continue;
             address = old->*key.address;
+
             const auto parsed = conf::parse_host_port(address);
             const bool is_on_old_host = parsed && from && parsed->host == from->host;
             if (is_on_old_host && to && !conf::is_loopback(address))
                 address = conf::format_host_port(conf::HostPort{to->host, parsed->port});
         }
+
         if (conf::has_kafka_listener(member) && !conf::has_gateway(member)) member.kafka = conf::kListenerOff;
     }
 }
@@ -140,6 +144,8 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
     const uint64_t index = std::max<uint64_t>(after.config_index(), 1);
     if (conf::has_config_index(file.spec) && index < file.spec.config_index) return file.spec;
 
+    // Unapplied edits are kept only if the file was up to date before the change. In an outdated file, they cannot be
+    // told from what it has missed.
     const bool is_in_sync = file.spec.config_index >= before.config_index();
     const std::vector<conf::MemberSpec> old_specs = to_member_specs(before), new_specs = to_member_specs(after);
     const std::vector<conf::MemberSpec> blocks = identify_by_name(file.spec.members, old_specs);
@@ -154,16 +160,19 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
             if (old != nullptr) spec.members.push_back(*old);  // a missing block is an unapplied removal
             continue;
         }
+
         if (is_in_sync && unchanged != nullptr && old != nullptr) {  // keep unapplied edits of fields
             if (unchanged->peer == member.peer) member.peer = old->peer;
             if (unchanged->client == member.client) member.client = old->client;
             if (unchanged->learner == member.learner) member.learner = old->learner;
             if (unchanged->priority == member.priority) member.priority = old->priority;
         }
+
         member.data =
             old != nullptr && !old->data.empty() ? old->data : find_member_dir(cluster, member, edited_members);
         spec.members.push_back(member);
     }
+
     for (conf::MemberSpec& member : spec.members)
         if (const conf::MemberSpec* edited = find_spec(edited_members, member.id))
             conf::copy_listeners(*edited, member);
@@ -216,14 +225,17 @@ void clear_remote_dirs(conf::ClusterSpec& spec, const std::string& file) {
 
 Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit) {
     if (!cluster.spec) return {};
+
     TRY(lock, ClusterDirLock::acquire(cluster.dir, kFileLockTimeout));
     TRY(file, read_cluster_file(cluster.file));
+
     conf::ClusterSpec spec = file.spec;
     for (const conf::MemberSpec& member : edit.upserts) {
         if (find_by_name(list, member.name) != nullptr) continue;
         std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
         spec.members.push_back(member);
     }
+
     TRY_VOID(write_cluster_file(file, spec));
     cluster.spec = std::move(spec);
     identify_members(cluster);
@@ -241,12 +253,14 @@ Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::Member
 Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit) {
     if (!cluster.spec || edit.empty()) return {};
     TRY(file, read_cluster_file(cluster.file));
+
     conf::ClusterSpec spec = file.spec;
     spec.config_index = list.config_index() + 1;
     for (const conf::MemberSpec& member : edit.upserts) {
         std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
         spec.members.push_back(member);
     }
+
     TRY_VOID(render_edit(file, std::move(spec)));
     return {};
 }
@@ -275,10 +289,12 @@ Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb:
 std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view) {
     if (!cluster.spec || view.leader == nullptr || view.leader->status->config_joint()) return {};
     if (is_generated(cluster.file)) return {};
+
     pb::MemberList current;
     *current.mutable_members() = view.leader->status->members();
     const auto edit = diff_members(current, *cluster.spec);
     if (edit && edit->empty()) return {};
+
     if (!conf::has_config_index(*cluster.spec))
         return cluster.file + " differs from the membership; to see how, run raftctl member diff";
     const bool is_stale = cluster.spec->config_index < view.leader->status->config_index();
@@ -303,6 +319,7 @@ Result<std::string> render_cluster_file(const Context& context, const LocatedClu
     conf::ClusterSpec spec;
     const ClusterView view = cluster.spec ? ClusterView() : observe(cluster, context.timeout);
     if (!cluster.spec && !view.id) return error(Errc::unavailable, error_reason(view), format_summary(view));
+
     spec.name = cluster.spec ? cluster.spec->name : view.name;
     spec.id = cluster.spec ? cluster.spec->id : *view.id;
     spec.config_index = list.config_index();

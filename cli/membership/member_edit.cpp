@@ -52,6 +52,7 @@ bool shows_removal(const std::vector<pb::MemberList>& lists, NodeId id) {
     const pb::MemberList* newest = nullptr;
     for (const pb::MemberList& list : lists)
         if (list.settled() && (newest == nullptr || list.config_index() > newest->config_index())) newest = &list;
+
     // A list whose next ID is not higher is from before the member's admission.
     return newest != nullptr && raw(id) < newest->next_id() && find_by_id(*newest, id) == nullptr;
 }
@@ -65,6 +66,8 @@ const pb::MemberInfo* find_by_name(const pb::MemberList& list, const std::string
 Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterSpec& file) {
     MemberEdit edit;
     edit.has_base = conf::has_config_index(file);
+
+    // Every current member counts as removed until the file turns out to list it.
     for (const pb::MemberInfo& member : list.members()) edit.removals.insert(NodeId{member.id()});
     for (conf::MemberSpec member : file.members) {
         const pb::MemberInfo* current =
@@ -77,6 +80,7 @@ Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterS
                 fmt::format("correct the id in cluster.toml; after a disk loss, raftctl member "
                             "replace {} assigns a new id automatically",
                             member.name));
+
         if (current == nullptr) {
             edit.upserts.push_back(member);
             continue;
@@ -86,6 +90,7 @@ Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterS
                          fmt::format("member {} is named {}, not {}: members cannot be renamed", current->id(),
                                      current->name(), member.name),
                          fmt::format("omit the id for {} if it is a new member", member.name));
+
         member.id = NodeId{current->id()};
         edit.removals.erase(member.id);
         const conf::MemberSpec current_spec = to_member_spec(*current);
@@ -104,12 +109,15 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before, cons
             if (listed.id == NodeId{} ? listed.name == member.name() : raw(listed.id) == member.id()) return &listed;
         return nullptr;
     };
+
     for (const pb::MemberInfo& member : current_list.members()) {
         const conf::MemberSpec* desired = find_in_file(member);
         const auto previous = std::ranges::find(before, member.id(), &pb::MemberInfo::id);
         if (previous == before.end() && desired == nullptr) reverted.push_back(member.name() + " joined");
         if (previous == before.end() || desired == nullptr) continue;
+
         const conf::MemberSpec current_spec = to_member_spec(member), old = to_member_spec(*previous);
+        // The file undoes a change only if it asks for something other than the new value.
         auto changed = [&](const auto& from, const auto& to, const auto& requested) {
             return from != to && requested != to;
         };
@@ -122,6 +130,7 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before, cons
             reverted.push_back(
                 fmt::format("{}'s priority changed to {}", current_spec.name, unsigned{current_spec.priority}));
     }
+
     for (const pb::MemberInfo& previous : before)
         if (find_by_id(current_list, NodeId{previous.id()}) == nullptr && find_in_file(previous) != nullptr)
             reverted.push_back(previous.name() + " left");
@@ -136,6 +145,7 @@ std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberE
             lines.push_back(fmt::format("+ {} ({}, peer {})", member.name, role_name(member.learner), member.peer));
             continue;
         }
+
         const conf::MemberSpec current_spec = to_member_spec(*current);
         auto compare = [&](const char* field, const std::string& from, const std::string& to) {
             if (from != to) lines.push_back(fmt::format("~ {}: {} {} -> {}", current_spec.name, field, from, to));
@@ -145,6 +155,7 @@ std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberE
         compare("role", role_name(current_spec.learner), role_name(member.learner));
         compare("priority", std::to_string(current_spec.priority), std::to_string(member.priority));
     }
+
     for (const pb::MemberInfo& member : list.members())
         if (edit.removals.contains(NodeId{member.id()}))
             lines.push_back(fmt::format("- {} (id {}, {})", member.name(), member.id(), role_name(!member.voter())));
@@ -176,6 +187,7 @@ std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& a
         voters_before += member.voter();
         able_before += member.voter() && !impaired.contains(NodeId{member.id()});
     }
+
     std::string causes;
     for (const pb::MemberInfo& member : after) {
         if (!member.voter()) continue;
@@ -185,9 +197,12 @@ std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& a
         else
             ++able;
     }
+
     const bool is_too_small = voters < kVotersToSurviveOne;
+    // The second case leaves only a bare majority of voters that can commit, or fewer.
     const bool loses_spare = able < able_before && able <= voters / 2 + 1;
     if (voters_before < kVotersToSurviveOne || !(is_too_small || loses_spare)) return {};
+
     if (!causes.empty()) causes = fmt::format(", of which {} can accept appends{})", able, causes);
     return fmt::format("{}{}: the cluster can no longer tolerate a voter failure", view::format_count(voters, "voter"),
                        causes);
@@ -195,10 +210,12 @@ std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& a
 
 std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit& edit, const Impairments& impaired) {
     TargetMembers after = members_after_edit(list, edit);
+    // Demotions are reversible, so the demoted members still count as voters.
     for (pb::MemberInfo& member : after)
         if (const pb::MemberInfo* current = find_by_id(list, NodeId{member.id()});
             current != nullptr && current->voter())
             member.set_voter(true);
+
     const std::string warning = tolerance_warning(list, after, impaired);
     return warning.empty() ? warning : "leave " + warning;
 }
@@ -213,6 +230,9 @@ Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList&
                          fmt::format("member ID {}, chosen for {}, was assigned to {} in the meantime", member.id,
                                      member.name, current->name()),
                          fmt::format("raftctl stop {}, then run the same command again", member.name));
+
+        // A field that the edit leaves as it was in `base` takes the current value, which preserves a concurrent
+        // change.
         if (before == nullptr) continue;
         const conf::MemberSpec previous = to_member_spec(*before), current_spec = to_member_spec(*current);
         if (member.peer == previous.peer) member.peer = current_spec.peer;
@@ -235,6 +255,7 @@ TargetMembers members_after_joins(const pb::MemberList& list, const MemberEdit& 
                           [&](const pb::MemberInfo& other) { return other.name() == member.name && !other.voter(); });
             existing = target.insert(target.end(), pb::MemberInfo());
         }
+
         copy_member_fields(*existing, member);
         if (!existing->voter()) existing->set_promote(by_leader && !member.learner);
     }

@@ -19,8 +19,10 @@ Result<pb::MemberPlan> query_plan(const Context& context, const LocatedCluster& 
     for (const pb::MemberInfo& member : target) {
         pb::MemberInfo& info = *change.add_target();
         info = member;
+        // A placeholder for the incarnation keeps the leader from probing a new member, which may not run yet.
         if (find_by_id(list, NodeId{member.id()}) == nullptr) info.mutable_incarnation()->set_high(1);
     }
+
     TRY(response, query_leader(context, cluster, request));
     if (response.has_error()) return decode_error(response.error());
     return response.member_plan();
@@ -38,12 +40,15 @@ Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cl
     MemberPlan plan{describe_edit(list, edit), {}};
     plan.steps.set_config_index(list.config_index());
     if (edit.empty()) return plan;
+
+    // The plan covers the whole change, including a promotion that the leader performs by itself.
     TargetMembers target = members_after_edit(list, edit);
     for (pb::MemberInfo& member : target)
         if (member.promote()) {
             member.set_voter(true);
             member.set_promote(false);
         }
+
     for (Deadline deadline(std::min(context.timeout, kPlanRetryTimeout));;) {
         TRY(steps, query_plan(context, cluster, list, target));
         plan.steps = std::move(steps);
@@ -78,8 +83,10 @@ std::string format_plan(const MemberPlan& plan) {
 
 std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed) {
     if (plan.steps.refused().empty()) return std::nullopt;
+
     std::string message = plan.steps.refused() + "; nothing was changed";
     if (is_printed) message = fmt::format("cannot perform step {}: {}", plan.steps.steps_size(), message);
+
     if (plan.steps.missing().empty())
         return error(Errc::conflict, message, "correct the file, or change the membership in smaller steps");
     return error(Errc::conflict, message,

@@ -31,6 +31,7 @@ Error change_timeout_error(const ClusterView& view, const TargetMembers& target)
                                      "promotes it automatically",
                                      member.name));
     }
+
     return error(Errc::unavailable, message,
                  "run raftctl wait members-stable to wait for the change, or raftctl status to see which "
                  "members are behind");
@@ -74,6 +75,7 @@ Result<pb::MemberList> poll_until_stable(const Context& context, const ClusterAc
     for (;;) {
         TRY(list, query_member_list(access));
         if (list.settled()) return list;
+
         stall.restart_on_progress(change_progress(access.observe(), meter));
         if (stall.wait_to_poll(kChangePollInterval)) continue;
         if (is_interrupted()) return change_interrupted_error();
@@ -112,8 +114,10 @@ Result<pb::MemberList> change_members(const Context& context, const ClusterAcces
         TRY(list, poll_until_stable(context, access));
         if (conflict && conflict->first == list.config_index()) return conflict->second;
         conflict.reset();
+
         TRY(target, make_target(list));
         if (client::has_reached_target(list, target)) return list;
+
         // The members already match if only a learner's promotion is outstanding.
         bool has_begun = client::has_same_members(list, target);
         if (!has_begun) {
@@ -126,6 +130,7 @@ Result<pb::MemberList> change_members(const Context& context, const ClusterAcces
                 conflict = {list.config_index(), std::move(failure)};
             }
         }
+
         ClusterView view = access.observe();
         stall.restart_on_progress(change_progress(view, meter));
         print_catch_up_progress(context, view, target, last_line);
@@ -144,6 +149,7 @@ Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluste
         ClusterView view = observe(cluster, kChangeQueryTimeout);
         if (cluster_error_code(view) == Errc::conflict)
             return error(Errc::conflict, format_summary(view), kWrongClusterHint);
+
         if (view.leader != nullptr) {
             if (view.leader->id == id) return {};
             if (!target_index) target_index = view.leader->status->commit_index();
@@ -152,6 +158,7 @@ Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluste
                 if (follower.caught_up() && follower.match_index() >= *target_index) return {};
             }
         }
+
         stall.restart_on_progress(change_progress(view, meter));
         if (stall.wait_to_poll(kChangePollInterval)) continue;
         if (is_interrupted()) return change_interrupted_error();

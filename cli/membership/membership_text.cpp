@@ -82,8 +82,10 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
         LocalMember member{{}, entry.path().string(), {}};
         const auto settings = conf::load_node_settings(member.config_file());
         if (!spec || !settings || !can_redirect_to(cluster.dir, member.dir)) continue;
+
         const auto cluster_file = conf::resolve_relative_to_file(member.config_file(), settings->cluster);
         if (!std::filesystem::equivalent(cluster_file, cluster.file, ignored)) continue;
+
         member.spec.name = settings->name;
         const conf::MemberSpec* listed = conf::find_member(*spec, settings->name);
         const bool is_current =
@@ -99,6 +101,7 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
 
 Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list) {
     if (!cluster.spec || is_generated(cluster.file)) return {};  // `raftctl run` stops its own member
+
     for (const LocalMember& member : scan_member_dirs(cluster)) {
         if (raw(member.spec.id) >= list.next_id() || find_by_id(list, member.spec.id) != nullptr) continue;
         TRY(stopped, stop_members(context, {member}));
@@ -108,6 +111,7 @@ Result<void> stop_former_members(const Context& context, const LocatedCluster& c
                        fmt::format("stopped the former {}; its directory {} was kept", member.spec.name, member.dir));
         print_disable_unit_hint(context, member);
     }
+
     return stop_former_gateways(context, cluster, list);
 }
 

@@ -42,10 +42,12 @@ std::optional<LocalMember> find_unfinished_member(const LocatedCluster& cluster,
 /// the cluster does not know yet.
 NodeId next_free_id(const LocatedCluster& cluster, const pb::MemberList& list) {
     NodeId id{list.next_id()};
+
     // Ignore IDs that are far too high, so that a typo does not use up the ID range.
     auto skip_past = [&](const conf::MemberSpec& other) {
         if (raw(other.id) < list.next_id() + kIdGapMax) id = std::max(id, other.id + 1);
     };
+
     if (cluster.spec) std::ranges::for_each(cluster.spec->members, skip_past);
     if (cluster.spec)
         for (const LocalMember& other : scan_member_dirs(cluster)) skip_past(other.spec);
@@ -59,10 +61,12 @@ Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec
     auto is_inside = [](const fs::path& inner, const fs::path& outer) {
         return std::mismatch(outer.begin(), outer.end(), inner.begin(), inner.end()).first == outer.end();
     };
+
     std::vector<fs::path> used_dirs{cluster.dir};
     for (const conf::MemberSpec& other : cluster.spec->members)
         if (other.name != member.name && !other.data.empty())
             used_dirs.push_back(fs::path(conf::resolve_relative_to_file(cluster.file, other.data)).lexically_normal());
+
     const auto overlaps = [&](const fs::path& dir) {
         return is_inside(dir, member_dir) || (dir != used_dirs.front() && is_inside(member_dir, dir));
     };
@@ -84,6 +88,7 @@ Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& membe
             host = address->host;
             first = std::max(first, address->port + 1u);
         }
+
     PortAllocator ports(host, (fs::path(cluster.dir) / "").parent_path().parent_path());
     TRY(peer, ports.allocate(first));
     TRY(client, ports.allocate(peer + conf::kClientPortOffset));
@@ -112,6 +117,7 @@ Result<std::string> choose_http(const LocatedCluster& cluster, const conf::Membe
     if (const conf::MemberSpec* old = find_listed_member(cluster, member.name)) {
         if (old->http == conf::kListenerOff || (is_same_location(*old, member) && !old->http.empty())) return old->http;
     }
+
     std::erase_if(others, [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
     const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kListenerOff; };
     if (!others.empty() && std::ranges::all_of(others, is_off)) return std::string(conf::kListenerOff);
@@ -128,6 +134,7 @@ Result<std::string> choose_kafka(const LocatedCluster& cluster, const conf::Memb
         const bool can_reuse_address = is_same_location(*old, member) && !old->kafka.empty();
         if (old->kafka == conf::kListenerOff || can_reuse_address) return old->kafka;
     }
+
     std::vector<conf::MemberSpec> others = cluster.spec->members;
     if (std::ranges::none_of(others, conf::has_kafka_listener)) return std::string();
     others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
@@ -137,6 +144,7 @@ Result<std::string> choose_kafka(const LocatedCluster& cluster, const conf::Memb
 Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedCluster& cluster) {
     pb::Request request;
     request.mutable_genesis();
+
     TRY(response, query_leader(context, cluster, request));
     if (!response.has_genesis())
         return error(Errc::failed, "the leader did not send the genesis manifest: " + response.error().message());
@@ -151,6 +159,7 @@ Result<conf::NodeSettings> choose_settings(const Context& context, const Located
     // No member is local, and the leader reports only its election timeout. That suffices to tolerate its heartbeats.
     TRY(response, query_leader(context, cluster, make_status_request()));
     conf::NodeSettings settings;
+
     const Duration timeout = milliseconds(static_cast<int64_t>(response.status().election_timeout_ms()));
     if (timeout == Duration{}) return settings;
     settings.raft.election_timeout = timeout;
@@ -193,6 +202,7 @@ Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterI
     const std::string file = (dir / layout::kClusterFile).string();
     std::error_code ec;
     if (!fs::exists(fs::symlink_status(file, ec))) return {};
+
     const auto existing = conf::load_complete_cluster_spec(file);
     const conf::MemberSpec* listed = existing ? conf::find_member(*existing, name) : nullptr;
     const bool is_ours = listed != nullptr && listed->data == name;
@@ -200,6 +210,7 @@ Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterI
     const bool is_own_dir = !cluster.dir.empty() && fs::equivalent(dir, cluster.dir, ec);
     const bool is_same_cluster = is_ours && existing->id == cluster_id;
     if (is_same_cluster && !is_own_dir && std::ranges::none_of(existing->members, is_other_local)) return {};
+
     return error(Errc::conflict, dir.string() + " already contains a cluster.toml, and the new member needs its own",
                  "specify a new directory: --prepare-dir " + shell_quote(name));
 }
@@ -218,14 +229,19 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
     bool is_resumed = false;
     for (conf::MemberSpec& member : edit.upserts) {
         if (find_by_id(list, member.id) != nullptr) continue;
+
         if (!conf::is_valid_name(member.name))
             return error(Errc::bad_input,
                          fmt::format("invalid member name {}: expected only letters, digits, `.`, `_` and `-`",
                                      conf::toml_quote(member.name)));
+
         const bool is_local = !member.data.empty();
         if (is_local && !cluster.spec)
             return error(Errc::bad_input, "cannot add a local member: no cluster.toml was found",
                          fmt::format("raftctl --cluster PATH member add {} --local", member.name));
+
+        // A directory from an interrupted run is used again with its ID and, if the member has joined, with its
+        // addresses.
         if (const auto local = is_local ? find_unfinished_member(cluster, list, member.name) : std::nullopt) {
             is_resumed = true;
             member.id = local->spec.id;
@@ -235,6 +251,7 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
                 member.client = joined->client();
             }
         }
+
         if (is_local) TRY_VOID(check_dir_exclusive(cluster, member));
 
         if (raw(member.id) >= list.next_id() + kIdGapMax)
@@ -244,6 +261,7 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
                          "omit the id to have one assigned automatically");
         if (member.id == NodeId{}) member.id = next_id;
         next_id = std::max(next_id, member.id + 1);
+
         // A replacement reuses the addresses of its predecessor if they are free.
         const pb::MemberInfo* old = find_by_name(list, member.name);
         const bool may_inherit_addresses = member.peer.empty() && old != nullptr;
@@ -285,11 +303,13 @@ Result<LocalMember> create_local_member(const Context& context, const LocatedClu
         TRY_VOID(create_joining_member_dir(cluster.dir, member, genesis, defaults, builder));
         TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member, builder));
         builder.commit();
+
         local = find_unfinished_member(cluster, list, member.name);
         if (!local)
             return error(Errc::failed,
                          fmt::format("the directory {}/{} was modified concurrently", cluster.dir, member.data));
     }
+
     DirectoryBuilder tls_builder;
     // An earlier run may have exited before it issued the certificate.
     TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member, tls_builder));
@@ -301,12 +321,14 @@ Result<void> start_local_member(const Context& context, const LocatedCluster& cl
                                 const conf::MemberSpec& member, LocalMember local) {
     const bool has_joined = find_by_id(list, member.id) != nullptr;
     if (is_member_running(local) && has_joined) return {};
+
     TRY_VOID(stop_members(context, {local}));  // an earlier run may have chosen different addresses
     local.spec = member;
     TRY(unit, find_unit(daemon_of(local)));
     TRY(daemon, find_daemon());
     TRY(launched, launch_joining_member(daemon, local));
     print_note(context, fmt::format("{} started (pid {})", member.name, launched.pid));
+
     const auto others = local_members(cluster, {});
     print_enable_unit_hint(context, local, others ? *others : std::vector<LocalMember>{}, unit);
     return {};
@@ -319,8 +341,10 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     remote.data = member.name;
     TRY(genesis, query_genesis(context, cluster));
     TRY_VOID(check_no_other_cluster_file(cluster, genesis.cluster_id, dir, member.name));
+
     DirectoryBuilder builder;
     TRY_VOID(builder.create_dir(dir));
+    // A directory from an earlier run is used again, unless its identity no longer suits the new member.
     if (auto identity_text = conf::read_text_file(layout::identity_file(member_data_dir(dir / remote.data)))) {
         const auto identity = snapshot::parse_identity(*identity_text);  // written by an earlier run
         const char* problem = nullptr;
@@ -340,27 +364,32 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
         TRY(defaults, choose_settings(context, cluster, list, member));
         TRY_VOID(create_joining_member_dir(dir, remote, genesis, defaults, builder));
     }
+
     TRY_VOID(set_up_tls_if_enabled(cluster, dir, remote, builder));
     if (cluster.spec && locate_ca(cluster.dir, *cluster.spec) == CaLocation::external)
         print_note(context, fmt::format("{0} needs tls.crt, tls.key and ca.crt in the directory that {0}/raftd.toml "
                                         "names, and its host must match `members` on every member",
                                         member.name));
+
     // raftctl on the other machine needs a certificate too.
     if (cluster.spec && locate_ca(cluster.dir, *cluster.spec) == CaLocation::local) {
         TRY(cas, load_cas(cluster.dir, cluster.spec->name));
         WrittenPaths written;
         TRY_VOID(ensure_certificate(builder, cas, admin_holder(dir, *cluster.spec), {}, written));
     }
+
     conf::ClusterSpec spec;
     spec.name = genesis.cluster_name;
     spec.id = genesis.cluster_id;
     spec.config_index = list.config_index();
+    // The other machine gets a cluster.toml with all members, in which only the new one is local.
     for (const pb::MemberInfo& info : list.members())  // omit the member that is being replaced
         if (info.name() != member.name) spec.members.push_back(to_member_spec(info));
     for (conf::MemberSpec& other : spec.members)
         if (const conf::MemberSpec* listed = find_listed_member(cluster, other.name))
             conf::copy_listeners(*listed, other);
     spec.members.push_back(remote);
+
     TRY_VOID(builder.write_file(dir, layout::kClusterFile, conf::render_cluster_toml(spec)));
     builder.commit();
     return {};
@@ -377,9 +406,11 @@ Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedClust
                 fmt::format("{} is member {}, not {}", member.client, reply.response->status().name(), member.name),
                 "check the addresses");
         }
+
         if (deadline.has_expired() || is_interrupted())
             return error(Errc::unreachable, fmt::format("{} at {}: {}; the membership was not changed", member.name,
                                                         member.client, reply.failure));
+
         if (!sleep_interruptibly(kJoinPollInterval))
             return error(Errc::failed, "interrupted; run the same command again to resume");
     }

@@ -58,12 +58,14 @@ Result<std::string> choose_data_dir(const Context& context, const std::string& n
                                            real_data.string(), std::strerror(err), name));
         return std::string("data");
     }
+
     // The new data must be outside of everything that the operator will delete along with the former member.
     const bool is_contained = is_below(real_data, real_dir) && is_same_disk(real_data, real_dir);
     const fs::path former = is_contained ? real_dir : real_data, parent = former.parent_path();
     if (is_contained && is_same_disk(real_dir, old_dir.parent_path())) return std::string("data");
     if (is_same_disk(former, parent) && !is_below(parent, real_dir))
         return (parent / unused_name(parent, former.filename().string())).string();
+
     return error(Errc::conflict,
                  fmt::format("{} is not empty, and its disk has no other place for the new {}; nothing was changed",
                              real_data.string(), name),
@@ -102,6 +104,7 @@ Result<void> copy_named_files(DirectoryBuilder& builder, const Succession& dirs,
         TRY(gateway, conf::load_gateway_settings(file.string()));
         files.insert(files.end(), {file.string(), gateway.certificate, gateway.key, gateway.signing_secret_file});
     }
+
     for (const fs::path file : files) {
         if (!is_below(file, dirs.from) || !has_entry(file)) continue;
         fs::path dir = dirs.to;
@@ -109,6 +112,7 @@ Result<void> copy_named_files(DirectoryBuilder& builder, const Succession& dirs,
             dir /= part;
             TRY_VOID(builder.create_dir(dir));
         }
+
         TRY(text, read_as_owner(file));
         TRY_VOID(builder.write_file(dir, file.filename().string(), text));
     }
@@ -132,8 +136,10 @@ Result<void> inherit_settings(const Context& context, const LocatedCluster& clus
                               conf::NodeSettings defaults) {
     const fs::path old_file = dirs.from / layout::kSettingsFile;
     TRY_VOID(builder.create_dir(follow_links(dirs.to)));
+
     std::vector<conf::StringSetting> edits{
         {"", "cluster", cluster_file_setting(cluster.file, dirs.to)}, {"", "name", name}, {"", "data_dir", data_dir}};
+
     const Result<std::string> text = read_as_owner(old_file);
     if (!text) {
         print_warning(context, fmt::format("{}; {} uses the settings of a new member", text.error().message, name));
@@ -142,6 +148,7 @@ Result<void> inherit_settings(const Context& context, const LocatedCluster& clus
         defaults.data_dir = data_dir;
         return builder.write_file(dirs.to, layout::kSettingsFile, conf::render_node_toml(defaults));
     }
+
     TRY(settings, conf::load_node_settings(old_file.string()));
     if (!settings.tls.dir.empty() && locate_ca(cluster.dir, *cluster.spec) == CaLocation::local)
         edits.push_back({"tls", "dir", "tls"});  // where raftctl puts the certificates that it issues
@@ -154,6 +161,7 @@ Result<void> update_listen_ports(DirectoryBuilder& builder, const fs::path& dir,
                                  const conf::MemberSpec& member) {
     const fs::path file = dir / layout::kSettingsFile;
     TRY(settings, conf::load_node_settings(file.string()));
+
     std::vector<conf::StringSetting> edits;
     for (const auto& [key, listen, before, after] :
          {std::tuple{"peer", settings.listen_peer, old.peer(), member.peer},
@@ -164,6 +172,7 @@ Result<void> update_listen_ports(DirectoryBuilder& builder, const fs::path& dir,
         address->port = advertised->port;
         edits.push_back({"listen", key, conf::format_host_port(*address)});
     }
+
     if (edits.empty()) return {};
     TRY(text, read_as_owner(file));
     return edit_settings(builder, dir, text, edits);
@@ -222,6 +231,7 @@ Result<void> place_member(const Context& context, const LocatedCluster& cluster,
         const fs::path old_dir = find_settings_dir(cluster, list, member);
         TRY_VOID(inherit_settings(context, cluster, {old_dir, requested}, member.name, "data", builder, defaults));
     }
+
     if (old == nullptr) return {};
     return update_listen_ports(builder, dir_of(), *old, member);
 }

@@ -58,6 +58,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const PlannedMembe
                                const std::string& advertised, const std::string& listen) {
     const auto& [member, settings, own_pid] = planned;
     const std::string address = address_to_bind(advertised, listen);
+
     const bool is_exposed = cluster.tls_dir.empty() && !conf::is_loopback(address);
     const bool allowed = !settings.tls.dir.empty() || settings.listen_exposure != conf::NodeSettings().listen_exposure;
     if (is_exposed && !allowed) {
@@ -83,6 +84,7 @@ Result<void> check_new_address(const LocatedCluster& cluster, const PlannedMembe
                         member.name),
             fmt::format("to move the member to another machine, run raftctl member replace {} --peer HOST:PORT",
                         member.name));
+
     if (err == 0 || is_at_new_address(cluster, member)) return {};
     const bool is_former = is_former_daemon(cluster, member, find_conflicting_listener(address, std::array{own_pid}));
     return error(Errc::conflict, describe_listen_error(address, err, std::array{own_pid}) + "; nothing was changed",
@@ -120,6 +122,7 @@ Result<bool> start_moved(const Context& context, const LocatedCluster& cluster, 
                          const pb::MemberList& moved) {
     if (conf::has_config_index(*cluster.spec)) return start_quietly(context, cluster, local.spec.name);
 
+    // A member ignores the addresses in a cluster.toml without `config_index`, so it gets them from a temporary file.
     TRY(lock, write_move_file(cluster, local, moved));
     (void)remove_file(std::filesystem::path(local.dir) / layout::kAddressFile);  // the old ports need not be free
     const bool is_started = start_quietly(context, cluster, local.spec.name);
@@ -161,6 +164,7 @@ Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::Member
             TRY_VOID(check_new_address(cluster, planned, member.client, settings.listen_client));
     }
 
+    // Two members can ask for the same free address, which checking one address at a time does not reveal.
     for (size_t i = 0; i < needed.size(); ++i)
         for (const std::string& earlier : std::span(needed).first(i))
             if (addresses_conflict(earlier, needed[i]))
@@ -174,6 +178,7 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
                                     const conf::MemberSpec& member, bool is_last_attempt) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     const bool is_running = is_member_running(*local);
+
     // The previous member was just restarted and may not have reconnected yet.
     const Deadline deadline(is_last_attempt ? kReconnectTimeout : Duration{});
     while (is_running) {
@@ -197,11 +202,13 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
             info.set_peer(member.peer);
             info.set_client(member.client);
         }
+
     TRY_VOID(update_cluster_file(cluster, list, moved));  // the daemon reads its addresses from the file
     if (is_running) TRY_VOID(stop_members(context, {*local}));
     TRY_VOID(stop_gateways(context, {*local}));  // the old address may be the only one that the gateway knows
 
     TRY(is_started, start_moved(context, cluster, *local, moved));
+
     if (is_interrupted()) return error(Errc::failed, "interrupted");
     if (!is_started)
         return error(Errc::failed, fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),
@@ -209,6 +216,7 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     if (!is_at_new_address(cluster, member))
         return error(Errc::failed, member.name + " was restarted but is still listening at its old address",
                      "run the same command again");
+
     print_note(context, member.name + " was restarted at its new address");
     return true;
 }

@@ -56,6 +56,7 @@ void warn_about_newer_logs(io::Files& files, const LocatedCluster& cluster, cons
     std::map<std::string, std::pair<uint64_t, uint64_t>> positions;
     for (const MemberView& member : view.members)
         if (member.status) positions[member.name] = log_position(member);
+
     for (const LocalMember& local : scan_survivors(cluster)) {
         if (local.spec.id == source.dir.identity.id || positions.contains(local.spec.name)) continue;
         if (const auto other = backup::open_member_source(files, local.data_dir))
@@ -68,6 +69,7 @@ void warn_about_newer_logs(io::Files& files, const LocatedCluster& cluster, cons
             source.warnings.push_back(fmt::format(
                 "{} has a more recent log (term {}, last entry {}), which may have acknowledged records that {} lacks",
                 name, position.first, position.second, name_source(source)));
+
     if (const pb::BackupPoint* newer = view::find_newer_backup(view, own))
         source.warnings.push_back(fmt::format("the continuous backup reaches entry {} (LSN {}), which {} lacks",
                                               newer->index(), newer->lsn(), name_source(source)));
@@ -168,11 +170,14 @@ void adopt_newer_members(const LocatedCluster& cluster, RestoreSource& source) {
 
 void locate_member(const Context& context, const std::string& argument, RestoreSource& source) {
     std::error_code ec;
+    // The member's directory is usually the parent of its data directory. A local member with that data directory takes
+    // precedence, and so does a member's directory that the user has named.
     source.member_dir = fs::path(source.dir.path).parent_path().string();
     if (const auto cluster = load_cluster_file(context))
         for (const LocalMember& local : scan_member_dirs(*cluster))
             if (fs::equivalent(local.data_dir, source.dir.path, ec)) source.member_dir = local.dir;
     if (fs::exists(layout::settings_file(argument), ec)) source.member_dir = argument;
+
     source.cluster_dir = fs::path(original_cluster_file(source)).parent_path().string();
 }
 
@@ -219,6 +224,7 @@ Result<void> check_cluster_is_lost(const Context& context, io::Files& files, Res
         source.warnings.push_back(
             "cannot check that the original cluster is lost, because a member at one of its addresses refuses this "
             "command's certificate; if that member belongs to an earlier recovery, stop all members of that recovery");
+
     warn_about_newer_logs(files, cluster, view, source);
     return {};
 }
@@ -230,6 +236,7 @@ void prepare_for_old_members(RestoreSource& source, RestoredCluster& cluster) {
         for (const LocalMember& local : scan_survivors(locate_original_cluster(source)))
             inherit_keys(source, local.dir, cluster);
     }
+
     // A sole member has no others that could return, but a backup may predate them.
     if (source.is_member() && source.config.infos.size() < 2) return;
 
@@ -242,6 +249,7 @@ std::optional<uint64_t> known_commit_index(const RestoreSource& source) {
 
     std::optional<uint64_t> committed;
     if (const auto& latest = source.dir.current.snapshot) committed = raw(latest->at.index);
+
     auto store = snapshot::LevelDbFactory(source.dir.path + "/state").open_existing();
     if (!store) return committed;
     auto mark = (*store)->marker();
