@@ -64,6 +64,7 @@ public:
             for (const std::string& item : split_variable(value)) literal += conf::toml_quote(item) + ", ";
             literal += "]";
         }
+
         text_ += fmt::format("{} = {}\n", key, literal);
         variables_[fmt::format(":{}:", std::ranges::count(text_, '\n'))] = variable;
     }
@@ -71,6 +72,7 @@ public:
     /// Returns the first of `problems` as an error. A missing key has no line, and is attributed to `fallback`.
     Result<void> check(const std::vector<conf::Problem>& problems, std::string_view fallback) const {
         if (problems.empty()) return {};
+
         const std::string& location = problems.front().location;  // PATH:LINE:COLUMN
         const size_t end = location.rfind(':'), begin = location.rfind(':', end - 1);
         const auto found = variables_.find(location.substr(begin, end + 1 - begin));
@@ -93,10 +95,12 @@ public:
         TRY_VOID(parse_restore());
         TRY_VOID(parse_initial_retention());
         TRY_VOID(choose_bind_host());
+
         const std::string member_dir = cluster_dir + "/" + settings_.self.name;
         TRY_VOID(parse_node_settings(member_dir));
         TRY_VOID(parse_listeners());
         TRY_VOID(parse_gateway_settings(member_dir));
+
         for (const auto& [variable, value] : unread_) settings_.warnings.push_back(variable + " is not a setting");
         return std::move(settings_);
     }
@@ -124,6 +128,7 @@ private:
         domain_ = read("RAFTD_DOMAIN");
         if (domain_.starts_with('.') || domain_.ends_with("..") || !conf::parse_host_port("a." + domain_ + ":1"))
             return variable_error("RAFTD_DOMAIN", fmt::format("`{}` is not a domain name", domain_));
+
         const bool is_set = unread_.contains(kVariable);
         for (const std::string& item : split_variable(read(kVariable))) {
             const size_t equals = item.find('=');
@@ -133,6 +138,7 @@ private:
             TRY_VOID(check_new_member(kVariable, member));
             settings_.initial_members.push_back(std::move(member));
         }
+
         if (is_set && (settings_.initial_members.empty() || settings_.initial_members.size() > kInitialMembersMax))
             return variable_error(kVariable, fmt::format("expected 1 to {} members", kInitialMembersMax));
         return {};
@@ -149,6 +155,7 @@ private:
                 return variable_error(variable,
                                       fmt::format("{} and {} have the same name or address", other.name, member.name));
         }
+
         all.push_back(member);
         const Result<void> checked = check_member_addresses(all);
         return checked ? checked : variable_error(variable, checked.error().message);
@@ -158,9 +165,13 @@ private:
         const std::vector<conf::MemberSpec>& initial = settings_.initial_members;
         const std::string name = read("RAFTD_NAME", initial.empty() ? "n1" : host_name.substr(0, host_name.find('.')));
         TRY_VOID(check_dns_label("RAFTD_NAME", name));
+
+        // The default address is the one in the list of initial members. Without a list and a domain, it is on
+        // loopback.
         const auto listed = std::ranges::find(initial, name, &conf::MemberSpec::name);
         std::string fallback = listed != initial.end() ? listed->peer : "";
         if (initial.empty() && domain_.empty()) fallback = conf::format_host_port({"127.0.0.1", kDefaultPeerPort});
+
         const auto is_local = [](const conf::MemberSpec& member) { return conf::is_loopback(member.peer); };
         const bool lacks_address = fallback.empty() && !unread_.contains("RAFTD_ADDRESS");
         if (lacks_address && !initial.empty() && std::ranges::all_of(initial, is_local))
@@ -168,11 +179,13 @@ private:
                                   fmt::format("set RAFTD_NAME, or name the member as in raftctl run {}; an additional "
                                               "member needs a loopback address in RAFTD_ADDRESS",
                                               initial.front().name));
+
         TRY(self, make_member("RAFTD_ADDRESS", name, read("RAFTD_ADDRESS", fallback)));
         if (listed == initial.end()) TRY_VOID(check_new_member("RAFTD_ADDRESS", self));
         if (listed != initial.end() && !conf::is_same_address(listed->peer, self.peer))
             return variable_error("RAFTD_ADDRESS", fmt::format("RAFTD_INITIAL_MEMBERS puts {} at {}, not at {}", name,
                                                                listed->peer, self.peer));
+
         is_alone_ = initial.empty() || (initial.size() == 1 && listed != initial.end());
         peer_ = *conf::parse_host_port(self.peer);
         settings_.self = std::move(self);
@@ -184,16 +197,19 @@ private:
         settings_.cluster_name = read("RAFTD_CLUSTER_NAME", "raftd");
         if (!conf::is_valid_name(settings_.cluster_name))
             return variable_error("RAFTD_CLUSTER_NAME", "use up to 63 letters, digits, '.', '_' and '-'");
+
         const std::string id = read("RAFTD_CLUSTER_ID"), recover = read("RAFTD_RECOVER");
         settings_.cluster_id = parse_uuid(id);
         if (!id.empty() && !settings_.cluster_id)
             return variable_error("RAFTD_CLUSTER_ID", "expected 32 lowercase hex digits", "raftctl status -o json");
+
         if (recover.empty()) return {};
         const std::string name = recover.substr(0, recover.find(':'));
         const auto old_id = parse_uuid(recover.substr(std::min(name.size() + 1, recover.size())));
         if (!old_id || !conf::is_valid_name(name))
             return variable_error("RAFTD_RECOVER", "expected NAME:OLD_CLUSTER_ID",
                                   "raftctl status on a surviving member prints the value");
+
         const auto at_default = make_member("RAFTD_RECOVER", name, {});
         const bool is_initial = std::ranges::count(settings_.initial_members, name, &conf::MemberSpec::name) != 0;
         conf::MemberSpec survivor;
@@ -204,6 +220,7 @@ private:
             settings_.recover_from = old_id;
         else
             settings_.abandoned = old_id;
+
         if (old_id != settings_.cluster_id) return {};
         return variable_error(
             "RAFTD_RECOVER", "a recovery changes the cluster's ID, which RAFTD_CLUSTER_ID forbids",
@@ -225,12 +242,14 @@ private:
         LimitTexts limits;
         std::map<std::string, std::string*> unset{
             {"age=", &limits.age}, {"bytes=", &limits.bytes}, {"records=", &limits.records}};
+
         for (const std::string& item : split_variable(read(kVariable))) {
             const std::string prefix = item.substr(0, item.find('=') + 1), value = item.substr(prefix.size());
             const auto limit = unset.extract(prefix);
             if (!limit)
                 return variable_error(kVariable, fmt::format("`{}` is an unknown or repeated limit", item), kHint);
             *limit.mapped() = value;
+
             const auto parsed = parse_retention_change(limits);
             if (!parsed || value.empty())
                 return variable_error(kVariable, fmt::format("`{}` has an invalid value", item), kHint);
@@ -245,9 +264,11 @@ private:
         const auto exposure = unread_.find("RAFTD_LISTEN_EXPOSURE");
         is_exposed_ =
             unread_.contains("RAFTD_TLS_DIR") || (exposure != unread_.end() && exposure->second != "loopback");
+
         const bool is_loopback = conf::is_loopback(settings_.self.peer);
         bind_host_ = peer_.host;
         if (is_exposed_ && (is_alone_ || !is_loopback)) bind_host_ = "::";  // includes IPv4
+
         if (!is_exposed_ && is_alone_)
             settings_.warnings.push_back(fmt::format(
                 "listening only on loopback, which is unreachable from outside a container; {}", kExposureHint));
@@ -283,6 +304,7 @@ private:
         if (const auto tls = unread_.find("RAFTD_TLS_DIR");
             tls != unread_.end() && !exists(std::filesystem::path(tls->second) / "member.pem", ec))
             unread_.try_emplace("RAFTD_TLS_MEMBERS", default_tls_members());
+
         if (conf::is_wildcard_host(bind_host_)) {
             unread_.try_emplace("RAFTD_LISTEN_PEER", bind_address(peer_.port));
             unread_.try_emplace("RAFTD_LISTEN_CLIENT", bind_address(peer_.port + kClientPortOffset));
@@ -295,11 +317,13 @@ private:
         toml.add({}, "cluster", conf::ValueType::text, layout::kClusterFileFromMember);
         toml.add({}, "name", conf::ValueType::text, settings_.self.name);
         toml.add({}, "data_dir", conf::ValueType::text, "data");
+
         for (const conf::Setting& setting : conf::settings_table()) {
             const std::string path = conf::setting_path(setting), variable = variable_for(path);
             if (!setting.section.empty() && unread_.contains(variable))
                 toml.add(variable, path, conf::value_type_of(setting), read(variable));
         }
+
         std::vector<conf::Problem> problems;
         settings_.node_toml = toml.text();
         settings_.node = conf::parse_node_settings(toml.text(), layout::settings_file(member_dir), problems);
@@ -318,11 +342,14 @@ private:
     Result<std::string> parse_listener(const std::string& variable, const std::string& fallback) {
         const std::string value = read(variable, fallback);
         if (value == conf::kListenerOff) return value;
+
         const std::string any_port = bind_address(0);
+        // A bare port replaces the 0 at the end of `any_port`.
         const std::string address =
             value.find(':') == std::string::npos ? any_port.substr(0, any_port.size() - 1) + value : value;
         if (!conf::parse_host_port(address))
             return variable_error(variable, fmt::format("`{}` is not PORT, HOST:PORT or off", value));
+
         TRY_VOID(add_port(variable, address));
         return address;
     }
@@ -333,6 +360,7 @@ private:
         TRY(kafka, parse_listener("RAFTD_KAFKA", conf::kListenerOff));
         settings_.self.http = std::move(http);
         settings_.self.kafka = std::move(kafka);
+
         if (conf::has_gateway(settings_.self)) return {};
         if (!conf::has_kafka_listener(settings_.self) && !unread_.contains("RAFTD_KAFKA_EXTERNAL")) return {};
         return variable_error("RAFTD_HTTP", "cannot be off, because the gateway also serves Kafka clients",
@@ -346,13 +374,16 @@ private:
         const bool serves_loopback = kafka && (kafka->host == bind_host_ || conf::is_wildcard_host(kafka->host));
         if (serves_loopback && is_alone_ && peer_.host == "127.0.0.1")
             unread_.try_emplace(kAdvertise, conf::format_host_port({"localhost", kafka->port}));
+
         if (unread_.contains(kAdvertise))
             toml.add(kAdvertise, "kafka.default.advertise", conf::ValueType::text, read(kAdvertise));
+
         if (!unread_.contains(kExternal)) return {};
         const std::string prefix = settings_.self.name + "=";
         std::vector<std::string> own = split_variable(read(kExternal));
         std::erase_if(own, [&](const std::string& item) { return !item.starts_with(prefix); });
         if (own.size() != 1) return variable_error(kExternal, fmt::format("expected one entry {}HOST:PORT", prefix));
+
         toml.add(kExternal, "kafka.external.listen", conf::ValueType::text, bind_address(kExternalKafkaPort));
         toml.add(kExternal, "kafka.external.advertise", conf::ValueType::text, own.front().substr(prefix.size()));
         return add_port(kExternal, bind_address(kExternalKafkaPort));
@@ -361,6 +392,7 @@ private:
     Result<void> parse_gateway_settings(const std::string& member_dir) {
         if (unread_.contains("RAFTD_GATEWAY_BROKER_ID"))
             return variable_error("RAFTD_GATEWAY_BROKER_ID", "a member's gateway has the member's ID");
+
         GeneratedToml toml;
         for (const conf::GatewayKey& key : conf::gateway_keys()) {
             const std::string variable = variable_for(fmt::format("gateway.{}", key.name));
@@ -371,6 +403,7 @@ private:
                 settings_.warnings.push_back(variable + " has no effect, because RAFTD_HTTP is off");
         }
         TRY_VOID(add_kafka_listeners(toml));
+
         std::vector<conf::Problem> problems;
         settings_.gateway_toml = toml.text();
         settings_.gateway =

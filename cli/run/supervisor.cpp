@@ -57,6 +57,7 @@ Supervisor::Supervisor(LocalMember member, const conf::LoggingSettings& logging)
     ::dup2(STDOUT_FILENO, STDERR_FILENO);
     log_.open();
     configure_log(logging);
+
     CHECK_EQ(::pipe2(child_signal_pipe, O_CLOEXEC | O_NONBLOCK), 0);
     struct sigaction action {};
     action.sa_handler = on_child_signal;
@@ -84,6 +85,7 @@ Result<void> Supervisor::start(Child& child, std::vector<std::string> args) {
         for (const int fd : output) ::close(fd);
         return failure;
     }
+
     const std::string program = std::filesystem::path(args.front()).filename();
     const Result<pid_t> pid =
         launch_attached(std::move(args), member_, {.output_fd = output[1], .notify_fd = notifications[1]});
@@ -92,6 +94,7 @@ Result<void> Supervisor::start(Child& child, std::vector<std::string> args) {
         for (const int fd : {output[0], notifications[0]}) ::close(fd);
         return pid.error();
     }
+
     ::fcntl(output[0], F_SETFL, O_NONBLOCK);
     child = {
         .program = program, .pid = *pid, .output = output[0], .partial_line = {}, .notifications = notifications[0]};
@@ -103,10 +106,13 @@ void Supervisor::wait(Duration timeout, int other_fd) {
     for (const int fd : {interrupt_fd(), child_signal_pipe[0], daemon().output, gateway().output, listener_, other_fd})
         events.push_back({fd, POLLIN, 0});  // poll() ignores descriptor -1
     ::poll(events.data(), events.size(), static_cast<int>(timeout.ms_rounded_up()));
+
     reap();
     exit_if_directory_is_lost();
     handle_signals();
     log_.flush_dropped_count();
+
+    // Tell each command that connects why no member is running. See query_waiting_reason().
     while (listener_ >= 0) {
         const int client = ::accept4(listener_, nullptr, nullptr, SOCK_NONBLOCK);
         if (client < 0) break;
@@ -123,9 +129,11 @@ void Supervisor::exit_if_directory_is_lost() {
     if (!member_dir_) return;
     const Result<void> in_place = (*member_dir_)->check_in_place();
     if (in_place) return;
+
     for (const Child& child : children_) signal_child(child, SIGKILL);
     for (const Child& child : children_)
         if (child.pid != 0) ::waitpid(child.pid, nullptr, 0);
+
     const int code = static_cast<int>(raftd::ExitCode::directory_in_use);
     LogLine(*this, LogLevel::error, "fatal")("message", in_place.error().message)(
         "hint", "check which directory this member should use, and start it again")("exit", code);
@@ -139,6 +147,7 @@ void Supervisor::handle_signals() {
         if (stop_signal_count_ > 1)
             for (const Child& child : children_) signal_child(child, SIGKILL);
     }
+
     while (::read(child_signal_pipe[0], &byte, 1) == 1) {
         if (byte != SIGHUP) continue;
         if (const auto settings = conf::load_node_settings(member_.config_file())) configure_log(settings->logging);
@@ -166,10 +175,12 @@ void Supervisor::relay_output(Child& child) {
     char bytes[64 << 10];  // the capacity of a pipe
     const ssize_t count = ::read(child.output, bytes, sizeof bytes);
     std::string& text = child.partial_line.append(bytes, static_cast<size_t>(std::max<ssize_t>(count, 0)));
+
     if (count == 0 || child.pid == 0) {
         ::close(std::exchange(child.output, -1));
         text += '\n';
     }
+
     size_t begin = 0;
     for (size_t end = text.find('\n'); end != std::string::npos; end = text.find('\n', begin)) {
         if (end > begin) relay_line(child, std::string_view(text).substr(begin, end - begin));
@@ -182,12 +193,16 @@ void Supervisor::relay_line(const Child& child, std::string_view line) {
     LogRecord record = LogRecord::parse(line);
     LogLevel level = LogLevel::error;
     const bool is_recovery = child.program == "raftctl";
+
     // The hints of `raftctl recover` are for an operator who starts the new cluster by hand.
     if (is_recovery && line.starts_with("hint:")) return;
+
+    // A line that is not a log record becomes the message of one.
     if (!record.time.ends_with('Z') || !io::asio::parse_log_level(record.level, level)) {
         record = {.event = "output", .fields = {{"message", std::string(line)}}};
         if (is_recovery) level = LogLevel::warn;
     }
+
     record.fields.emplace(record.fields.begin(), "program", child.program);
     if (log_.is_enabled(level)) log_.write_at(record.time, level, record.event_text());
 }
@@ -199,6 +214,7 @@ void Supervisor::kill_hung_children() {
         const bool has_failed = !has_notified && (child.is_ready || is_paused(child.pid));
         child.failed_checks = has_failed ? child.failed_checks + 1 : 0;
         if (child.failed_checks != kFailedChecksMax) continue;
+
         LogLine(*this, LogLevel::error, "child_hung")("child", child.program)("pid", child.pid);
         signal_child(child, SIGKILL);
     }

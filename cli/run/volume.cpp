@@ -68,22 +68,28 @@ Result<void> Volume::open() {
     if (const auto checked = check_writable_dir(writable); !checked)
         return wrap_error(checked.error(), checked.error().code, checked.error().message,
                           fmt::format("mount a volume at {} to which user {} can write", writable, ::geteuid()));
+
     DirectoryBuilder builder;  // removes the new directories if the volume is refused
     TRY_VOID(builder.create_dir(dir_));
     TRY(cluster_lock, ClusterDirLock::acquire(dir_, seconds(10)));
     TRY(held_dir, hold_directory(dir_));
     held_dir_ = std::move(held_dir);
+
     TRY_VOID(check_other_members());
     TRY_VOID(builder.create_dir(member_.dir));
     TRY(lock, lock_member_dir(member_));
     lock_.emplace(std::move(lock));
+
     if (is_member_running(member_))
         return error(Errc::conflict, member_.spec.name + " is already running", "raftctl stop");
+
+    // An interrupted recovery is finished first, because it decides which data directory the volume has.
     TRY_VOID(finish_recovery());
     TRY_VOID(read_identity());
     TRY_VOID(identity_ ? check_identity() : check_blank());
     TRY_VOID(check_recovered());
     TRY_VOID(save_user_files());
+
     builder.commit();
     TRY_VOID(write_if_changed(member_.config_file(), settings_.node_toml));
     TRY_VOID(write_if_changed(layout::gateway_settings_file(member_.dir), settings_.gateway_toml));
@@ -104,11 +110,13 @@ Result<void> Volume::check_other_members() const {
 Result<void> Volume::read_identity() {
     TRY(is_blank, daemon::is_blank_volume(files_, member_.dir));
     if (is_blank) return {};
+
     // A blank volume gets its data directory through a rename, which cannot replace a mount point.
     if (is_vacant_dir(member_.data_dir))
         return error(Errc::bad_input, member_.data_dir + " has no member's data, but is not empty",
                      fmt::format("if it is a new disk, mount it at {} instead; otherwise move the directory away",
                                  parent_dir(dir_)));
+
     TRY(text, conf::read_text_file(layout::identity_file(member_.data_dir)));
     TRY(identity, snapshot::parse_identity(text));
     identity_ = std::move(identity);
@@ -133,6 +141,7 @@ Result<void> Volume::check_blank() const {
 
 Result<void> Volume::check_identity() const {
     TRY_VOID(snapshot::check_owner(*identity_, member_.data_dir, std::nullopt, member_.spec.name));
+
     const bool awaits_recovery = settings_.recover_from == identity_->cluster_id;
     if (settings_.cluster_id && *settings_.cluster_id != identity_->cluster_id && !awaits_recovery)
         return error(
@@ -142,6 +151,7 @@ Result<void> Volume::check_identity() const {
             fmt::format(
                 "if RAFTD_CLUSTER_ID names a recovered or restored cluster, {}; otherwise check the ID and the mount",
                 kOldVolumeHint));
+
     // A quorum of such volumes would continue the old cluster next to the recovered one.
     if (settings_.abandoned == identity_->cluster_id)
         return error(Errc::conflict,
@@ -149,6 +159,7 @@ Result<void> Volume::check_identity() const {
                                  to_hex(identity_->cluster_id), settings_.survivor->name),
                      fmt::format("{}; to keep the old cluster instead, follow \"Undo a recovery\" in containers.md",
                                  kOldVolumeHint));
+
     const auto spec = conf::load_cluster_spec(layout::cluster_file(dir_));
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member_.spec.name) : nullptr;
     if (listed == nullptr) return {};
@@ -166,6 +177,7 @@ Result<void> Volume::check_identity() const {
 /// founded alone. Such a cluster would accept appends next to the recovered one.
 Result<void> Volume::check_recovered() {
     if (!identity_ || !settings_.survivor || identity_->cluster_id == settings_.recover_from) return {};
+
     TRY(data, snapshot::inspect_data_dir(files_, member_.data_dir));
     const snapshot::Genesis& genesis = data.genesis;
     const bool is_from_survivor = genesis.members.size() == 1 && genesis.members[0].name == settings_.survivor->name;
@@ -185,12 +197,14 @@ Result<void> Volume::save_user_files() {
     if (is_user_file(member_.config_file()) && requires_tls && settings_.node.tls.dir.empty())
         return error(Errc::bad_input, member_.config_file() + " requires TLS, but RAFTD_TLS_DIR is not set",
                      "set RAFTD_TLS_DIR, or remove `dir` from the [tls] section of that file");
+
     for (const std::string& path :
          {layout::cluster_file(dir_), member_.config_file(), layout::gateway_settings_file(member_.dir)}) {
         if (!is_user_file(path)) continue;
         if (settings_.initial_members.empty())
             return error(Errc::conflict, fmt::format("{} exists, but {}/cluster.toml does not list it", path, dir_),
                          "restore cluster.toml, or remove that file");
+
         TRY(text, conf::read_text_file(path));
         TRY_VOID(replace_file(saved_files_.emplace_back(path + ".original"), text));
     }
@@ -201,12 +215,14 @@ Result<void> Volume::create_single_member() {
     conf::MemberSpec self = member_.spec;
     self.id = NodeId{1};
     const Incarnation incarnation{random_number(), random_number()};
+
     snapshot::Genesis genesis;
     genesis.cluster_id = {random_number(), random_number()};
     genesis.cluster_name = settings_.cluster_name;
     genesis.feature_level = feature_level_max();
     genesis.retention = settings_.initial_retention;
     genesis.members.push_back({self.id, self.name, self.peer, self.client, incarnation});
+
     DirectoryBuilder builder;
     TRY_VOID(create_member_dir(builder, dir_, self, genesis, incarnation));
     builder.commit();
@@ -245,6 +261,7 @@ Result<void> Volume::finish_recovery() {
     (void)remove_file(restore_config());
     const std::string recovered = recovered_data_dir();
     if (may_exist(recovered) && !may_exist(member_.data_dir)) TRY_VOID(rename_durably(recovered, member_.data_dir));
+
     // The rename ensures that an interrupted removal never leaves a part of a data directory at `recovered`.
     const std::string staging = staging_dir_path(recovery_dir());
     (void)remove_tree(staging);  // what remains only wastes space, unless it makes the rename fail
@@ -256,6 +273,7 @@ Result<void> Volume::finish_recovery() {
 Result<void> Volume::finish() {
     TRY_VOID(read_identity());
     member_.spec.id = identity_->id;
+
     const Result<snapshot::DataDir> data = snapshot::inspect_data_dir(files_, member_.data_dir);
     if (data) {  // The daemon reports a corrupt directory.
         const snapshot::Genesis& genesis = data->genesis;
@@ -263,9 +281,11 @@ Result<void> Volume::finish() {
         if (is_sole_founder && !genesis.replaced_clusters.empty()) own_recovery_ = genesis;
         has_met_peer_ = !data->boots.peers.empty();
     }
+
     auto spec = conf::load_cluster_spec(layout::cluster_file(dir_));
     if (spec && spec->id == identity_->cluster_id) return write_cluster_file(std::move(*spec));
     if (!data) return data.error();
+
     // These members serve as endpoints until the local member reports the current ones.
     conf::ClusterSpec initial{identity_->cluster_name, identity_->cluster_id, 0, {}};
     for (const snapshot::GenesisMember& founder : data->genesis.members)
@@ -282,6 +302,7 @@ Result<void> Volume::record_members(const pb::Status& status) {
     // A joiner replays configurations from before its admission.
     if (status.config_joint() || std::ranges::count(status.members(), status.node_id(), &pb::MemberInfo::id) == 0)
         return {};
+
     conf::ClusterSpec spec{identity_->cluster_name, identity_->cluster_id, status.config_index(), {}};
     for (const pb::MemberInfo& member : status.members()) spec.members.push_back(to_member_spec(member));
     return write_cluster_file(std::move(spec));
@@ -293,6 +314,9 @@ Result<void> Volume::write_cluster_file(conf::ClusterSpec spec) {
     const auto listed = std::ranges::find(spec.members, self.id, &conf::MemberSpec::id);
     self.learner = listed != spec.members.end() ? listed->learner : true;
     self.priority = listed != spec.members.end() ? listed->priority : uint8_t{0};
+
+    // A name or an address may appear only once. The local member comes first, and among the others the highest ID,
+    // which is the successor's.
     std::vector<conf::MemberSpec> members{self};
     std::ranges::sort(spec.members, std::greater(), &conf::MemberSpec::id);
     for (const conf::MemberSpec& other : spec.members)
@@ -301,11 +325,15 @@ Result<void> Volume::write_cluster_file(conf::ClusterSpec spec) {
                        conf::is_same_address(kept.client, other.client);
             }))
             members.push_back(other);
+
+    // A valid file needs a voter.
     if (std::ranges::all_of(members, &conf::MemberSpec::learner)) members.front().learner = false;
     std::ranges::sort(members, {}, &conf::MemberSpec::id);
     spec.members = std::move(members);
+
     const std::string path = layout::cluster_file(dir_);
     const std::string text = std::string(kGeneratedHeader) + conf::render_cluster_toml(spec);
+
     // An outdated file is harmless, whereas an invalid one would fail the probes and every other command.
     std::vector<conf::Problem> problems;
     conf::parse_cluster_spec(text, path, problems);
