@@ -97,6 +97,7 @@ public:
     void poll(Instant now) {
         if (const auto failure = keys_.reloader.poll(now, [this] { return reload_certificate(); }))
             log_reload_failure(log_, *failure);
+
         if (now >= poll_at_) {
             poll_at_ = now + io::asio::kFilePollInterval;
             if (secret_watcher_.poll_changed()) reload_secret();

@@ -110,11 +110,14 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
       probe_(session_),
       context_{http_, clock, session_, append_queue_, poller_, fanout_, probe_, quotas_, rejections_} {
     if (options.principal) auth_ = AuthConfig{*options.principal};
+
     // Only the leader's size limits are in effect. Without a registration, the session is not told who that is.
     session_.require_connection(true, options.self.has_value());
+
     context_.limits = [this] { return limits(); };
     registration_.set_id_source(options.load_member_id);
     if (options.self) context_.registration = &registration_;
+
     if (!options.kafka) return;
     kafka_.emplace(
         kafka::Backend{clock, session_, registration_, append_queue_, fanout_, quotas_, rejections_, auth_, settings_},
@@ -164,13 +167,17 @@ void Gateway::handle(io::Event& event) {
 
 void Gateway::stop() {
     ++stop_requests_;
+    // A second call only makes is_stopped() return true.
     if (stop_requests_ > 1) return;
+
     stop_deadline_ = clock_.now() + kStopTimeout;
     // Leave time to report which records were committed.
     append_queue_.set_read_deadline(clock_.now() + kStopTimeout / 2);
+
     if (kafka_) kafka_->stop(clock_.now());
     registration_.leave(clock_.now());
     on_registration_changed(clock_.now());
+
     retry_unverified();
     end_streams([](const RequestHandler&) { return true; }, "the gateway is stopping");
 }
@@ -193,6 +200,7 @@ void Gateway::on_registration_changed(Instant now) {
         failure_ = error(Errc::not_found, "the gateway's member was removed from the cluster");
         return stop();
     }
+
     const Result<void> updated = kafka_ ? kafka_->update_registration(now) : Result<void>();
     if (updated) return;
     failure_ = updated.error();
@@ -206,7 +214,9 @@ void Gateway::update_tokens(Instant now) {
     const TokenFreshness before = tokens.freshness();
     set_tokens(registration_.tokens());
     if (tokens.set_freshness(registration_.token_freshness(now)) || now >= retry_unverified_at_) retry_unverified();
-    // A follower may still deliver new records, while no revocation can reach this gateway.
+
+    // Without a lease, no revocation reaches this gateway, while a follower may still deliver new records. Streams that
+    // depend on a credential therefore end.
     if (before.is_current && !tokens.is_current())
         end_streams([](const RequestHandler& handler) { return handler.needs_current_credential; },
                     "the gateway cannot reach the cluster's leader");
@@ -218,6 +228,8 @@ void Gateway::update_tokens(Instant now) {
 void Gateway::set_tokens(const pb::TokenTable& table) {
     TokenVerifier& tokens = auth_->tokens;
     if (!tokens.set_table(table)) return;
+
+    // Revoking a credential also ends the requests that it has already started.
     if (kafka_) kafka_->close_revoked(tokens);
     handlers_.merge(parked_);
     std::erase_if(handlers_, [&](const auto& entry) {
@@ -225,6 +237,8 @@ void Gateway::set_tokens(const pb::TokenTable& table) {
         http_.abort_response(entry.first);
         return true;
     });
+
+    // The new table may contain the token of a waiting request.
     if (!unverified_.empty()) retry_unverified_at_ = clock_.now();
 }
 
@@ -237,6 +251,7 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
                                                       Instant arrived_at) const {
     std::optional<HttpError> http_error = check_parse_error(request.parse_error);
     if (http_error) return http_error;
+
     if (!auth_) http_error = check_host_and_origin(request, settings_);
     // Every request needs an allowed host or a credential, except for health checks, which load balancers send with an
     // arbitrary Host header or with none.
@@ -244,6 +259,7 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
         if (http_error || auth_) parsed.caller = kAnonymousCaller;
         return parse_request(request.method, strip_authority(request.target), parsed);
     }
+
     if (!http_error) http_error = parse_request(request.method, strip_authority(request.target), parsed);
     if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, arrived_at);
     if (!http_error) http_error = check_headers(request, parsed);
@@ -253,22 +269,30 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
 void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant arrived_at) {
     ParsedRequest parsed;
     std::optional<HttpError> http_error = parse_and_authorize(request, parsed, arrived_at);
+
+    // Status 503 means that the gateway cannot tell yet whether the credential is valid. The request then waits for the
+    // leader, so that a start of the gateway or an election does not fail it.
     const bool is_unverified = http_error && http_error->status == 503;
     if (is_unverified && !is_stopping() && clock_.now() < arrived_at + kTokenWaitMax) {
         unverified_.try_emplace(id, request, arrived_at);
         retry_unverified_at_ = std::min(retry_unverified_at_, arrived_at + kTokenWaitMax);
         return;
     }
+
     const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.origins);
     http_.open(id, request, parsed.route, is_cors_allowed);
+
     const bool is_event_stream = accepts_event_stream(request, parsed.route);
     const bool is_resumed = !request.header("last-event-id").empty();
     if (is_event_stream && parsed.route->operation == Operation::read_records && !is_resumed) {
         const int64_t now_ms = unix_ms(clock_.wall());
         http_.set_retry_id(id, ReadQuery(parsed, request, now_ms).retry_id(now_ms));
     }
+
+    // A browser's preflight request has no credentials, so it is answered before any error is reported.
     if (is_cors_allowed && request.method == "OPTIONS") return http_.respond(id, {204, preflight_headers(request)}, {});
     if (http_error) return send_error(http_, id, *http_error);
+
     const std::string& peer_name = request.principal ? request.principal->name : request.peer;
     const std::string& caller = parsed.credential_id == 0 ? peer_name : parsed.caller->name;
     const bool is_stream = parsed.route->operation == Operation::watch || parsed.flag("follow") || is_event_stream;
@@ -276,6 +300,8 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     if (parsed.route->permission) http_error = http_.admit(id, caller, is_stream);
     if (http_error) return send_error(http_, id, *http_error);
     ++context_.request_counts[parsed.route];
+
+    // These routes need no response from the cluster, and therefore no handler.
     if (parsed.route->operation == Operation::dashboard)
         return http_.respond(id, {200, dashboard_headers()}, kPageHtml);
     if (parsed.route->operation == Operation::healthz) {
@@ -285,6 +311,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     }
     if (parsed.route->operation == Operation::openapi)
         return http_.respond(id, {200, {{"Content-Type", "application/json"}}}, openapi_document());
+
     HandlerPtr handler = make_handler(id, parsed, request, caller);
     handler->needs_current_credential = parsed.credential_id != 0 && !allows_stale_tokens(parsed);
     handler->credential_id = parsed.credential_id;
@@ -334,6 +361,7 @@ void Gateway::dispatch_http_events() {
         } else if (auto* body = std::get_if<io::HttpBodyChunk>(&event)) {
             const auto it = handlers_.find(body->id);
             if (it == handlers_.end()) continue;
+
             // An upload can last indefinitely, and no revocation reaches a gateway without a lease.
             if (it->second->needs_current_credential && !auth_->tokens.is_current()) {
                 http_.abort_response(body->id);
@@ -355,6 +383,9 @@ void Gateway::dispatch_http_events() {
 bool Gateway::run_handlers(Instant now) {
     const std::vector<TopicId> woken = fanout_.run(now);
     const bool is_delivering = !woken.empty();
+
+    // Parked handlers run when their topic has new records. All of them also run once per kParkTimeMax, so that they
+    // can send heartbeats.
     for (const TopicId topic : woken)
         if (const auto waiting = parked_by_topic_.extract(topic))
             for (const io::HttpId id : waiting.mapped()) handlers_.insert(parked_.extract(id));
@@ -363,6 +394,7 @@ bool Gateway::run_handlers(Instant now) {
         parked_by_topic_.clear();
         woken_at_ = now;
     }
+
     size_t finished = 0;
     for (auto entry = handlers_.begin(); entry != handlers_.end();) {
         const auto next = std::next(entry);
@@ -377,6 +409,7 @@ bool Gateway::run_handlers(Instant now) {
         }
         entry = next;
     }
+
     const bool has_kafka_progress = kafka_ && kafka_->run(now, woken);
     if (is_delivering) fanout_.end_delivery(clock_.now());
     context_.open_requests = handlers_.size() + parked_.size();
@@ -388,6 +421,9 @@ void Gateway::end_turn(Instant now) {
     if (registration_.run(now)) on_registration_changed(now);
     quotas_.start_turn();
     if (auth_) update_tokens(now);
+
+    // There are at least two rounds, because the handlers run before the sessions and see their results only in the
+    // next round.
     for (int round = 0; round < kRoundsMax; ++round) {
         dispatch_http_events();
         const bool finished = run_handlers(now);
@@ -398,6 +434,8 @@ void Gateway::end_turn(Instant now) {
         if (round > 0 && !finished) break;
     }
     registration_.end_turn(now);
+
+    // Schedule the next turn for the earliest deadline, or immediately if a request that waits for a quota may proceed.
     Instant earliest =
         std::min({poller_.deadline(), fanout_.deadline(), registration_.deadline(), retry_unverified_at_});
     if (!parked_.empty()) earliest = std::min(earliest, woken_at_ + kParkTimeMax);

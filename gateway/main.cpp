@@ -75,6 +75,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     arguments.cluster = (member_dir / settings.cluster).lexically_normal().string();
     if (arguments.exposure.empty()) arguments.exposure = settings.listen_exposure;
     if (arguments.shares_files) return arguments;
+
     TRY(spec, conf::load_cluster_spec(arguments.cluster));
     const conf::MemberSpec* member = conf::find_member(spec, settings.name);
     arguments.member = member != nullptr ? *member : conf::MemberSpec();
@@ -84,6 +85,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
         arguments.member->kafka.clear();
         return arguments;
     }
+
     // Every member's systemd unit starts the gateway's unit, so a missing `http` is not a failure under
     // systemd.
     arguments.is_disabled = member != nullptr && !conf::has_gateway(*member) &&
@@ -93,6 +95,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
         return error(Errc::bad_input,
                      fmt::format("member {} has no `http` address in {}", settings.name, arguments.cluster),
                      fmt::format("raftctl member set {} --http HOST:PORT", settings.name));
+
     arguments.listen = member->http;
     return arguments;
 }
@@ -104,6 +107,7 @@ void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
             return true;
         };
     };
+
     parser.add_string("--listen HOST:PORT", arguments.listen,
                       "address to listen on, which must be a loopback address unless the gateway\n"
                       "has a certificate (gate.pem) or --exposure; port 0 selects a free port");
@@ -116,6 +120,7 @@ void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
                       "tell the Kafka clients of a listener to connect to [NAME=]HOST:PORT, for\n"
                       "example behind a port mapping; may be repeated",
                       add_to(arguments.advertise));
+
     const std::string broker_ids = fmt::format("from {} to {}", kStandaloneBrokerIdMin, INT32_MAX);
     parser.add_option(
         "--broker-id N", "without --config: be the Kafka broker N, " + broker_ids,
@@ -126,6 +131,7 @@ void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
             return *end == '\0' && arguments.broker_id >= kStandaloneBrokerIdMin;
         },
         "a number " + broker_ids);
+
     parser.add_option("--exposure MODE",
                       "`unencrypted` allows any address without TLS, so anyone who can reach it can\n"
                       "read and append records; default: `loopback`, or the setting in raftd.toml",
@@ -148,12 +154,14 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
         "members with `http` in cluster.toml.\n",
         "On SIGTERM, the gateway waits for in-flight appends to complete and then shuts down.\n"
         "A second SIGTERM makes it exit immediately.\n");
+
     parser.add_string("--config FILE", arguments.config,
                       "serve the member configured by this raftd.toml: listen on its `http` address,\nlog to "
                       "its directory, and exit if that directory is deleted or moved");
     parser.add_string("--cluster PATH", arguments.cluster, "a cluster.toml file or its directory");
     parser.add_string("--endpoint ADDRESS", arguments.endpoints, "comma-separated client addresses of members");
     add_listener_options(parser, arguments);
+
     parser.add_string("--settings FILE", arguments.settings,
                       "limits, listeners, allowed hosts and origins, and a certificate (docs/guides/gateway.md);\n"
                       "with --config, the default is gateway.toml next to that file, if it exists");
@@ -167,9 +175,11 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
     parser.add_flag("--log-stderr", arguments.logs_to_stderr, "with --config: log to standard error, not to a file");
     parser.add_flag("--share-files", arguments.shares_files,
                     "with --config: let the member's group read the gateway's files, and exit");
+
     TRY(should_run, parser.parse(argc, argv));
     arguments.is_done = !should_run;
     if (arguments.is_done) return arguments;
+
     const int source_count = !arguments.config.empty() + !arguments.cluster.empty() + !arguments.endpoints.empty();
     if (source_count != 1)
         return error(Errc::bad_input, "exactly one of --config, --cluster and --endpoint is required",
@@ -180,6 +190,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
                      "a member's gateway uses `clients` under [tls] in raftd.toml");
     if (const auto added = arguments.access.add(AccessList::Role::client, arguments.clients); !added)
         return error(Errc::bad_input, "--clients: " + added.error().message);
+
     if (!arguments.config.empty()) return apply_member_config(std::move(arguments));
     if (arguments.shares_files) return error(Errc::bad_input, "--share-files needs --config", "raftgate --help");
     arguments.tls_dir = arguments.credentials;
@@ -205,6 +216,7 @@ Result<Keys> load_external_keys(Arguments& arguments, io::asio::TlsFiles files, 
         if (settings) arguments.access = conf::parse_access_list(settings->tls).value();
         return io::asio::TlsKeys::load_member(arguments.tls_dir, arguments.access, checks_dates);
     }
+
     files.access = arguments.access;
     TRY(keys, io::asio::TlsKeys::load(files));
     TRY_VOID(keys->check_trusted(checks_dates));
@@ -215,8 +227,10 @@ KeySource make_key_source(const Arguments& arguments) {
     if (arguments.tls_dir.empty()) return {{}, io::asio::FileReloader({}), nullptr};
     const io::asio::TlsFiles files = io::asio::gateway_tls_files(arguments.tls_dir);
     std::vector<std::string> paths = files.paths();
+
     if (!files.access)
         return {files, io::asio::FileReloader(paths), [files] { return io::asio::TlsKeys::load(files); }};
+    // With a certificate from another CA, the access list comes from raftd.toml, so that file is watched too.
     paths.push_back(arguments.config);
     // As in a member, a wrong clock must not prevent the first load.
     return {files, io::asio::FileReloader(paths), [current = arguments, files, is_reload = false]() mutable {
@@ -228,6 +242,7 @@ KeySource make_key_source(const Arguments& arguments) {
 /// cluster with TLS, a missing certificate is an error.
 Result<Keys> load_keys(const Arguments& arguments, const KeySource& source) {
     if (arguments.tls_dir.empty()) {
+        // Without a certificate, the gateway may run only if the cluster's directory shows no sign of TLS.
         if (arguments.cluster.empty()) return Keys();
         const io::asio::TlsFiles files = io::asio::client_tls_files((cluster_directory(arguments) / "tls").string());
         if (::access(files.members_ca.c_str(), F_OK) != 0) return Keys();
@@ -237,6 +252,7 @@ Result<Keys> load_keys(const Arguments& arguments, const KeySource& source) {
         return error(Errc::denied, "the cluster uses TLS, so the gateway needs a certificate of its own",
                      files.access ? "pass --credentials DIR with tls.crt, tls.key and ca.crt" : hint);
     }
+
     TRY_VOID(io::asio::measure_tls_memory());
     auto keys = source.load();
     if (keys || keys.error().code != Errc::not_found || source.files.access) return keys;
@@ -281,6 +297,7 @@ Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
     TRY(settings, read_settings_file(arguments));
     for (const std::string& host : arguments.hosts) settings.hosts.push_back(host);
     if (arguments.broker_id != 0) settings.broker_id = arguments.broker_id;
+
     if (arguments.member && conf::has_kafka_listener(*arguments.member))
         settings.listener(conf::kDefaultListener).listen = arguments.member->kafka;
     for (const std::string& text : arguments.kafka) {
@@ -288,6 +305,7 @@ Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
         TRY_VOID(check_listen_flag("--kafka", address));
         settings.listener(name).listen = address;
     }
+
     for (const std::string& text : arguments.advertise) {
         const auto [name, address] = split_listener(text);
         const Result<conf::HostPort> parsed = conf::parse_advertised_address(address);
@@ -297,6 +315,7 @@ Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
                          "add --kafka " + name + "=HOST:PORT");
         settings.listener(name).advertised = *parsed;
     }
+
     TRY_VOID(conf::resolve_listeners(settings, member_of(arguments)));
     settings.is_exposed = arguments.exposure == "unencrypted";
     return settings;
@@ -347,14 +366,17 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     GatewayOptions options;
     options.has_background_polls = true;
     TRY(settings, load_settings(arguments));
+
     if (!settings.signing_secret_file.empty()) TRY_VOID(conf::read_signing_secret(settings.signing_secret_file));
     if (settings.signing_secret_file.empty() && io::asio::has_external_certificate(arguments.tls_dir))
         return error(Errc::bad_input, "with a certificate from another CA, the gateway needs a signing secret",
                      "create a file with openssl rand -hex 32, and set signing_secret_file to the same secret in the "
                      "gateway.toml of every gateway");
+
     options.settings = std::move(settings);
     options.session.seed = static_cast<uint64_t>(::getpid());
     options.session.starts_at_random_endpoint = arguments.config.empty();
+
     if (!arguments.cluster.empty()) {
         TRY(spec, conf::load_cluster_spec(cluster_file(arguments)));
         options.session.endpoints = list_member_endpoints(arguments, spec);
@@ -368,6 +390,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
         };
         return options;
     }
+
     std::string_view rest = arguments.endpoints;
     while (!rest.empty()) {
         const size_t comma = std::min(rest.find(','), rest.size());
@@ -397,12 +420,14 @@ Result<void> start_listening(const Arguments& arguments, io::asio::HttpServer& s
     conf::GatewaySettings& settings = options.settings;
     const conf::HostPort http = public_http_address(arguments, settings, server.address());
     settings.own_hosts = {http.host};
+
     pb::GatewayInfo& self = options.self.emplace();
     self.set_is_standalone(!arguments.member);
     self.set_name(arguments.member ? arguments.member->name : conf::format_host_port(http));
     self.set_id(arguments.member ? raw(arguments.member->id) : settings.broker_id);
     self.set_version(RAFTD_VERSION);
     self.set_url((options.principal ? "https://" : "http://") + conf::format_host_port(http));
+
     if (settings.kafka.empty()) return {};
     options.kafka = kafka::ListenerOptions{&server.streams(), server.address()};
     for (const auto& [name, listen, advertised] : settings.kafka) {
@@ -421,6 +446,7 @@ void log_start(LogSink& log, const pb::GatewayInfo& self) {
         LogLine(log, LogLevel::warn, "not_a_broker")(
             "message", "without a broker ID, this gateway only refers Kafka clients to the brokers")(
             "hint", "pass --broker-id N, with a unique N of at least 1000000");
+
     LogLine line(log, LogLevel::info, "started");
     line("version", RAFTD_VERSION)("url", self.url())("pid", ::getpid());
     for (const pb::KafkaListener& listener : self.listeners())
@@ -434,27 +460,34 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, C
     io::Clock& clock = loop.world().clock;
     credentials.end_turn(clock.now());
     loop.turn(credentials, Instant{});  // starts connecting to the members
+
     bool is_listening = true;
     Instant notify_at{};
+
     while (!gateway.is_stopped(clock.now())) {
         if (clock.now() >= notify_at) {
             io::asio::notify_service_manager("WATCHDOG=1");
             notify_at = clock.now() + seconds(1);
         }
+
         if (!http.has_events()) loop.turn(credentials, clock.now() + io::asio::kFilePollInterval);
         credentials.poll(clock.now());
         certificate.poll(clock.now());
+
         // The limit lets the checks below run even if requests never stop arriving.
         for (int turns = 0; turns < 16 && http.has_events(); ++turns) {
             credentials.end_turn(clock.now());
             loop.turn(credentials, Instant{});  // sends the output that end_turn() queued
         }
+
         if (gateway.is_cluster_replaced() && !gateway.is_stopping()) gateway.stop();
         if (gateway.is_stopping() && is_listening) {
             is_listening = false;
             http.streams().stop_listening();
         }
     }
+
+    // Send the requests that close the producers, and give the remaining responses a short time to leave.
     gateway.close_producers();
     loop.turn(credentials, Instant{});
     for (const Instant deadline = clock.now() + kDrainTimeout; !http.streams().is_idle() && clock.now() < deadline;)
@@ -502,16 +535,19 @@ int run(const Arguments& arguments, const Directories& directories) {
     const auto addresses = listen_addresses(arguments, options->settings);
     if (!addresses) return report_fatal(addresses.error());
     if (auto files = io::asio::raise_descriptor_limit(); !files) return report_fatal(files.error());
+
     const io::asio::LogFileOptions log_options = gateway_log_options(arguments, directories);
     io::asio::LogFile log(log_options);
     if (const int error_number = log.open_or_use_stderr(); error_number != 0)
         return report_fatal(os_error(Errc::io, "cannot open " + log_options.path, error_number));
+
     std::optional<io::asio::DirectoryWatch> watch;
     if (!directories.empty()) {
         if (auto locked = io::asio::lock_for_gateway(*directories.front()); !locked)
             return report_fatal(locked.error());
         watch.emplace(directories, [&log](const Error& cause) { exit_without_directory(log, cause); });
     }
+
     io::asio::LoopOptions loop_options;
     loop_options.signals = loop_options.trims_heap = true;
     loop_options.tls = *keys;
@@ -523,9 +559,11 @@ int run(const Arguments& arguments, const Directories& directories) {
         http.streams().set_tls_keys(*keys);
         options->principal = (*keys)->principal();
     }
+
     // The only other early event is SIGHUP, which the gateway ignores.
     if (!io::asio::wait_for_listen_addresses(loop, *addresses)) return 0;
     if (auto listening = start_listening(arguments, http, *options); !listening) return report_fatal(listening.error());
+
     options->session.seed = loop.world().seed;
     options->log = &log;
     Gateway gateway(loop.world().network, loop.world().clock, http, *options);
@@ -535,7 +573,9 @@ int run(const Arguments& arguments, const Directories& directories) {
         "raftctl tls gateway " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
     log_start(log, *options->self);
     io::asio::notify_service_manager("READY=1");
+
     serve(loop, http, gateway, credentials, certificate);
+
     if (gateway.failure()) return report_fatal(*gateway.failure());
     if (gateway.is_cluster_replaced()) {
         LogLine(log, LogLevel::error, "cluster_replaced")("message",
@@ -556,10 +596,12 @@ int main(int count, char** args) {
     auto arguments = gateway::parse_arguments(count, args);
     if (!arguments) return gateway::report_fatal(arguments.error());
     if (arguments->is_done || arguments->is_disabled) return 0;
+
     if (arguments->shares_files) {
         const auto shared = gateway::share_files(arguments->config);
         return shared ? 0 : gateway::report_fatal(shared.error());
     }
+
     const auto directories = gateway::open_member_dirs(*arguments);
     return directories ? gateway::run(*arguments, *directories) : gateway::report_fatal(directories.error());
 }

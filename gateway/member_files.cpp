@@ -31,12 +31,14 @@ Result<void> share_files(const std::string& config) {
     const fs::path cluster_file = conf::resolve_relative_to_file(config, settings.cluster);
     const fs::path cluster = cluster_file.parent_path();
     const fs::path tls = settings.tls.dir.empty() ? member / "tls" : fs::path(settings.tls.dir);
+
     // Protect the secrets first, because until now a parent directory may have been their only protection.
     for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key", tls / layout::kReplacedTlsDir,
                                    cluster / "tls/client.key", cluster / "tls/authority"})
         if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
             return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()), errno,
                             "chmod go= " + secret.string());
+
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
     for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);
     change_mode(member, 0, S_IRGRP);  // the gateway locks the directory

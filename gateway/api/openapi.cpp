@@ -158,6 +158,7 @@ public:
             for (char& letter : method) letter = static_cast<char>(letter - 'A' + 'a');
             items.try_emplace(path, Json::object()).first->second.add(method, operation_json(route));
         }
+
         Json paths = Json::object();
         for (const auto& [path, item] : items) paths.add(path, item);
         return Json::object()
@@ -180,6 +181,7 @@ private:
         for (const int status : error_statuses(route))
             responses.add(std::to_string(status),
                           Json::object().add("$ref", fmt::format("#/components/responses/Error{}", status)));
+
         Json json = Json::object();
         json.add("operationId", schema.id)
             .add("description", route.description)
@@ -204,6 +206,7 @@ private:
             headers.insert(headers.end(), response.headers.begin(), response.headers.end());
             if (!response.media_type.empty()) content.add(response.media_type, media_json(response));
         }
+
         return Json::object()
             .add("description", description)
             .add("headers", headers_json(headers))
@@ -218,6 +221,7 @@ private:
             if (!alternatives.empty()) json.add("x-item-schema", any_of_json(alternatives));
             return json.add("schema", type_json("string")).add("example", response.example);
         }
+
         if (alternatives.empty()) return json.add("schema", type_json("object"));
         Json examples = Json::object();
         for (const ObjectSchema* object : response.objects) {
@@ -239,6 +243,7 @@ private:
                                type_json("integer").add("const", 1).add("description", "The format's version."));
                 required.add(std::string_view("schema"));
             }
+
             for (const FieldSchema& field : object.fields) {
                 properties.add(field.name, field_json(field).add("description", field.description));
                 if (field.is_required()) required.add(field.name);
@@ -254,6 +259,7 @@ private:
             return is_nullable ? Json::object().add("type", Json::array().add(type).add(std::string_view("null")))
                                : type_json(type);
         };
+
         switch (field.type) {
             case FieldType::integer: return typed("integer").add("format", "int64");
             case FieldType::number: return typed("number");
@@ -277,6 +283,7 @@ private:
             if (status == 429 || status == 503 || status == 507) response.add("headers", headers_json({"Retry-After"}));
             errors.add(fmt::format("Error{}", status), response);
         }
+
         for (const auto& [name, schema] : schemas_) schemas.add(name, schema);
         const Json schemes =
             Json::object()

@@ -424,6 +424,7 @@ const std::vector<std::string_view> kFramings{"lines", "nul", "length", "jsonl"}
 const std::vector<std::string_view> kFormats{"jsonl", "lines", "nul", "length", "raw"};
 const std::vector<std::string_view> kEncodings{"auto", "text", "base64"};
 
+/// Accepts only numbers below 2^53, which every JSON parser reads exactly.
 bool is_positive_number(std::string_view text) {
     uint64_t value = 0;
     const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), value);
@@ -454,6 +455,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         return invalid_choice_error(value, choices);
     };
     const auto invalid = [](const char* message) { return error(Errc::bad_input, message); };
+
     switch (type) {
         case ParamType::lsn:
             if (is_positive_number(value)) return std::nullopt;
@@ -471,6 +473,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             const auto location = view::parse_location(value, 0);
             return location ? std::nullopt : std::optional(location.error());
         }
+
         case ParamType::duration: {
             const auto time = conf::parse_duration(value);
             if (time && *time >= milliseconds(1) && *time < seconds(3'600'000)) return std::nullopt;
@@ -482,6 +485,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::size:
             if (const auto bytes = conf::parse_bytes(value); bytes && *bytes > 0) return std::nullopt;
             return invalid("expected a size such as 512, 64KiB or 10GiB");
+
         case ParamType::flag:
             if (value.empty() || value == "1") value = "true";  // `?follow` alone
             if (value == "0") value = "false";
@@ -490,6 +494,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::framing:
         case ParamType::format:
         case ParamType::encoding: return one_of(choices_of(type));
+
         case ParamType::name:
             if (!value.empty() && value.size() <= kNameBytesMax) return std::nullopt;
             return invalid("expected 1 to 128 bytes");
@@ -525,6 +530,7 @@ bool has_topic_in_path(const Route& route) { return route.path == "/v1/topics/NA
 bool match_path(const Route& route, std::string_view path, std::string& path_param) {
     const size_t slash = route.path.rfind('/') + 1;
     if (!is_placeholder(route.path.substr(slash))) return path == route.path;
+
     if (!path.starts_with(route.path.substr(0, slash)) || path.size() == slash) return false;
     const std::string_view rest = path.substr(slash);
     if (rest.find('/') != std::string_view::npos && !has_topic_in_path(route)) return false;
@@ -549,6 +555,7 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     if (!name || !value)
         return bad_request(fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
                            "encode a literal percent sign as %25");
+
     std::vector<std::string_view> names;
     const Parameter* match = nullptr;
     for (const Parameter& parameter : route.parameters) {
@@ -563,11 +570,13 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
         return bad_request(fmt::format("{} {} has no parameter `{}`", route.method, route.path, name->substr(0, 200)),
                            hint);
     }
+
     if (auto invalid = validate_value(match->type, *value)) {
         invalid->message =
             fmt::format("invalid value `{}` for `{}`: {}", value->substr(0, 200), *name, invalid->message);
         return HttpError{400, std::move(*invalid)};
     }
+
     if (match->type == ParamType::header) into.record_headers.push_back(*value);
     if (!into.params.emplace(*name, std::move(*value)).second && match->type != ParamType::header)
         return bad_request(fmt::format("duplicate parameter `{}`", *name), "pass each parameter only once");
@@ -583,6 +592,7 @@ std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
     if (parsed.flag("ignore_topics") && parsed.text("format") != "jsonl")
         return bad_request("`ignore_topics` requires format=jsonl");
     if (parsed.flag("tombstone") && !parsed.has("record_key")) return bad_request("`tombstone` requires `record_key`");
+
     if (parsed.route->operation != Operation::set_rule) return std::nullopt;
     if (parsed.text("tombstone_age") == "forever") return bad_request("`tombstone_age` cannot be `forever`");
     if (parsed.flag("compact")) return std::nullopt;
@@ -597,8 +607,10 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
         const Result<void> valid = check_topic_name(parsed.path_param);
         return valid ? std::nullopt : std::optional(HttpError{400, valid.error()});
     }
+
     const Scope scope = parsed.scope();
     const bool has_topic = scope.is_topic();
+    // A pattern has no single topic and no positions, and only a pattern has losses to accept.
     for (const char* name : {"topic_id", "position", "expect_position", "last"})
         if (parsed.has(name) && scope.is_pattern())
             return bad_request(fmt::format("cannot use `{}` with a pattern", name));
@@ -607,16 +619,19 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
             return bad_request(fmt::format("`{}` requires a pattern as `topic`", name));
     if (parsed.has("allow_gaps") && !scope.is_log())
         return bad_request("`allow_gaps` applies only to the entire log", "remove `allow_gaps` or `topic`");
+
     if (parsed.text("hold") == "false" && parsed.has("hold_max"))
         return bad_request("`hold_max` sets a hold, so it cannot be combined with hold=false");
     if (scope.is_pattern() && (parsed.flag("hold") || parsed.has("hold_max")))
         return bad_request("the cursor of a pattern cannot have a hold", "set the hold on a cursor without `topic`");
+
     for (const char* name : {"topic_id", "position", "expect_position"})
         if (parsed.has(name) && !has_topic) return bad_request(fmt::format("`{}` requires `topic`", name));
     if (parsed.has("expect_position") && parsed.has("expect_lsn"))
         return bad_request("cannot combine `expect_position` and `expect_lsn`", "remove one of them");
     if (parsed.route->operation == Operation::trim && has_topic && parsed.has("precondition"))
         return bad_request("the trim of a topic takes no `precondition`", "pass `topic_id` to make retries safe");
+
     if (parsed.route->operation != Operation::set_cursor) return std::nullopt;
     if (has_topic && (parsed.has("lsn") || parsed.has("expect_lsn")))
         return bad_request("the cursor of a topic stores a position, not an LSN",
@@ -658,6 +673,7 @@ std::optional<std::string> percent_decode(std::string_view text) {
             out += text[i];
             continue;
         }
+
         unsigned byte = 0;
         const char* digits = text.data() + i + 1;
         if (i + 2 >= text.size()) return std::nullopt;
@@ -671,12 +687,14 @@ std::optional<std::string> percent_decode(std::string_view text) {
 std::optional<HttpError> parse_request(std::string_view method, std::string_view target, ParsedRequest& into) {
     const size_t query_start = std::min(target.find('?'), target.size());
     const std::string_view path = target.substr(0, query_start);
+
     std::string allow;
     for (const Route& route : kRoutes) {
         if (!match_path(route, path, into.path_param)) continue;
         if (route.method == method) into.route = &route;
         allow += (allow.empty() ? "" : ", ") + std::string(route.method);
     }
+
     if (allow.empty()) return unknown_path_error(path);
     if (into.route == nullptr) {
         HttpError http_error{405, error(Errc::bad_input, fmt::format("method {} is not allowed for {}; use {}",
@@ -684,9 +702,11 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
         http_error.allowed_methods = allow;
         return http_error;
     }
+
     for (std::string_view pair : split(target.substr(std::min(query_start + 1, target.size())), '&'))
         if (!pair.empty())
             if (auto http_error = parse_parameter(*into.route, pair, into)) return http_error;
+
     for (const Parameter& parameter : into.route->parameters)
         if (parameter.is_required && !into.has(parameter.name))
             return bad_request(fmt::format("missing parameter `{}`: {}", parameter.name, parameter.description));

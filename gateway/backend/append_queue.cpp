@@ -44,6 +44,7 @@ void AppendQueue::resize_windows() {
     const uint64_t bytes =
         leader_bytes == 0 ? options_.window_bytes : std::min(options_.window_bytes, leader_bytes / 5);
     if (bytes == window_bytes_) return;
+
     window_bytes_ = bytes;
     sequenced_.large_bytes.set_limit(bytes);
     sequenced_.small_bytes.set_limit(bytes / 2);
@@ -84,6 +85,7 @@ Traffic AppendQueue::add_undecided(uint64_t ticket, uint64_t bytes, const Origin
     WriterLoad& load = writers_[origin.writer];
     const bool is_small = load.bulk_bytes == 0 && std::max(load.small_bytes + bytes, origin.request_bytes) <= bytes_max;
     const Traffic traffic = is_small ? Traffic::small : Traffic::bulk;
+
     load.bytes_of(traffic) += bytes;
     undecided_.emplace(ticket, UndecidedBatch{origin.writer, bytes, traffic, origin.caller});
     return traffic;
@@ -105,14 +107,17 @@ uint64_t AppendQueue::submit(client::EncodedBatch batch,
     const Traffic traffic = add_undecided(ticket, batch.frame.size(), origin);
     Shares::Claim backlog(backlog_, {.name = origin.caller});
     if (!batch_id) backlog.set(batch.frame.size());
+
     QueuedBatch queued{ticket, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
                        clock_.now() + options_.timeout, std::move(backlog)};
+
     if (batch_id)
         sequenced_.queue.push_back(std::move(queued));
     else if (queued.batch.is_conditional())
         insert_fairly(conditional_.queue, std::move(queued));
     else
         insert_fairly(traffic == Traffic::small ? small_.queue : bulk_.queue, std::move(queued));
+
     results_.emplace(ticket, std::nullopt);
     return ticket;
 }
@@ -129,6 +134,8 @@ std::optional<client::AppendReceipt> AppendQueue::take_result(uint64_t ticket) {
 void AppendQueue::abandon(uint64_t ticket) {
     CHECK_LE(ticket, last_ticket_);
     results_.erase(ticket);
+
+    // A sequenced batch is cancelled here if it is in flight. A queued batch is dropped later, by expire().
     const auto it = sequenced_.in_flight.find(ticket);
     if (it == sequenced_.in_flight.end()) return;
     sequenced_.appender.cancel(it->second.appender_ticket);
@@ -152,6 +159,7 @@ bool AppendQueue::send(Lane& lane, Queue::iterator queued, uint64_t window_bytes
     CHECK(!lane.retired);
     const uint64_t used = lane.current.session->appender().bytes();
     if (used != 0 && used + queued->batch.frame.size() > window_bytes) return false;
+
     const uint64_t ticket = lane.current.session->submit(queued->batch);
     if (ticket == 0) return false;
     lane.current.tickets.emplace(ticket, queued->ticket);
@@ -194,6 +202,7 @@ bool AppendQueue::send_sequenced(Queue::iterator queued) {
     if (!bytes.admits(1)) return false;
     std::optional<Shares::Claim> slot = sequenced_.slots.try_claim(queued->caller());
     if (!slot) return false;
+
     const Traffic traffic = undecided_.at(queued->ticket).traffic;
     const uint64_t ticket = sequenced_.appender.submit(queued->batch, queued->batch_id, clock_.now(), traffic);
     CHECK_NE(ticket, 0u);  // the slots do not exceed the appender's window
@@ -247,12 +256,15 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
     const TopicId subject =
         by_position != conditions_.end() && by_position->second.ticket == ticket ? result.topic : kNoTopic;
     const uint64_t last_ticket = conditions_.extract(subject).mapped().last_ticket;
+
+    // A commit or a failed condition reveals the next position or LSN. Any other outcome reveals nothing.
     const Scope scope(subject);
     const Position first = result.position_in(scope);
     const bool is_committed = result.outcome == Outcome::committed && first != Position{};
     const bool has_failed = result.outcome == Outcome::refused && result.refusal == client::Refusal::condition;
     if (!is_committed && !has_failed) return;
     const Position actual = is_committed ? first + result.count : result.next_position;
+
     Queue& queue = conditional_.queue;
     for (auto next = queue.begin(); next != queue.end();) {
         const auto queued = next++;
@@ -294,10 +306,13 @@ bool AppendQueue::collect_results(Lane& lane, LaneSession& sender) {
 void AppendQueue::collect_results() {
     for (Lane& lane : lanes_) {
         if (lane.retired) collect_results(lane, *lane.retired);
+        // A session that has reported an unknown outcome gets no more batches, so that they cannot displace the result
+        // that the caller may still resolve.
         const bool has_unknown = collect_results(lane, lane.current);
         if (has_unknown) retire_session(lane);
         if (lane.retired && lane.retired->tickets.empty()) lane.retired.reset();
     }
+
     client::AppendReceipt result;
     while (sequenced_.appender.take_result(result)) {
         sequenced_.in_flight.erase(sequenced_.tickets.at(result.ticket));
@@ -311,8 +326,11 @@ void AppendQueue::handle(io::Event& event) {
         lane.current.session->handle(event);
     }
     sequenced_.appender.handle(event);
+
+    // The signatures depend on the cluster's ID and genesis hash, which are known only once a member has responded.
     if (const client::ConnectionPool& links = small_.current.session->pool(); links.has_connected() && !signer_)
         signer_.emplace(*links.cluster(), links.genesis(), signing_secret_);
+
     collect_results();
 }
 
@@ -320,15 +338,18 @@ void AppendQueue::end_turn(Instant now) {
     has_new_outcome_ = false;
     resize_windows();
     for (Queue* queue : {&small_.queue, &bulk_.queue, &conditional_.queue, &sequenced_.queue}) expire(*queue, now);
+
     send_plain(small_, window_bytes_ / 4);
     send_plain(bulk_, window_bytes_ * 3 / 4);
     send_conditional();
     send_sequenced();
+
     for (Lane& lane : lanes_) {
         if (lane.retired) lane.retired->session->end_turn(now);
         lane.current.session->end_turn(now);
     }
     if (const Instant when = sequenced_.appender.run(now); when != kNever) clock_.wake_at(when);
+
     collect_results();
     if (has_new_outcome_) clock_.wake_at(now);  // The requests have already run in this turn.
     DCHECK(check_invariants());
@@ -347,11 +368,13 @@ bool AppendQueue::check_invariants() const {
     CHECK_EQ(sequenced_.in_flight.size(), sequenced_.tickets.size());
     CHECK_EQ(sequenced_.in_flight.size(), sequenced_.slots.used());
     CHECK_EQ(writers_.empty(), undecided_.empty());
+
     // The remaining checks take linear time. They wait until the queues are short, because a wrong total persists.
     constexpr size_t kScannedBatchesMax = 32;
     if (undecided_.size() > kScannedBatchesMax) return true;
     for (const Lane& lane : lanes_) CHECK(std::ranges::is_sorted(lane.queue, {}, &QueuedBatch::rank));
     CHECK(std::ranges::is_sorted(sequenced_.queue, {}, &QueuedBatch::ticket));
+
     uint64_t bytes = 0;
     for (const Lane& lane : lanes_)
         for (const QueuedBatch& queued : lane.queue) bytes += queued.batch.frame.size();

@@ -45,6 +45,7 @@ bool ClusterPoller::request_refresh(Instant now) {
         is_background_poll_ = is_polling_ = false;
         poll_started_at_ = kDistantPast;
     }
+
     requested_at_ = now;
     return poll_count_ > 0 && now < poll_finished_at_ + kPollInterval * 2;
 }
@@ -63,6 +64,7 @@ Instant ClusterPoller::timeout_at(const Member& member) {
 Instant ClusterPoller::deadline() const {
     if (!is_polling_) return next_poll_at(clock_.now());
     if (clock_.now() < poll_started_at_ + kStragglerTimeout) return poll_started_at_ + kStragglerTimeout;
+
     Instant earliest = kNever;
     for (const auto& [endpoint, member] : members_)
         if (member.responses_due > 0) earliest = std::min(earliest, timeout_at(member));
@@ -74,12 +76,14 @@ void ClusterPoller::send_requests(const std::string& endpoint, Member& member, I
     // The member may have restarted since the last poll, so a closed connection does not mean that it is down.
     if (member.call != nullptr && member.call->has_ended()) session_.close(*std::exchange(member.call, nullptr));
     if (member.call == nullptr) member.call = &session_.open_member_call(endpoint);
+
     pb::Request status, events;
     status.mutable_status()->set_with_metrics(true);
     events.mutable_events()->set_after(member.last_event);
     events.mutable_events()->set_boot(member.boot);
     member.call->send(status);
     member.call->send(events);
+
     member.responses_due = 2;
     member.sent_at = now;
 }
@@ -92,6 +96,9 @@ void ClusterPoller::receive_responses(const std::string& endpoint, Member& membe
             --member.responses_due;
             continue;
         }
+
+        // Any other reply is the status or a failure. The events request was sent second, so it is the one with
+        // `responses_due` at 1.
         if (reply.timed_out) reply.failure += " within 2 s";
         view::MemberResponse result = view::to_member_response(endpoint, std::move(reply));
         const bool has_response = result.response.has_value();
@@ -99,9 +106,12 @@ void ClusterPoller::receive_responses(const std::string& endpoint, Member& membe
             --member.responses_due;
             continue;
         }
+
         member.latest = std::move(result);
         --member.responses_due;
         if (has_response) continue;
+
+        // The member did not respond, so the next poll starts with a new connection.
         member.responses_due = 0;
         session_.close(*member.call);
         member.call = nullptr;
@@ -110,10 +120,12 @@ void ClusterPoller::receive_responses(const std::string& endpoint, Member& membe
 
 void ClusterPoller::merge_events(Member& member, const pb::Events& events) {
     auto& [boot, number] = last_events_[events.name()];  // two endpoints may lead to one member
+    // Event numbers start over when a member restarts.
     if (boot != events.boot()) {
         boot = events.boot();
         number = 0;
     }
+
     member.boot = events.boot();
     for (const pb::MemberEvent& event : events.events()) {
         member.last_event = event.number();
@@ -125,6 +137,7 @@ void ClusterPoller::merge_events(Member& member, const pb::Events& events) {
         events_.insert(position, std::move(entry));
         ++events_seen_;
     }
+
     while (events_.size() > kEventsMax) events_.pop_front();
 }
 
@@ -133,6 +146,8 @@ bool ClusterPoller::update_endpoints() {
     bool has_added = false;
     for (const view::MemberView& member : view_.members)
         if (!member.status && !member.client.empty()) has_added |= members_.try_emplace(member.client).second;
+
+    // Only a leader's view of the membership is reliable enough to forget an endpoint.
     if (view_.leader == nullptr) return has_added;
     for (auto entry = members_.begin(); entry != members_.end();) {
         const auto& [endpoint, member] = *entry;
@@ -142,6 +157,7 @@ bool ClusterPoller::update_endpoints() {
         if (!should_keep && member.call != nullptr) session_.close(*member.call);
         entry = should_keep ? std::next(entry) : members_.erase(entry);
     }
+
     if (!spec_) return has_added;
     spec_->members.clear();
     for (const view::MemberView& member : view_.members)
@@ -155,6 +171,8 @@ void ClusterPoller::finish_poll(Instant now) {
         if (member.latest) results.push_back(*member.latest);
     view_ = view::build_cluster_view(results, spec_);
     if (!is_background_poll_) view::add_gateways(view_, list_gateways_());
+
+    // If the responses reveal more members, the poll continues until those have been asked too.
     const bool has_new_endpoints = update_endpoints();
     is_polling_ = has_new_endpoints;
     if (has_new_endpoints) {
@@ -162,6 +180,7 @@ void ClusterPoller::finish_poll(Instant now) {
             if (!member.latest) send_requests(endpoint, member, now);
         return;
     }
+
     history_.record(view_, poll_started_at_, unix_ms(clock_.wall()));
     if (is_background_poll_) return;
     ++poll_count_;
@@ -170,6 +189,7 @@ void ClusterPoller::finish_poll(Instant now) {
 
 void ClusterPoller::run(Instant now) {
     for (auto& [endpoint, member] : members_) receive_responses(endpoint, member, now);
+
     if (!is_polling_ && now >= next_poll_at(now)) {
         is_polling_ = true;
         is_background_poll_ = is_idle(now);
@@ -179,6 +199,8 @@ void ClusterPoller::run(Instant now) {
             if (!link.is_seed || link.state == client::ConnectionPool::State::ready) members_.try_emplace(link.address);
         for (auto& [endpoint, member] : members_) send_requests(endpoint, member, now);
     }
+
+    // Once every member has an earlier result to show, a slow member delays the poll by at most kStragglerTimeout.
     if (!is_polling_) return;
     bool all_responded = true, all_known = true;
     for (const auto& [endpoint, member] : members_) {

@@ -30,6 +30,7 @@ public:
         client::TailStream& tail = session_.tail(*tail_);
         client::StreamRecord unused[1];
         if (tail.next(unused) == 0 && !tail.has_ended()) return;
+
         failed_probe_at_ = tail.failure() ? started_at_ : kDistantPast;
         session_.close_tail(*tail_);
         tail_.reset();

@@ -69,6 +69,7 @@ MemoryBudget::MemoryBudget(const conf::GatewaySettings& settings) : margin_bytes
         assigned += row.minimum_mib << 20;
         shares += row.default_mib - row.minimum_mib;
     }
+
     const uint64_t share_bytes = (std::max(settings.memory_bytes_max, assigned) - assigned) / shares;
     for (const BudgetRow& row : rows)
         this->*row.field += (row.minimum_mib << 20) + (row.default_mib - row.minimum_mib) * share_bytes;
@@ -83,6 +84,7 @@ Quotas::Quotas(const conf::GatewaySettings& settings, Delays& delays)
 Quotas::Pools Quotas::make_pools(const conf::GatewaySettings& settings, Delays& delays) {
     const MemoryBudget budget(settings);
     const auto pool_of = [&](Shares::Rule rule, uint64_t caller_max) { return Pool{{rule, delays}, caller_max}; };
+
     // An eighth of the connections remains for health checks and for clients that have not authenticated yet.
     // Likewise, an eighth of the requests remains for requests other than streams.
     const uint64_t requests = settings.connections_max * 7 / 8;
@@ -115,6 +117,7 @@ std::vector<LimitUsage> Quotas::limits() const {
         all.push_back(
             {.name = caller_name, .used = largest.used, .max = pool(resource).caller_max, .client = largest.client});
     };
+
     add(Resource::connections, "requests", "caller_requests", 1);
     add(Resource::streams, "streams", "caller_streams", 1);
     add(Resource::kafka_state_bytes, "kafka_bytes", {}, kKafkaStepBytes);
@@ -173,20 +176,24 @@ bool Quotas::Usage::try_add(Resource resource, uint64_t amount) {
 bool Quotas::Usage::acquire(Resource resource, uint64_t amount, bool may_overdraw) {
     const auto index = static_cast<size_t>(resource);
     const bool is_upload = resource == Resource::upload_bytes;
+
     // Older uploads go first, because finishing them frees memory. Downloads take turns.
     uint64_t ticket = tickets_[index];
     if (ticket == 0) ticket = is_upload ? first_ticket_ : ++quotas_.last_ticket_;
     const bool is_first = is_next(index, ticket);
+
     // Queued uploads leave a margin for the small uploads that use try_add().
     const Pool& pool = quotas_.pools_[index];
     const bool has_capacity =
         fits(index, amount + (is_upload ? std::min(pool.shares.limit(), pool.caller_max) / 16 : 0));
+
     if (is_upload && is_first) {
         if (has_capacity)
             end_overdraft();
         else if (may_overdraw)
             try_start_overdraft(amount);
     }
+
     const bool is_overdrawing = is_upload && overdraft_base_;
     if ((is_first && has_capacity) || is_overdrawing) {
         leave_queue(index);
@@ -194,6 +201,7 @@ bool Quotas::Usage::acquire(Resource resource, uint64_t amount, bool may_overdra
         if (resource == Resource::lists) account_->second.listed_at = ++quotas_.last_ticket_;
         return true;
     }
+
     enter_queue(index, ticket);
     return false;
 }
@@ -211,16 +219,20 @@ bool Quotas::Usage::wait_for_share(Resource resource) {
 bool Quotas::Usage::acquire_turn() {
     constexpr auto kIndex = static_cast<size_t>(Resource::turns);
     Account& account = account_->second;
+    // The caller repays its used time at the rate of kCallerTimePerTurn for each turn that has passed.
     const auto turns = static_cast<int64_t>(quotas_.turn_ - std::exchange(account.turn, quotas_.turn_));
     account.busy = account.busy - std::min(account.busy, kCallerTimePerTurn * turns);
+
     const uint64_t ticket = tickets_[kIndex] != 0 ? tickets_[kIndex] : ++quotas_.last_ticket_;
     if (account.busy < kCallerTimePerTurn && is_next(kIndex, ticket)) {
+        // This request may have been delayed by another caller that used up its time in this turn or the previous one.
         const bool follows_overtime = quotas_.turn_ <= quotas_.overtime_turn_ + 1;
         if (follows_overtime && quotas_.overtime_caller_.name != caller())
             quotas_.delays_.add("turns", quotas_.overtime_caller_);
         leave_queue(kIndex);
         return true;
     }
+
     if (account.busy >= kCallerTimePerTurn) {
         quotas_.overtime_caller_.name = caller();
         quotas_.overtime_turn_ = quotas_.turn_;
@@ -240,6 +252,7 @@ void Quotas::Usage::set(Resource resource, uint64_t amount) {
     const auto index = static_cast<size_t>(resource);
     const uint64_t before = std::exchange(held_[index], amount);
     if (amount != before) claim(index).set(held_by_caller(resource) + amount - before);
+
     if (amount < before && quotas_.has_waiters(resource)) quotas_.has_progress_ = true;
     if (resource == Resource::upload_bytes && overdraft_base_ && amount <= *overdraft_base_) end_overdraft();
     DCHECK(check_invariants());
@@ -271,6 +284,7 @@ void Quotas::Usage::try_start_overdraft(uint64_t amount) {
     const bool is_heavy = held_by_caller(Resource::upload_bytes) > quotas_.limit(Resource::upload_bytes) / 16 ||
                           amount > kOverdraftMib << 20;
     if (account_->second.has_overdraft || quotas_.overdrafts_ >= quotas_.overdrafts_max_ / (is_heavy ? 2 : 1)) return;
+
     account_->second.has_overdraft = true;
     ++quotas_.overdrafts_;
     overdraft_base_ = held(Resource::upload_bytes);
@@ -337,11 +351,14 @@ bool UnreadOutput::update(uint64_t queued, Instant now, Duration timeout) {
     constexpr Resource kDownload = Resource::download_bytes;
     // The server frees the sent part of its buffer only once that is half of the buffer.
     usage_.set(kDownload, queued > io::kSmallWriteBytes ? std::min(usage_.held(kDownload), 2 * queued) : 0);
+
+    // The timeout restarts when little is left to send, when more was queued, or when the client has read a full step.
     if (queued <= io::kSmallWriteBytes || queued > step_bytes_ || queued + kTransferStepBytes <= step_bytes_) {
         step_at_ = now;
         step_bytes_ = queued;
         return true;
     }
+
     const bool is_needed = usage_.is_contended(kDownload) || usage_.is_exceeding(kDownload);
     return now < step_at_ + (is_needed ? std::min(timeout, kContendedStepTime) : timeout);
 }

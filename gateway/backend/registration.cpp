@@ -23,6 +23,7 @@ Registration::Registration(io::Network& network, io::Clock& clock, client::Sessi
       describe_(std::move(describe)),
       state_(self ? State::joining : State::stopped),
       confirmed_at_(self ? kDistantPast : kNever) {
+    // The lowest bit keeps the incarnation from being 0.
     self_.set_incarnation(Random(session_.options().seed).next() | 1);
 }
 
@@ -34,6 +35,7 @@ bool Registration::needs_heartbeat() const {
 bool Registration::run(Instant now) {
     const auto summarize = [this] { return std::tuple(state_, table_.version(), tokens_.version()); };
     const auto before = summarize();
+
     const std::optional<client::LeaderResponse> response = call_.take_response();
     const bool is_heartbeat_over = response || call_.last_error() || now >= expires_at_;
     if (state_ == State::leaving && is_heartbeat_over) {
@@ -46,6 +48,7 @@ bool Registration::run(Instant now) {
         callers_.suggest_leader(response->responder);
         on_lease(response->message->gateway_lease(), now);
     }
+
     if (state_ == State::live && now >= expires_at_) {
         state_ = State::expired;
         expires_at_ = kNever;
@@ -53,6 +56,7 @@ bool Registration::run(Instant now) {
             LogLine(*log_, LogLevel::warn, "lease_expired")(
                 "message", call_.last_error() ? call_.last_error()->message : session_.pool().summary());
     }
+
     if (needs_heartbeat() && now >= retry_at_) send_heartbeat(now);
     CHECK_EQ(expires_at_ != kNever, state_ == State::live || state_ == State::leaving);
     return summarize() != before;
@@ -93,11 +97,13 @@ void Registration::send_heartbeat(Instant now) {
     heartbeat.set_feature_level(feature_level_max());
     heartbeat.set_table_version(table_.version());
     heartbeat.set_tokens_version(tokens_.version());
+
     if (state_ == State::live) {
         // A call abandons its connection after half of the session's timeout.
         const Duration wait = std::min({kHeartbeatWait, session_.options().timeout / 4, (expires_at_ - now) / 4});
         heartbeat.set_wait_ms(static_cast<uint64_t>(wait.ms()));
     }
+
     call_.start(request.SerializeAsString());
 }
 
@@ -112,10 +118,12 @@ void Registration::on_lease(const pb::GatewayLease& lease, Instant now) {
     lease_.clear_table();
     lease_.clear_tokens();
     lease_.clear_groups();
+
     last_refusal_.clear();
     confirmed_at_ = call_.sent_at();
     const Instant expires_at = call_.sent_at() + milliseconds(static_cast<int64_t>(lease.lease_ms()));
     if (expires_at <= now) return;
+
     expires_at_ = expires_at;
     if (state_ == State::live) return;
     state_ = State::live;
@@ -133,9 +141,12 @@ void Registration::on_refusal(const Error& cause, Instant now) {
             return;
         }
     }
+
     if (state_ == State::live) expires_at_ = now;
     // A gateway that the leader refuses can still read new records, but no revocation will ever reach it.
     confirmed_at_ = kDistantPast;
+
+    // A refusal repeats with every retry, so it is logged only when its message changes.
     if (cause.message == last_refusal_) return;
     last_refusal_ = cause.message;
     if (log_ == nullptr) return;

@@ -36,6 +36,7 @@ public:
     void add(Instant now, const Rejection& rejection) {
         Counter& counter = by_reason_[std::string(rejection.reason)];
         ++counter.total;
+
         if (now >= counter.interval_end) {
             counter.interval_end = now + kInterval;
             counter.lines = 0;
@@ -44,6 +45,7 @@ public:
             ++counter.suppressed;
             return;
         }
+
         ++counter.lines;
         LogLine line(*log_, LogLevel::warn, "rejected");
         line("reason", rejection.reason)("peer", rejection.peer);

@@ -51,10 +51,12 @@ std::optional<HttpError> Signer::check_cluster(std::string_view parameter, std::
 std::optional<HttpError> Signer::verify(std::string_view parameter, const std::string& subject,
                                         std::string_view signature) const {
     if (auto http_error = check_cluster(parameter, signature)) return http_error;
+
     const std::string expected = sign(subject);
     bool differs = expected.size() != signature.size();
     // Compare in constant time, so that the duration does not reveal any digits.
     for (size_t i = 0; i < expected.size() && i < signature.size(); ++i) differs |= expected[i] != signature[i];
+
     if (!differs) return std::nullopt;
     return HttpError{403, error(Errc::denied, fmt::format("`{}` was not issued for this producer", parameter))};
 }
@@ -76,6 +78,7 @@ std::optional<HttpError> Signer::decode(uint64_t producer, std::string_view text
     const std::string_view signature = text.substr(0, text.find('.'));
     text.remove_prefix(signature.size());
     if (auto http_error = verify("receipt", receipt_subject(producer, text), signature)) return http_error;
+
     into = {producer, pop_number(text), {}};
     while (!text.empty()) into.unknown.push_back({pop_number(text), pop_number(text), pop_number(text)});
     return std::nullopt;

@@ -42,6 +42,7 @@ struct BinaryHeader {
 
 void RecordFormat::encode(std::string& text, const client::StreamRecord& record, std::string_view id_suffix) const {
     if (kind == Kind::framed) return view::write_record(text, framing, record.data, false);
+
     if (kind == Kind::binary) {
         const BinaryHeader header{record.timestamp_ms, record.base_time_ms, static_cast<uint32_t>(record.data.size()),
                                   static_cast<uint32_t>(record.metadata.size())};
@@ -50,6 +51,7 @@ void RecordFormat::encode(std::string& text, const client::StreamRecord& record,
             .append(as_text(record.metadata));
         return;
     }
+
     if (kind == Kind::event_stream)
         text.append("id: ")
             .append(id_prefix)
@@ -100,10 +102,13 @@ uint64_t EncodedRecords::shrink(uint64_t kept_bytes) {
     uint64_t begin = dropped_bytes_, dropped = 0;
     const auto held_bytes = [&] { return dropped_bytes_ + buffer_.size() - begin + size() * sizeof(uint64_t); };
     if (held_bytes() <= 2 * kept_bytes) return 0;
+
+    // Drop records until `kept_bytes` remain. The newest record stays unless it alone exceeds twice that size.
     for (; held_bytes() > (size() > 1 ? kept_bytes : 2 * kept_bytes); ++dropped) {
         begin = end_offsets_.front();
         end_offsets_.pop_front();
     }
+
     buffer_.erase(0, begin - dropped_bytes_);
     dropped_bytes_ = begin;
     if (buffer_.capacity() > 4 * kept_bytes) buffer_.shrink_to_fit();
@@ -151,6 +156,8 @@ void TailFanout::Channel::close() {
 std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& format, Position next, Position end,
                                                            Lsn log_last) {
     CHECK(!format.scope.is_pattern());  // its channel would receive the entire log
+
+    // Readers with the same format share a channel.
     size_t truncating = 0;
     for (auto [entry, last] = channels_.equal_range(format.scope.id()); entry != last; ++entry) {
         Channel& channel = *entry->second;
@@ -158,12 +165,14 @@ std::shared_ptr<TailFanout::Channel> TailFanout::subscribe(const RecordFormat& f
         truncating += channel.format_.bytes_max != UINT64_MAX;
     }
     if (format.bytes_max != UINT64_MAX && truncating >= kTruncatingChannelsMax) return nullptr;
+
     // The first reader may wait for a future record, while later readers need the records before that one.
     const Position first = std::min(next, end);
     if (!format.scope.is_topic()) {
         if (!tail_) start(as_lsn(first));
         return as_lsn(next) >= next_lsn_ ? std::make_shared<Channel>(*this, format, as_position(next_lsn_)) : nullptr;
     }
+
     if (!tail_) start(log_last + 1);
     if (may_have_passed(format.scope.id(), log_last)) return nullptr;
     auto channel = std::make_shared<Channel>(*this, format, first);
@@ -201,12 +210,14 @@ std::vector<TopicId> TailFanout::run(Instant now) {
     if (!tail_) return {};
     ++run_count_;
     woken_readers_ = 0;
+
     if (channels_.empty() || session_.tail(*tail_).has_ended()) {
         while (!channels_.empty()) close_topic(channels_.begin()->first);
         session_.close_tail(*std::exchange(tail_, std::nullopt));
     } else if (now >= next_read_at_) {
         read_records(now);
     }
+
     std::erase_if(unverified_, [this](const std::weak_ptr<Channel>& entry) {
         const auto channel = entry.lock();
         if (channel && channel->entry_) verify_topic(*channel);
@@ -219,11 +230,13 @@ void TailFanout::read_records(Instant now) {
     client::TailStream& tail = session_.tail(*tail_);
     client::StreamRecord records[kFanoutReadRecords];
     uint64_t bytes_read = 0, appends = 0, timestamp_ms = UINT64_MAX;
+
     // A buffer can take four times the kept bytes. The channels get two thirds of the memory, and channels of topics
     // get half of that if there are any.
     const size_t log_channels = channels_.count(kNoTopic);
     const uint64_t log_bytes = bytes_max_ / (log_channels == channels_.size() ? 6 : 12);
     const uint64_t kept_bytes = std::min(kChannelBytes, log_bytes / std::max<size_t>(log_channels, 1));
+
     while (bytes_read < kFanoutReadBytes) {
         const size_t count = tail.next(records);
         if (count == 0) break;
@@ -235,12 +248,15 @@ void TailFanout::read_records(Instant now) {
             distribute(record, kept_bytes);
         }
     }
+
     for (TopicId topic : tail.take_deleted_topics()) close_topic(topic);
     // A member that lags behind the requested LSN also reports that the tail has caught up, but has not started it.
     has_position_ |= bytes_read != 0 || (tail.is_caught_up() && as_lsn(tail.last_position()) + 1 >= next_lsn_);
     if (bytes_read == 0) return;
+
     const Duration delay = update_pacing(now, static_cast<int64_t>(appends + bytes_read / kBytesPerAppend));
     next_read_at_ = now + delay;
+
     // Have the member batch records for the same delay. That requires reopening the tail, so do it only when
     // the delay has doubled or halved.
     const auto batch_delay_ms = static_cast<uint32_t>(delay.ns / milliseconds(1).ns);
@@ -252,17 +268,21 @@ void TailFanout::read_records(Instant now) {
 
 void TailFanout::distribute(const client::StreamRecord& record, uint64_t log_kept_bytes) {
     next_lsn_ = record.lsn + 1;
+    // The channels of the entire log come first in the map, and receive every record.
     for (auto entry = channels_.begin(); entry != channels_.end() && entry->first == kNoTopic; ++entry) {
         entry->second->append(record, log_kept_bytes);
         wake(*entry->second);
     }
     if (record.topic == kNoTopic) return;
+
+    // The history lets subscribe() tell whether a new reader of a topic has missed a record.
     if (history_.empty() || history_.back().topic != record.topic) history_.push_back({record.topic, {}});
     history_.back().last = record.lsn;
     if (history_.size() > kHistoryRunsMax) {
         history_after_ = history_.front().last;
         history_.pop_front();
     }
+
     if (record.topic_name.empty()) return close_topic(record.topic);  // the member has applied the deletion
     for (auto [entry, last] = channels_.equal_range(record.topic); entry != last; ++entry)
         append_to_topic(*entry->second, record);
@@ -275,6 +295,7 @@ void TailFanout::append_to_topic(Channel& channel, const client::StreamRecord& r
         release_memory(channel);
         channel.first_ = record.position;
     }
+
     if (channel.buffering_) {
         topic_bytes_ -= channel.records_.memory_bytes();
         buffering_.splice(buffering_.end(), buffering_, *channel.buffering_);
@@ -282,9 +303,11 @@ void TailFanout::append_to_topic(Channel& channel, const client::StreamRecord& r
         channel.buffering_ = buffering_.insert(buffering_.end(), &channel);
         channel.oldest_lsn_ = record.lsn;
     }
+
     channel.append(record, std::min(kChannelBytes, bytes_max_ / 16));
     topic_bytes_ += channel.records_.memory_bytes();
     wake(channel);
+
     while (topic_bytes_ > bytes_max_ / 3) release_memory(*buffering_.front());
 }
 
@@ -329,6 +352,7 @@ Duration TailFanout::update_pacing(Instant now, int64_t appends) {
     const Duration cost = std::max(kAppendCostPerReader * readers, kAppendCostMin), capacity = cost * kBurstAppends;
     if (now > delivered_at_) load_ = load_ - std::min(load_, now - delivered_at_);
     if (load_ == Duration{}) is_paced_ = false;
+
     load_ = std::min(load_ + cost * appends, capacity);
     if (load_ == capacity) is_paced_ = true;
     return is_paced_ ? kDelayPerReader * readers : Duration{};

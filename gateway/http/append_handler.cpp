@@ -46,6 +46,7 @@ std::string parse_metadata(const ParsedRequest& parsed) {
         put_header(headers, {header.substr(0, equals),
                              equals == header.npos ? std::nullopt : std::optional(header.substr(equals + 1))});
     }
+
     const std::string key = parsed.text("record_key");
     RecordMetadata metadata{.is_null = parsed.flag("tombstone"), .headers = headers};
     if (parsed.has("record_key")) metadata.key = key;
@@ -59,6 +60,7 @@ HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
         http_error.error.reason = reason;
         http_error.number_fields.emplace_back(name, result.observed);
     };
+
     switch (result.refusal) {
         case Refusal::busy:
             http_error.status = 429;
@@ -136,11 +138,13 @@ public:
         if (parsed.number("epoch") > UINT32_MAX)
             error_ = bad_request("invalid value for `epoch`: " + parsed.text("epoch"),
                                  "use the epoch that POST /v1/producers returned");
+
         if (producer_params != 0)
             batch_id_ = {parsed.number("producer"), static_cast<uint32_t>(parsed.number("epoch")),
                          parsed.number("sequence")};
         // A retry of a committed batch must succeed even if its topic has been deleted since.
         if (batch_id_) topic_.trust_required_id();
+
         // A request without a body would append an empty record, which is rarely intended.
         if (body_bytes_ && request.header("content-length").empty())
             error_ = HttpError{411, error(Errc::bad_input, "the request has no body",
@@ -153,6 +157,7 @@ public:
     void on_body(io::HttpBodyChunk& chunk) override {
         if (error_) return;
         if (chunk.parse_error != io::HttpParseError::none) return fail_body(chunk.parse_error);
+
         std::vector<ByteView> records;
         auto status = splitter_->feed(as_bytes(chunk.bytes), records);
         add_records(records);
@@ -162,6 +167,7 @@ public:
             add_records(records);
         }
         if (!status && !error_) error_ = input_error(status.error());
+
         is_body_complete_ = chunk.is_last;
         if (is_body_complete_) {
             if (!error_) error_ = check_empty_body();
@@ -169,6 +175,9 @@ public:
             splitter_.emplace(framing_, record_bytes_max_);  // frees the copy of the last record
             return;
         }
+
+        // More data of a chunked body may not arrive for a long time, so its records are sent without waiting for a
+        // full batch.
         if (!body_bytes_ && !is_atomic_) seal_batch();
         if (!error_) needs_read_ = true;
     }
@@ -177,8 +186,10 @@ public:
         if (!splitter_ && !error_ && !try_start(now)) return false;
         if (!is_body_complete_ && !error_ && now >= context_.append_queue.read_deadline())
             error_ = to_http_error(error(Errc::unavailable, "the gateway is shutting down"));
+
         collect_outcomes(now);
         if (failure_ && in_flight_.empty()) retry_or_fail(now);
+
         // The lookup waits for the first batch, so that an invalid or empty request creates no topic.
         if (!error_ && !unsubmitted_.empty()) resolve_topic(now);
         if (error_) unsubmitted_.clear();
@@ -186,6 +197,8 @@ public:
             if (topic_.is_resolved()) submit_batches();
             read_more();
         }
+
+        // The response, even an error, waits for all batches in flight, because it has to state what was committed.
         if (!in_flight_.empty()) return false;
         if (error_) return finish_with_error();
         return is_body_complete_ && unsubmitted_.empty() && respond_json(result_json());
@@ -248,6 +261,7 @@ private:
         for (; !in_flight_.empty(); in_flight_.pop_front()) {
             const auto result = context_.append_queue.take_result(in_flight_.front().ticket);
             if (!result) return;
+
             // The caller may have repeated a batch that was committed to an earlier topic with the same name.
             const bool is_doubtful = batch_id_ && topic_.is_unconfirmed() && may_depend_on_topic_id(*result);
             if (result->outcome == Outcome::committed && is_doubtful) {
@@ -255,11 +269,15 @@ private:
                 unsubmitted_.push_front({topic_.name(), std::move(in_flight_.front().batch)});
                 continue;
             }
+
             if (result->outcome == Outcome::committed && !failure_) {
                 record_commit(*result);
                 progress_at_ = now;
                 continue;
             }
+
+            // From the first batch that was not committed on, the outcomes are only collected. retry_or_fail() decides
+            // once the last one has arrived.
             if (!failure_) failure_ = Failure{*result};
             failure_->batches.push_back(std::move(in_flight_.front().batch));
             failure_->is_busy |= result->refusal == Refusal::busy;
@@ -274,19 +292,23 @@ private:
     /// the request may use a new topic in place of a deleted one. Otherwise fails the request.
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
+
         // A batch without a topic was not kept, so a faulty member must not cause it to be submitted again.
         const bool is_deleted = (failure.first.refusal == Refusal::no_topic && topic_.id() != kNoTopic) ||
                                 (failure.first.refusal == Refusal::condition && topic_.is_unauthorized());
         const bool has_no_effect = record_count_ == count_before_topic_ && receipt_.unknown.empty();
         const bool may_be_stale = has_no_effect && topic_.is_unconfirmed() && may_depend_on_topic_id(failure.first);
+
         bool can_retry = series_ && failure.is_busy && failure.is_temporary;
         if (is_deleted || may_be_stale) {
             const bool can_look_up = topic_.invalidate();
             can_retry = can_look_up && has_no_effect && (may_be_stale || expected_position_ <= Position{1});
         }
+
         if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) {
             for (auto batch = failure.batches.rbegin(); batch != failure.batches.rend(); ++batch)
                 unsubmitted_.push_front({topic_.name(), *batch});
+            // The old series has failed, and the queue refuses all further batches of such a series.
             if (series_) series_ = std::make_shared<client::BatchSeries>();
         } else if (is_deleted) {
             error_ = topic_.deleted_error();
@@ -302,6 +324,7 @@ private:
             topic_.select(unsubmitted_.front().topic);
             count_before_topic_ = record_count_;
         }
+        // A topic is created only if the request can succeed in a new one, whose first position is 1.
         error_ = topic_.resolve(now, expected_position_ <= Position{1});
     }
 
@@ -309,18 +332,24 @@ private:
         if (unsubmitted_.empty()) return;
         const bool may_have_several_batches = !is_body_complete_ || unsubmitted_.size() > 1;
         if (!series_ && may_have_several_batches) series_ = std::make_shared<client::BatchSeries>();
+
         while (!unsubmitted_.empty() && in_flight_.size() < kRequestBatchesMax) {
             // The other batches wait for the condition, because they go through a different session.
             if (is_conditional_ && record_count_ == 0 && !in_flight_.empty()) return;
             if (unsubmitted_.front().topic != topic_.name()) return;
+
             client::EncodedBatch batch = std::move(unsubmitted_.front().batch);
             unsubmitted_.pop_front();
             batch.series = series_;
             batch.topic_id = topic_.id();
-            if (topic_.is_unauthorized()) {  // succeeds only as a retry, because duplicates are detected first
+
+            // The ID does not belong to the topic that was authorized, so the batch gets a condition that always fails.
+            // It can then succeed only as a retry, because the leader detects duplicates before it checks conditions.
+            if (topic_.is_unauthorized()) {
                 batch.expected_lsn = {};
                 batch.expected_position = Position{UINT64_MAX};
             }
+
             in_flight_.push_back(
                 {0, batch.frame.size(), series_ || batch.topic_id != kNoTopic ? batch : client::EncodedBatch()});
             const AppendQueue::Origin origin{caller_, batch_id_ ? batch_id_->producer : writer_,
@@ -333,6 +362,7 @@ private:
     void read_more() {
         if (!needs_read_ || !unsubmitted_.empty() || in_flight_.size() >= kRequestBatchesMax) return;
         if (body_bytes_.value_or(UINT64_MAX) > kSmallBodyBytes && context_.append_queue.is_backlogged(caller_)) return;
+
         needs_read_ = false;
         context_.http.read_body(id_);
     }
@@ -345,11 +375,13 @@ private:
                 error_ = to_http_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
             return now >= start_deadline_;
         }
+
         const client::Limits& limits = context_.session.pool().limits();
         record_bytes_max_ = limits.record_bytes_max;
         batch_bytes_max_ = is_atomic_ ? limits.batch_bytes_max : limits.combined_bytes_max();
         // A line has room for the largest record and the largest headers in Base64.
         splitter_.emplace(framing_, is_json_ ? record_bytes_max_ / 3 * 4 + (96u << 10) : record_bytes_max_);
+
         if (batch_id_) error_ = context_.append_queue.signer()->check_key(batch_id_->producer, key_);
         if (is_single_record_ && body_bytes_.value_or(0) > record_bytes_max_)
             error_ = record_too_large_error(*body_bytes_);
@@ -369,6 +401,7 @@ private:
     HttpError input_error(const Error& cause) const {
         const bool too_long = cause.reason == Reason::too_large;
         if (is_single_record_ && too_long) return record_too_large_error(record_bytes_max_ + 1);
+
         HttpError http_error{too_long ? 413 : 400, cause};
         if (framing_ == Framing::length && !too_long)
             http_error.error.hint = "format=length expects a big-endian u32 length before each record";
@@ -393,11 +426,13 @@ private:
     void add_line(std::string_view line) {
         ++line_count_;
         if (line.find_first_not_of(" \t\r") == line.npos) return;
+
         const Result<std::optional<view::InputRecord>> record = view::parse_record_json(line);
         if (!record)
             error_ = bad_request(record.error().message);
         else if (*record)
             add_parsed_record(**record);
+
         if (!error_) return;
         error_->error.message = fmt::format("line {}: {}", line_count_, error_->error.message);
         error_->number_fields.emplace_back("record", line_count_);
@@ -430,6 +465,7 @@ private:
         const auto refuse = [&](std::string message, const char* hint = "") {
             error_ = HttpError{413, error(Errc::bad_input, Reason::too_large, std::move(message), hint)};
         };
+
         if (!item.empty()) {
             const uint64_t bytes = client::Internals::body_bytes_with(Batch(), record, item);
             const uint64_t bytes_max = std::max(batch_bytes_max_, body_bytes_for(1, record_bytes_max_));
@@ -439,6 +475,7 @@ private:
             if (RecordMetadata::decode(as_bytes(item))->headers.size() > kRecordHeadersBytesMax)
                 return refuse(fmt::format("the headers of a record exceed {} bytes", kRecordHeadersBytesMax));
         }
+
         if (builder_.size() != 0 && client::Internals::body_bytes_with(builder_, record, item) > batch_bytes_max_) {
             if (is_atomic_)
                 return refuse(fmt::format("the records do not fit in one batch of {} bytes, including 4 bytes of "
@@ -447,17 +484,21 @@ private:
                               "send fewer records per request");
             seal_batch();
         }
+
         client::Internals::add_record(builder_, as_text(record), item);
     }
 
     void seal_batch() {
         if (builder_.size() == 0 || error_) return;
+
         unsubmitted_.push_back({builder_topic_, client::Internals::encode(builder_)});
+        // The condition refers to the first record of the body, so only the first batch has it.
         if (!has_sealed_) {
             has_sealed_ = true;
             unsubmitted_.back().batch.expected_lsn = expected_lsn_;
             unsubmitted_.back().batch.expected_position = expected_position_;
         }
+
         builder_.clear();
         // Free the buffers if no more data may arrive for long. An assignment would keep those of the strings.
         if (!body_bytes_ || is_body_complete_) std::exchange(builder_, Batch());
@@ -469,6 +510,7 @@ private:
         last_position_ = result.first_position == Position{} ? Position{} : result.first_position + result.count - 1;
         lsn_ranges_ += record_count_ == 0 || result.first_lsn != last_lsn_ + 1;
         last_lsn_ = result.first_lsn == Lsn{} ? Lsn{} : result.last_lsn();
+
         record_count_ += result.count;
         ++batch_count_;
         term_ = result.term;
@@ -484,11 +526,13 @@ private:
             .add("count", record_count_)
             .add("term", view::null_if_empty(raw(term_)))
             .add("timestamp_ms", view::null_if_empty(timestamp_ms_));
+
         if (!topic_.name().empty() && count_before_topic_ == 0)
             json.add("topic", topic_.name())
                 .add("topic_id", view::null_if_empty(topic_.id()))
                 .add("first_position", view::null_if_empty(first_position_))
                 .add("last_position", view::null_if_empty(last_position_));
+
         if (is_duplicate_) json.add("repeated", true);
         if (batch_count_ > 1) json.add("batches", batch_count_);
         if (lsn_ranges_ > 1) json.add("interleaved", true);
@@ -499,6 +543,7 @@ private:
     HttpError unknown_outcome_error(const Error& cause) {
         HttpError http_error{424, error(Errc::unknown, "the outcome of the append is unknown: " + cause.message)};
         const uint64_t producer = receipt_.producer;
+
         if (batch_id_) {
             http_error.status = 504;  // The sequence number makes a retry safe.
             http_error.number_fields = {{"producer", batch_id_->producer}, {"sequence", batch_id_->sequence}};
@@ -509,6 +554,7 @@ private:
                 "with the new `epoch`";
             return http_error;
         }
+
         receipt_.committed = record_count_;
         uint64_t records = 0;
         for (const auto& batch : receipt_.unknown) records += batch.count;
@@ -521,12 +567,16 @@ private:
 
     bool finish_with_error() {
         HttpError http_error = receipt_.unknown.empty() ? *error_ : unknown_outcome_error(error_->error);
+
         if (record_count_ > 0) {
             http_error.error.message += fmt::format("; the first {} records were committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
             if (last_position_ != Position{} && count_before_topic_ == 0)
                 http_error.number_fields.emplace_back("last_position", raw(last_position_));
         }
+
+        // Clients and proxies repeat a request after some errors, which would duplicate the committed records. They do
+        // not repeat it after status 422.
         if (record_count_ > 0 && receipt_.unknown.empty()) {
             http_error.string_fields.emplace_back("cause", view::http_error_code(http_error.error));
             http_error.status = 422;
@@ -534,6 +584,7 @@ private:
             http_error.error.code = Errc::failed;
             http_error.retry_after_s = 0;
         }
+
         if (!batch_id_) http_error.number_fields.emplace_back("committed", record_count_);
         return respond_error(http_error);
     }

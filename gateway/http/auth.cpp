@@ -90,6 +90,7 @@ Result<void> check_caller(const ParsedRequest& parsed, const Principal& caller, 
                         name_of(needed)),
             subject);
     };
+
     if (!caller.permissions.is_limited()) return check(needed, {});
     switch (parsed.route->operation) {
         // The handler checks the topic of each line.
@@ -134,6 +135,7 @@ std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_
     constexpr std::string_view kBearer = "bearer ";
     if (to_lower(header.substr(0, kBearer.size())) != kBearer)
         return unauthenticated_error("invalid Authorization header: expected `Bearer TOKEN`");
+
     Result<VerifiedToken> verified =
         auth.tokens.verify(header.substr(kBearer.size()), arrived_at, allows_stale_tokens(parsed));
     if (!verified) return verification_error(verified.error());
@@ -161,8 +163,10 @@ bool allows_stale_tokens(const ParsedRequest& parsed) {
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
                                    Instant arrived_at) {
     if (auto http_error = check_host_header(request)) return http_error;
+
     parsed.caller = kAnonymousCaller;
     if (!parsed.route->permission) return std::nullopt;
+
     if (const std::string_view header = request.header("authorization"); !header.empty()) {
         if (auto http_error = authenticate_token(auth, header, arrived_at, parsed)) return http_error;
     } else if (!request.principal) {
@@ -180,6 +184,8 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
         parsed.credential_id = request.principal->key_id;
         parsed.caller = std::make_shared<const Principal>(*request.principal);
     }
+
+    // Both the caller and the gateway need the permission (decision 0021).
     const Principal& principal = *parsed.caller;
     const Permission needed = required_permission(parsed, auth.self, principal);
     const std::string permission_name(name_of(needed));
@@ -207,6 +213,7 @@ bool is_allowed_origin(std::string_view origin, std::span<const std::string> ori
 
 std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, const conf::GatewaySettings& settings) {
     if (auto http_error = check_host_header(request)) return http_error;
+
     const std::string_view target = request.target;
     const std::string_view authority = target.starts_with('/') ? request.header("host") : extract_authority(target);
     const std::string host = extract_host(authority);
@@ -215,8 +222,10 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, c
         return HttpError{421, error(Errc::denied, fmt::format("the host `{}` is not allowed", host.substr(0, 200)),
                                     "add the name to `hosts` in gateway.toml (in a container, to RAFTD_GATEWAY_HOSTS), "
                                     "or pass --host NAME")};
+
     const std::string_view origin = request.header("origin");
     if (is_allowed_origin(origin, settings.origins)) return std::nullopt;
+
     // An image or a link on another site causes a GET without an Origin header. A producer query is not a
     // safe GET, because resolving a batch can fence its producer.
     const std::string_view site = request.header("sec-fetch-site");
@@ -224,6 +233,7 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, c
     const bool is_from_other_origin = !site.empty() && site != "same-origin" && site != "none";
     if (is_producer_query && is_from_other_origin)
         return HttpError{403, error(Errc::denied, "cross-origin producer queries are not allowed")};
+
     if ((request.method == "GET" && !is_producer_query) || origin.empty()) return std::nullopt;
     const std::string_view origin_authority = extract_authority(origin);
     if (!origin_authority.empty() && origin_authority == authority) return std::nullopt;

@@ -49,6 +49,7 @@ std::optional<HttpError> check_upto(const pb::RetentionInfo& list, uint64_t upto
     const auto refusal = [&](Errc code, Reason reason, const std::string& cause) {
         return error(code, reason, fmt::format("cannot store a checkpoint for LSN {}: {}", upto, cause));
     };
+
     if (const auto latest = find_complete(list, 0); latest && raw(latest->upto) >= upto)
         return HttpError{409, refusal(Errc::conflict, Reason::none,
                                       fmt::format("another checkpoint for LSN {} exists", raw(latest->upto)))};
@@ -58,6 +59,7 @@ std::optional<HttpError> check_upto(const pb::RetentionInfo& list, uint64_t upto
                                  fmt::format("the checkpoint's LSN is beyond the end of the log; the last LSN is {}",
                                              list.last_lsn())),
                          {{"last_lsn", list.last_lsn()}}};
+    // An application replays the records after its checkpoint, so none of them may be missing.
     if (upto + 1 < list.gapless_lsn())
         return HttpError{
             410,
@@ -95,10 +97,12 @@ public:
             error_ = body_error(chunk.parse_error);
             return;
         }
+
         body_ += chunk.bytes;
         hasher_.add(as_bytes(chunk.bytes));
         needs_read_ = !chunk.is_last;
         if (!chunk.is_last) return;
+
         checkpoint_.size = body_.size();
         checkpoint_.sha256 = hasher_.finish();
         enter(Step::queued);
@@ -106,16 +110,19 @@ public:
 
     bool run(Instant now) override {
         if (error_) return respond_error(*error_);
+
         if (step_ == Step::receiving && needs_read_) {
             needs_read_ = false;
             context_.http.read_body(id_);
         }
+
         if (step_ == Step::queued) {
             if (!usage_.acquire(Resource::queries, 1))
                 return timeout_.has_expired(now) &&
                        fail(error(Errc::unavailable, "the request timed out in the gateway's queue"));
             request_list();
         }
+
         if ((step_ == Step::listing || step_ == Step::storing) && poll_leader(now)) return true;
         return step_ == Step::reading && read_parts(now);
     }
@@ -150,6 +157,7 @@ private:
 
     std::optional<HttpError> parse_upto(std::string_view text) {
         if (text == "latest" && !is_upload()) return std::nullopt;
+
         uint64_t upto = 0;
         const char* end = std::from_chars(text.data(), text.data() + text.size(), upto).ptr;
         checkpoint_.upto = Lsn{upto};
@@ -168,6 +176,7 @@ private:
                                         fmt::format("the checkpoint is too large: {} bytes, but the limit is {}", size,
                                                     kCheckpointBytesMax),
                                         "raftctl checkpoint put has no size limit")};
+
         const uint64_t bytes = size + std::min(3 * size, kPartCopiesBytes);
         if (const uint64_t limit = context_.quotas.limit(Resource::upload_bytes); bytes > limit)
             return HttpError{413, error(Errc::bad_input, Reason::too_large,
@@ -175,10 +184,12 @@ private:
                                                     "but the limit is {}",
                                                     size, limit - kPartCopiesBytes),
                                         "raise memory_bytes_max in gateway.toml, or use raftctl checkpoint put")};
+
         // This only tests the quota. The middleware charges buffered_bytes() before any other request runs.
         if (!Quotas::Usage(context_.quotas, usage_.caller()).try_add(Resource::upload_bytes, bytes))
             return quota_error(fmt::format("not enough free memory for a checkpoint of {} bytes", size),
                                "caller_buffer_bytes_max and memory_bytes_max");
+
         reserved_bytes_ = bytes;
         body_.reserve(size);
         step_ = Step::receiving;
@@ -199,6 +210,7 @@ private:
         if (!response && !timeout_.has_expired(now)) return false;
         if (is_detached_) return true;
         if (!response) return fail(leader_call_.give_up());
+
         if (response->error) {
             // An error fails the request, unless a part was refused because the list has changed since it was checked.
             // Checking the list again yields the exact status, or resumes an upload that the cluster has discarded.
@@ -210,6 +222,7 @@ private:
             request_list();
             return false;
         }
+
         const pb::RetentionInfo* list = response->retention.get();
         if (list == nullptr) return fail(error(Errc::failed, "unexpected response from the leader"));
         if (is_upload()) return continue_upload(*list);
@@ -238,17 +251,21 @@ private:
 
     /// Sends the first part that `list` shows to be missing. Returns true if the request is finished.
     bool continue_upload(const pb::RetentionInfo& list) {
+        // The list may have this very checkpoint, complete or in part, from an earlier part or an earlier attempt.
         checkpoint_.received_bytes = 0;
         for (const pb::CheckpointInfo& info : list.checkpoints()) {
             const Checkpoint entry = client::decode_checkpoint(info);
             if (entry.upto == checkpoint_.upto && entry.size == checkpoint_.size && entry.sha256 == checkpoint_.sha256)
                 checkpoint_ = entry;
         }
+
+        // A complete upload is read back, because the members do not verify its hash.
         if (checkpoint_.is_complete) {
             start_reading();
             return false;
         }
         if (const auto refusal = check_upto(list, raw(checkpoint_.upto))) return respond_error(*refusal);
+
         pb::Request request;
         pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
         part.set_upto(raw(checkpoint_.upto));
@@ -288,13 +305,16 @@ private:
             return timeout_.has_expired(now) &&
                    fail(quota_error("timed out waiting for enough free memory to read the checkpoint",
                                     "caller_buffer_bytes_max and memory_bytes_max"));
+
         client::TailStream& tail = context_.session.tail(*tail_);
         client::StreamRecord entry[1];
+        // A download sends its next part only after the client has accepted the previous one.
         while (!has_begun_ || context_.http.queued_bytes(id_) == 0) {
             if (tail.next(entry) == 0) return tail.has_ended() && fail(tail_error(tail));
             const std::string part = client::extract_checkpoint_part(checkpoint_, read_bytes_, entry[0].data);
             hasher_.add(as_bytes(part));
             read_bytes_ += part.size();
+            // The last part is held back until the hash has been verified.
             if (read_bytes_ == checkpoint_.size) return finish(part);
             if (!is_upload() && !part.empty()) send(part);
         }
@@ -335,6 +355,7 @@ private:
             return is_upload() ? respond_error(error(Errc::conflict, message, hint))
                                : fail(error(Errc::damaged, message, hint));
         }
+
         if (is_upload()) return respond_with_cluster(checkpoint_json(checkpoint_));
         send(last_part);
         context_.http.end_response(id_);
@@ -347,6 +368,7 @@ private:
             context_.http.abort_response(id_);
             return true;
         }
+
         if (!has_sent_part_ || http_error.status == 403) return respond_error(http_error);
         return respond_error(
             error(Errc::unknown, proto::unknown_outcome(http_error.error).message, "repeat the request"));

@@ -36,6 +36,7 @@ view::Json to_json(const pb::CursorInfo& cursor) {
         json.add("topic", cursor.topic_name())
             .add("accepted_loss", cursor.accepted_loss())
             .add("as_of", cursor.as_of());
+
     view::add_cursor_state(json, client::decode_cursor(cursor));
     return json;
 }
@@ -53,6 +54,7 @@ void limit_numbers(pb::TopicInfo& topic) {
         settings.set_retention_bytes(limit_number(settings.retention_bytes()));
     settings.set_tombstone_ms(limit_number(settings.tombstone_ms()));
     settings.set_compaction_lag_ms(limit_number(settings.compaction_lag_ms()));
+
     if (!topic.has_policy()) return;
     pb::TopicPolicy& policy = *topic.mutable_policy();
     policy.set_bytes_max(limit_number(policy.bytes_max()));
@@ -84,14 +86,17 @@ pb::Request cursor_change_request(const ParsedRequest& parsed, const Scope& scop
         change.set_op(pb::CursorChange::REMOVE);
     else
         change.set_op(parsed.flag("advance") ? pb::CursorChange::ADVANCE : pb::CursorChange::SET);
+
     change.set_topic(raw(scope.id()));
     if (scope.is_pattern()) change.set_pattern(scope.name());
     change.set_accepted_loss(std::max(raw(accepted_loss), parsed.number("accepted_loss")));
     change.set_as_of(std::max(raw(as_of), parsed.number("as_of")));
     change.set_lsn(raw(position));
+
     change.set_keeps_hold(change.op() == pb::CursorChange::SET && scope.is_log() && !changes_hold(parsed));
     change.set_hold(sets_hold(parsed));
     change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
+
     const std::string expected = std::string("expect_") + scope.key();
     if (parsed.has(expected)) client::set_expected_position(request, Position{parsed.number(expected)});
     return request;
@@ -228,10 +233,12 @@ private:
         const pb::Topics& found = response.message->topics();
         if (found.topics().empty()) return respond_error(no_topic_error(request_.path_param, found.closest()));
         const pb::TopicInfo& topic = found.topics(0);
+
         if (request_.flag("first") && TopicId{topic.id()} != topic_.id()) return handle_deleted_topic(now);
         context_.session.topics().remember(topic.name(), TopicId{topic.id()});
         if (request_.flag("first")) return respond_with_cluster(to_json(topic).add("first_position", position_));
         if (request_.route->operation == Operation::get_topic) return respond_with_cluster(to_json(topic));
+
         const bool may_be_new = !topic.is_new() && response.may_have_created;
         if (may_be_new) return respond_with_cluster(to_json(topic).add("created", std::optional<bool>()));
         return respond_with_cluster(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
@@ -251,6 +258,7 @@ public:
 private:
     std::optional<Result<Position>> locate() override {
         if (request_.route->operation != Operation::set_cursor) return Position{};
+
         const std::optional<Result<Position>> position = look_up(request_.text(topic_.scope().key()));
         if (position && *position && lookup_) {
             accepted_loss_ = lookup_->accepted_loss();
@@ -275,6 +283,7 @@ private:
     bool handle_response(std::optional<LeaderResponse> response, Instant now) override {
         if (!out_of_range_) return ControlHandler::handle_response(std::move(response), now);
         if (!response || !response->retention) return respond_error(cursor_range_error(*out_of_range_, {}));
+
         HttpError http_error = cursor_range_error(*out_of_range_, Position{response->retention->first_lsn()});
         if (sets_hold(request_))
             http_error.number_fields.emplace_back("gapless_lsn", response->retention->gapless_lsn());
@@ -285,6 +294,7 @@ private:
         const Operation operation = request_.route->operation;
         if (operation == Operation::list_cursors || operation == Operation::get_cursor)
             return ControlHandler::handle_refusal(cause);
+
         if (cause.reason == Reason::cursor_moved)
             return respond_error({412, error(Errc::conflict, Reason::condition_failed, cause.message, cause.hint)});
         if (cause.reason == Reason::trimmed) return handle_trimmed(cause);
@@ -316,14 +326,17 @@ private:
     /// Builds the body in one string, because the list can take 12 MiB and nesting view::Json values copies them.
     bool respond_cursors(LeaderResponse response) {
         constexpr std::string_view kEnd = "]}\n";
+
         view::Json head = view::Json::object();
         if (response.retention && !response.retention->next_page().empty())
             head.add("next_page", view::encode_base64(as_bytes(response.retention->next_page())));
+        // Serialize the document with an empty list, and cut off its end in order to append the cursors.
         std::string body = head.add("cursors", view::Json::array()).to_line();
         body.resize(body.size() - kEnd.size());
         if (response.retention)
             for (const pb::CursorInfo& cursor : response.retention->cursors())
                 if (is_selected(cursor)) body.append(body.back() == '[' ? "" : ",").append(to_json(cursor).text());
+
         response = {};  // frees the list before the server copies the body (see quotas.cpp)
         body += kEnd;
         context_.http.respond(id_, with_cluster_header({200, {{"Content-Type", "application/json"}}}), std::move(body));
@@ -335,6 +348,7 @@ private:
         if (!response.retention || response.retention->cursors().empty())
             return respond_error(error(Errc::not_found, fmt::format("cursor {} does not exist", name),
                                        "GET /v1/cursors lists all cursors"));
+
         const pb::CursorInfo& cursor = response.retention->cursors(0);
         if (!is_selected(cursor)) return respond_error(proto::other_pattern_error(name, cursor.topic_name()));
         return respond_with_cluster(to_json(cursor));
@@ -367,6 +381,7 @@ private:
             send(groups_.request().SerializeAsString());
             return false;
         }
+
         view::Json list = view::Json::array();
         for (const auto& [name, group] : groups_.groups()) list.add(view::group_to_json(name, group));
         return respond_with_cluster(view::Json::object().add("more", groups_.has_more()).add("groups", list));
@@ -386,6 +401,7 @@ private:
         if (parse_id(request_.path_param) == 0)
             return bad_request(fmt::format("invalid checkpoint `{}`: expected an LSN of at least 1",
                                            request_.path_param.substr(0, 200)));
+
         pb::Request request;
         request.mutable_checkpoints();
         send(request.SerializeAsString());
@@ -402,6 +418,7 @@ private:
             deletion.set_only_if_incomplete(request_.flag("incomplete") ||
                                             !client::decode_checkpoint(info).is_complete);
         }
+
         if (!remaining_.empty()) return delete_next();
         return respond_error(error(Errc::not_found, "there is no such checkpoint for LSN " + request_.path_param,
                                    "GET /v1/checkpoints lists all checkpoints"));
@@ -414,6 +431,7 @@ private:
         const bool is_gone = response && (!response->error || response->error->code == Errc::not_found);
         if (!is_gone && has_deleted_) return respond_unknown(response ? *response->error : leader_call_.give_up());
         if (!is_gone) return ControlHandler::handle_response(std::move(response), now);
+
         has_deleted_ = true;
         remaining_.pop_back();
         return delete_next();
@@ -491,6 +509,7 @@ private:
     std::optional<HttpError> start() override {
         constexpr uint64_t kAheadMsMax = 10'000;  // the default of clock_skew_max
         const std::optional<uint64_t> time_ms = (*location_)->time_ms();
+
         // The client has derived its number from this gateway's clock, so the trim would delete too much.
         if (request_.has("located_from") && time_ms && *time_ms + kAheadMsMax < *given_.time_ms())
             return fast_clock_error(*time_ms);
@@ -521,6 +540,7 @@ private:
     /// Returns view::limit_by_log_time() of `given_`, or std::nullopt while the leader has not responded.
     std::optional<Result<Location>> resolve_time() {
         if (!given_.is_relative) return Location(given_);
+
         if (!leader_call_.is_active()) leader_call_.start(retention_request());
         const std::optional<LeaderResponse> response = leader_call_.take_response();
         if (!response) return std::nullopt;
@@ -556,8 +576,11 @@ HttpError unknown_outcome_error(const Error& cause) {
 
 bool ControlHandler::run(Instant now) {
     if (is_detached_) return !leader_call_.is_in_flight() || timeout_.has_expired(now);
+
+    // `signer_` is null until prepare() has sent the request.
     if (signer_ == nullptr && prepare(now)) return true;
     if (signer_ == nullptr) return false;
+
     std::optional<LeaderResponse> response = leader_call_.take_response();
     if (!response && !timeout_.has_expired(now)) return false;
     return handle_response(std::move(response), now);
@@ -575,6 +598,7 @@ bool ControlHandler::handle_response(std::optional<LeaderResponse> response, Ins
         if (cause.code == Errc::unknown) return respond_unknown(cause);
         return respond_error(wrap_error(cause, Errc::unavailable, cause.message, cause.hint));
     }
+
     if (!response->error) return respond_success(std::move(*response), now);
     if (response->error->reason == Reason::no_topic) return handle_deleted_topic(now);
     return handle_error(*response);
@@ -594,6 +618,7 @@ std::optional<Result<Position>> ControlHandler::look_up(const Location& location
     if (!lookup_) {
         const bool needs_check = topic_.scope().is_pattern() && request_.number("expect_lsn") == 0;
         if (location.number() && !needs_check) return *location.number();
+
         const bool is_first_hold = sets_hold(request_) && location == Location::first();
         lookup_.emplace(context_.session, usage_, topic_.scope(), location,
                         is_first_hold ? LogStart::gapless_lsn : LogStart::trim_point);
@@ -617,6 +642,7 @@ std::optional<HttpError> ControlHandler::start_change(pb::Request request) {
             return bad_request("invalid value for `precondition`",
                                "pass `new` or the `precondition` value from a 412 response");
     }
+
     send(request.SerializeAsString());
     return std::nullopt;
 }
@@ -629,6 +655,7 @@ bool ControlHandler::respond_no_content() {
 bool ControlHandler::handle_deleted_topic(Instant now) {
     if (!topic_.invalidate() || request_.route->operation == Operation::trim)
         return respond_error(topic_.deleted_error());
+
     signer_ = nullptr;
     context_.clock.wake_at(now);
     return false;
@@ -638,11 +665,13 @@ bool ControlHandler::prepare(Instant now) {
     if (context_.append_queue.signer() == nullptr)
         return timeout_.has_expired(now) &&
                respond_error(error(Errc::unreachable, context_.append_queue.connection_summary()));
+
     if (const auto http_error = topic_.resolve(now)) return respond_error(*http_error);
     if (!topic_.is_resolved()) return false;
     if (timeout_.has_expired(now))
         return respond_error(error(Errc::unavailable, lookup_ ? "timed out looking up the location"
                                                               : "the request timed out in the gateway's queue"));
+
     if (!acquire_quota(usage_, request_.route->operation)) return false;
     const std::optional<Result<Position>> position = locate();
     if (!position) return false;
@@ -650,6 +679,7 @@ bool ControlHandler::prepare(Instant now) {
     if (!*position && position->error().reason == Reason::no_topic) return handle_deleted_topic(now);
     if (!*position) return respond_error(position->error());
     position_ = **position;
+
     signer_ = context_.append_queue.signer();
     if (const auto http_error = start()) return respond_error(*http_error);
     return false;
@@ -661,7 +691,9 @@ bool ControlHandler::handle_error(const LeaderResponse& response) {
     // A retry without the same precondition would overwrite the newer change, so the status is not 504.
     if (refusal.superseded() && request_.text("precondition").empty()) return respond_error({424, cause});
     if (cause.code == Errc::unknown) return respond_unknown(cause);
+
     if (!refusal.has_precondition()) return handle_refusal(cause);
+
     const std::string message = request_.text("precondition") == "new"
                                     ? "nothing was changed; this response contains a new precondition"
                                     : cause.message;

@@ -56,6 +56,7 @@ std::optional<HttpError> check_headers(const io::HttpRequest& request, const Par
     if (!accepts_body && request.body_bytes.value_or(1) != 0)
         return bad_request("this request does not accept a body", "pass the parameters in the URL");
     if (parsed.route->method == "GET") return std::nullopt;  // HTTP lets a server disregard Range and validators.
+
     for (const auto& [name, value] : request.headers) {
         for (const UnsupportedHeader& header : kUnsupportedHeaders)
             if (name == header.name && !value.empty() && to_lower(value) != header.harmless_value)

@@ -36,6 +36,7 @@ public:
         if (const auto response = call_.take_response()) extent_ = parse_extent(*response);
         if (!extent_) return std::nullopt;
         if (!*extent_) return extent_->error();
+
         if (!locator_) {
             const client::Limits& limits = session_.pool().limits();
             const uint64_t entry_bytes = std::max(limits.record_bytes_max, limits.batch_bytes_max);
@@ -59,6 +60,7 @@ private:
             const uint64_t first = start_ == LogStart::gapless_lsn ? log.gapless_lsn() : log.first_lsn();
             return Extent{Position{first}, Position{log.last_lsn()} + 1};
         }
+
         const auto& topics = response.message->topics().topics();
         if (topics.empty() || TopicId{topics[0].id()} != scope_.id()) return deleted_topic_error(scope_.name());
         return Extent{.end = Position{topics[0].next_position()}};

@@ -59,6 +59,7 @@ void Middleware::open(io::HttpId id, const io::HttpRequest& request, const Route
 std::optional<HttpError> Middleware::admit(io::HttpId id, const std::string& caller, bool is_stream) {
     server_.mark_authenticated(id, caller);
     Quotas::Usage& usage = requests_.at(id).usage.emplace(quotas_, caller);
+
     if (!usage.try_add(Resource::connections, 1))
         return quota_error(fmt::format("{} has too many requests in progress", caller),
                            "caller_connections_max and connections_max");
@@ -83,6 +84,7 @@ void Middleware::deliver(RequestHandler& handler, io::HttpBodyChunk& chunk) {
 Middleware::RunResult Middleware::run(io::HttpId id, RequestHandler& handler, Instant now) {
     std::optional<Quotas::Timer> timer;
     if (RequestState* request = find(id); request != nullptr && request->usage) {
+        // A client that has given up may have made a newer change since, which this request could overwrite.
         if (can_overwrite(*request->route) && server_.has_peer_closed(id)) {
             send_error(
                 *this, id,
@@ -90,9 +92,11 @@ Middleware::RunResult Middleware::run(io::HttpId id, RequestHandler& handler, In
                             "check whether the change was made, and keep the connection open when repeating it")});
             return handler.detach() ? RunResult::waiting : RunResult::finished;
         }
+
         if (!request->usage->acquire_turn()) return RunResult::deferred;
         timer.emplace(*request->usage, clock_);
     }
+
     if (handler.run(now)) return RunResult::finished;
     DCHECK(handler.check_invariants());
     return RunResult::waiting;
@@ -114,8 +118,12 @@ void Middleware::read_body(io::HttpId id) {
     RequestState* request = find(id);
     if (request != nullptr) request->reading_since = clock_.now();
     if (request == nullptr || !request->usage) return server_.read_body_small(id);
+
     // A body of known length is read in small chunks until its memory has been reserved.
     if (request->body_bytes && request->reserved_bytes == 0) return server_.read_body_small(id);
+
+    // A full-size read needs kFullReadBytes of memory. If the request neither holds that much nor can easily get it, it
+    // reads a small chunk.
     charge_upload(id);
     Quotas::Usage& usage = *request->usage;
     const bool is_reserved = request->buffered_bytes() + kFullReadBytes <= usage.held(Resource::upload_bytes);
@@ -132,6 +140,8 @@ void Middleware::record_progress(const io::HttpBodyChunk& chunk) {
     request->waited = request->waited + (clock_.now() - *request->reading_since);
     request->reading_since.reset();
     request->step_bytes += chunk.bytes.size();
+
+    // The time limit for a slow upload restarts after each full step.
     if (request->step_bytes < kTransferStepBytes) return;
     request->waited = {};
     request->step_bytes = 0;
@@ -140,11 +150,13 @@ void Middleware::record_progress(const io::HttpBodyChunk& chunk) {
 bool Middleware::can_deliver(const io::HttpBodyChunk& chunk) {
     RequestState* request = find(chunk.id);
     if (request == nullptr || !request->usage) return true;
+
     const uint64_t needed = request->buffered_bytes() + chunk.bytes.size();
     if (needed <= kFreeUploadBytes || chunk.parse_error != io::HttpParseError::none) {
         request->read_ahead_bytes = 0;
         return true;
     }
+
     // A body of known length reserves memory for a whole batch at once. Otherwise, many slow uploads would
     // fill the memory with partial batches that none of them can complete.
     const uint64_t reservation = std::min(request->body_bytes.value_or(0), kTypicalBatchBytes) * 3 / 2;
@@ -153,9 +165,11 @@ bool Middleware::can_deliver(const io::HttpBodyChunk& chunk) {
     // Parsing can take more memory than was reserved, so even a reserved upload waits while the total is exceeded.
     const bool is_exceeded = quotas_.used(Resource::upload_bytes) > quotas_.limit(Resource::upload_bytes);
     const uint64_t missing = std::max({needed, reservation, is_exceeded ? held + 1 : held}) - held;
+
     const bool is_small = request->body_bytes.value_or(UINT64_MAX) <= kSmallUploadBytes;
     const bool has_memory = missing == 0 || (is_small && usage.try_add(Resource::upload_bytes, missing));
     if (!has_memory && !usage.acquire(Resource::upload_bytes, missing)) return false;
+
     usage.stop_waiting(Resource::upload_bytes);
     request->reserved_bytes = reservation;
     request->read_ahead_bytes = 0;
@@ -164,6 +178,7 @@ bool Middleware::can_deliver(const io::HttpBodyChunk& chunk) {
 
 bool Middleware::take_event(io::HttpEvent& into) {
     DCHECK(check_invariants());
+
     while (server_.take_event(into)) {
         auto* chunk = std::get_if<io::HttpBodyChunk>(&into);
         if (chunk != nullptr) record_progress(*chunk);
@@ -177,6 +192,9 @@ bool Middleware::take_event(io::HttpEvent& into) {
             return true;
         }
     }
+
+    // The server has no more events. What remains is to drop the clients that do not read, and to free or hand out the
+    // memory for uploads.
     if (!unread_.empty()) check_unread_responses();
     if (!quotas_.has_waiters(Resource::upload_bytes) && withheld_.empty()) return false;
     if (take_slow_upload(into) || take_withheld(into)) return true;
@@ -202,6 +220,7 @@ bool Middleware::take_withheld(io::HttpEvent& into) {
 bool Middleware::take_slow_upload(io::HttpEvent& into) {
     const Instant now = clock_.now();
     if (now < check_uploads_at_) return false;
+
     for (auto& [id, request] : requests_) {
         if (!request.reading_since || !request.usage) continue;
         charge_upload(id);  // batches may have been committed since the read began
@@ -209,10 +228,12 @@ bool Middleware::take_slow_upload(io::HttpEvent& into) {
             !request.usage->is_delaying_others(Resource::upload_bytes) ||
             request.waited + (now - *request.reading_since) < kContendedStepTime)
             continue;
+
         request.reading_since.reset();
         into = io::HttpBodyChunk{id, {}, false, io::HttpParseError::timed_out};
         return true;
     }
+
     check_uploads_at_ = now + kUploadCheckInterval;
     return false;
 }
@@ -221,6 +242,8 @@ void Middleware::count_rejection(const RequestState& request, int status, std::s
     const Route* route = request.route;
     if (route != nullptr && route->operation == Operation::readyz && status == 503)
         return;  // a result, not a rejection
+
+    // The log line takes the error's message from the JSON body.
     constexpr std::string_view kMessage = "\"message\":\"";
     const size_t key = document.find(kMessage);
     const std::string_view rest = key == document.npos ? "" : document.substr(key + kMessage.size());
@@ -234,6 +257,7 @@ void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, s
     const RequestState* request = find(id);
     if (request == nullptr) return;
     if (response_head.status >= 400) count_rejection(*request, response_head.status, body);
+
     const uint64_t body_bytes = body.size();
     if (request->accepts_event_stream && (response_head.status == 429 || response_head.status >= 500)) {
         // A temporary error reaches an EventSource as an empty stream, after which it reconnects. An error status would
@@ -246,6 +270,7 @@ void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, s
     } else {
         server_.respond(id, with_cors(response_head, request->cors_origin), std::move(body));
     }
+
     charge_response(id, body_bytes);
     close(id);
 }
@@ -255,6 +280,7 @@ void Middleware::charge_response(io::HttpId id, uint64_t bytes) {
     const RequestState* request = find(id);
     const uint64_t queued = server_.queued_bytes(id);
     if (request == nullptr || queued <= io::kSmallWriteBytes) return;
+
     const auto entry = unread_.try_emplace(id, quotas_, request->usage ? request->usage->caller() : "", request->peer);
     clock_.wake_at(check_unread_at_);
     // The end of a stream has been charged to its handler, so it needs no further memory.

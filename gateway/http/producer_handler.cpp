@@ -34,6 +34,7 @@ private:
     std::optional<HttpError> start() override {
         if (request_.route->operation == Operation::open_producer) return start_open();
         if (request_.route->operation == Operation::get_producer) return start_query();
+
         if (auto http_error = signer_->check_key(parse_id(request_.path_param), request_.text("key")))
             return http_error;
         send(client::close_producer_request(parse_id(request_.path_param), parse_epoch(request_)));
@@ -52,6 +53,7 @@ private:
             return bad_request("this producer name is reserved for Kafka clients");
         if (reopen_params != 0)
             if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key"))) return http_error;
+
         pb::Request request;
         request.ParseFromString(
             client::open_producer_request(request_.text("name"), request_.number("id"), parse_epoch(request_)));
@@ -60,6 +62,7 @@ private:
 
     std::optional<HttpError> start_query() {
         if (request_.params.size() > 1) return bad_request("pass only one of `sequence`, `batches` and `receipt`");
+
         const uint64_t id = parse_id(request_.path_param);
         if (request_.has("receipt")) {
             if (auto http_error = signer_->decode(id, request_.text("receipt"), receipt_.emplace())) return http_error;
@@ -75,6 +78,7 @@ private:
     bool handle_response(std::optional<LeaderResponse> response, Instant now) override {
         if (!receipt_) return ControlHandler::handle_response(std::move(response), now);
         if (response && (!response->error || response->error->code != Errc::unknown)) return resolve_receipt(*response);
+
         // The caller has asked a question, so it does not matter whether the producer was reopened.
         const Error cause = response ? *response->error : leader_call_.give_up();
         return respond_error(error(Errc::unavailable, "cannot resolve the receipt: " + cause.message));
@@ -90,8 +94,12 @@ private:
     /// Counts the receipt's committed records after the producer was reopened, then looks up their last LSN.
     bool resolve_receipt(const LeaderResponse& response) {
         if (response.error && response.error->code != Errc::not_found) return respond_error(*response.error);
+
+        // This function runs for the response to the reopening, and again for the query that follows it.
         const bool is_reopened = !std::exchange(has_followed_up_, true);
         if (is_reopened && !response.error) last_sequence_ = response.producer.last_sequence;
+
+        // A batch of the receipt was committed if the producer's last sequence number has reached it.
         uint64_t committed = receipt_->committed, sequence = 0, end_offset = 0;
         for (const auto& batch : receipt_->unknown) {
             if (batch.sequence > last_sequence_) break;
@@ -99,10 +107,12 @@ private:
             sequence = batch.sequence;
             end_offset = batch.offset + batch.count;
         }
+
         if (is_reopened && sequence != 0) {
             leader_call_.start(client::query_producer_request({}, receipt_->producer, sequence));
             return false;
         }
+
         const char* outcome = "partial";
         if (response.error)
             outcome = "forgotten";
@@ -110,6 +120,7 @@ private:
             outcome = "aborted";
         else if (sequence == receipt_->unknown.back().sequence)
             outcome = "committed";
+
         const uint64_t last_lsn = response.batch ? raw(response.batch->first_lsn) + end_offset - 1 : 0;
         return respond_json(view::Json::object()
                                 .add("outcome", outcome)
@@ -136,6 +147,7 @@ private:
                                                 static_cast<uint32_t>(count - 1)));
             return false;
         }
+
         std::vector<client::BatchInfo> batches(response.earlier_batches.rbegin(), response.earlier_batches.rend());
         if (response.batch) batches.push_back(*response.batch);
         view::Json list = view::Json::array();
@@ -151,11 +163,13 @@ private:
     bool respond_producer(const LeaderResponse& response) {
         const uint64_t sequence = request_.number("sequence");
         const ProducerInfo& info = response.producer;
+        // An all-digit path is tried as an ID first, and then as a name.
         if (info.id == 0 && parse_id(request_.path_param) != 0 && !has_tried_name_) {
             has_tried_name_ = true;
             send(client::query_producer_request(request_.path_param, 0, 0));
             return false;
         }
+
         // Other clients can give a producer an all-digit name. Reporting a batch of that producer when the
         // caller meant an ID would describe the wrong producer.
         if (has_tried_name_ && info.id != 0 && sequence != 0)
@@ -163,12 +177,14 @@ private:
                 Errc::conflict,
                 fmt::format("no producer has the ID {}, but a producer with that name exists", request_.path_param),
                 fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence)));
+
         if (info.id != 0 && sequence == 0)
             return request_.has("batches") ? respond_batches(response) : respond_json(to_json(info));
         if (info.id == 0 && (sequence == 0 || parse_id(request_.path_param) == 0))
             return respond_error(error(
                 Errc::not_found, fmt::format("producer {} does not exist", escape_invalid_utf8(request_.path_param)),
                 "POST /v1/producers?name=NAME opens a producer"));
+
         const client::SequenceStatus resolution = client::resolve_sequence(response, sequence);
         view::Json json = view::Json::object()
                               .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)

@@ -71,6 +71,8 @@ public:
 
     bool run(Instant now) override {
         if (query_.parse_error) return respond_error(*query_.parse_error);
+
+        // The IDs of an event stream name the cluster, so the stream cannot start or resume until the cluster is known.
         if (is_event_stream() && cluster_.empty()) {
             const client::ConnectionPool& links = context_.session.pool();
             if (!links.has_connected() || !links.cluster())
@@ -78,21 +80,28 @@ public:
             cluster_ = short_cluster_id(*links.cluster());
             if (!last_event_id_.empty() && !query_.resume(last_event_id_, cluster_))
                 return respond_error(*query_.parse_error);
+
             if (query_.count == 0) {
                 context_.http.respond(id_, {204}, {});  // stops an EventSource from reconnecting
                 return true;
             }
             topic_.require_id(query_.tail.scope.id());
         }
+
         if (is_awaiting_topic_ || (!has_begun_ && !tail_)) {
             if (const auto http_error = topic_.resolve(now)) return handle_lookup_error(*http_error, now);
             if (!topic_.is_resolved()) return false;
             query_.set_source(cluster_, topic_.scope());
             if (is_awaiting_topic_) on_topic_created(now);
         }
+
+        // A reader that its channel can no longer serve continues with its own tail.
         if (channel_) read_channel(now);
         if (!channel_ && read_tail(now)) return true;
         if (!has_begun_) return headers_timeout_.has_expired(now) && respond_error(timeout_error());
+
+        // A stream without records cannot tell an idle log from a partition, so LeaderProbe checks that the leader is
+        // reachable.
         if (is_blocked()) {
             progress_at_ = now;  // the stream waits for its client, not for the cluster
             usage_.stop_waiting(kDownload);
@@ -101,13 +110,16 @@ public:
             context_.http.abort_response(id_);  // lets the client try another gateway
             return true;
         }
+
         if (has_gaps_ && !scope().is_log() && is_event_stream()) send_progress(now);
         if (now >= heartbeat_at_) send_heartbeat(now);
+
         update_usage();
         if (tail_ && must_release_buffers(now)) {
             release_buffers();
             context_.clock.wake_at(now);
         }
+
         ran_at_ = now;
         return false;
     }
@@ -149,8 +161,10 @@ private:
 
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
+        // Only a reader that follows a topic by name waits for the topic to be created.
         if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != kNoTopic)
             return has_begun_ ? abort() : respond_error(http_error);
+
         if (!is_awaiting_topic_) {
             is_awaiting_topic_ = true;
             const std::string event_id = query_.start_in_future_topic();
@@ -159,6 +173,7 @@ private:
                 context_.http.send_body(id_, ": waiting for topic " + topic_.name() + "\n" +
                                                  (event_id.empty() ? "" : "id: " + event_id + "\n") + "\n");
         }
+
         if (now >= heartbeat_at_) send_heartbeat(now);
         return false;
     }
@@ -167,6 +182,7 @@ private:
     void on_topic_created(Instant now) {
         is_awaiting_topic_ = false;
         progress_at_ = now;
+
         if (!is_event_stream()) return;
         const Location& start = query_.tail.from;
         send_id(start.number() ? std::to_string(raw(*start.number()) - 1)
@@ -178,15 +194,20 @@ private:
         while (send_pending(now)) {
             if (query_.count == 0) return needs_end_check() ? check_end(now) : finish(now);
             if (!tail_ && !open_tail(now)) return false;
+
             client::TailStream& tail = context_.session.tail(*tail_);
             headers_timeout_.restart(tail.transfer_at());
             client::StreamRecord buffer[kRecordsPerRead];
             const size_t count = tail.next({buffer, std::min<uint64_t>(kRecordsPerRead, query_.count)});
             const std::span<const client::StreamRecord> records(buffer, count);
+
             if (!is_finding_end() && handle_gaps(tail, records, now)) return true;
             if (query_.count == 0 || pending_.size() != 0) continue;
+
             const bool is_at_end = tail.has_ended() && !tail.failure();
             if (is_finding_end() && (count > 0 || is_at_end)) {
+                // The first record after the end time, or the end of the scope, bounds the range. The read itself then
+                // needs a new tail.
                 last_ = count > 0 ? records[0].position_in(scope()) - 1 : tail.last_position();
                 close_tail();
             } else if (count > 0) {
@@ -203,6 +224,7 @@ private:
                     return false;
                 }
             } else {
+                // Wait for the member to send more.
                 break;
             }
         }
@@ -214,14 +236,20 @@ private:
     bool handle_gaps(const client::TailStream& tail, std::span<const client::StreamRecord> records, Instant now) {
         has_gaps_ |= scope().is_pattern() || tail.has_gaps() || (tail.may_have_gaps() && query_.tail.allow_gaps);
         if (!has_gaps_) return false;
+
         if (scope().is_pattern()) track_pattern(tail, records.empty(), now);
         if (scope().is_log() && next_ == Position{}) set_start_before_gap(tail, records, now);
         if (next_ == Position{}) return false;
+
         const Position next = records.empty() ? tail.next_position() : records.front().position_in(scope());
         const Position end = records.empty() ? next : records.back().position_in(scope()) + 1;
         if (end <= next_ + records.size()) return false;
+
+        // Positions are missing. The response is aborted if a partly sent record is among them, if the headers have
+        // promised a count, or if the client could not learn of a gap in the log.
         const bool is_partial_record_lost = unsent_bytes_ != 0 && next > next_;
         if (is_partial_record_lost || has_sent_count_ || !can_report_gap()) return abort();
+
         has_used_slice_ = true;
         if (!scope().is_log()) {
             set_position(next);
@@ -244,9 +272,11 @@ private:
         const bool has_result = has_records || tail.first_gap() != Lsn{};
         const bool has_start = from.number() || from.count() || from == From::first();
         if (!has_result || !has_start || query_.is_single) return;
+
         const Position end = tail.last_position() + 1;
         Position start = from.number().value_or(std::max(tail.trimmed_before(), Position{1}));
         if (from.count()) start = std::max(start, end - std::min(*from.count(), raw(end)));
+
         if (!query_.tail.follow) last_ = std::min(last_, tail.last_position());
         set_position(has_records ? std::min(start, as_position(records.front().lsn)) : start);
         begin_response(now);
@@ -260,6 +290,7 @@ private:
             query_.tail.as_of = tail.as_of();
             query_.set_source(cluster_, topic_.scope());
         }
+
         // The headers wait as long as possible, because the search may still end with an error. An event stream starts
         // earlier, because its client resumes where the search has stopped.
         const bool is_searching =
@@ -282,15 +313,19 @@ private:
             end_query_.emplace(context_.session, usage_);
             query_topics({});
         }
+
         const std::optional<client::LeaderResponse> response = end_query_->take_response();
         if (!response) return false;
         if (response->error) return abort();
+
+        // If the log has no gaps after the range, no later record can have replaced one in the range.
         const pb::Topics& found = response->message->topics();
         const Lsn log_last = scope().is_pattern() ? as_lsn(last_) : log_last_;
         if (Lsn{found.gapless_lsn()} <= log_last + 1) return finish(now);
         if (scope().is_topic() && found.topics().empty()) return abort();
         for (const pb::TopicInfo& topic : found.topics())
             if (is_table_with_later_records(topic)) return abort();
+
         if (!found.more()) return finish(now);
         query_topics(found.topics().rbegin()->name());
         context_.clock.wake_at(now);
@@ -336,15 +371,18 @@ private:
             if (has_gaps_ && last_ != kNoLast) options.to = last_;
             if (!has_gaps_ && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
+
         options.allow_gaps = query_.tail.allow_gaps || is_finding_end();
         options.with_trim_check = !has_begun_ && !is_finding_end();
         options.with_topic_names = !query_.is_single && query_.record_format.kind != FormatKind::framed;
+
         const bool is_short = query_.count == 1 || is_finding_end();
         options.window_bytes = is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
         // A member may exceed the window by one entry.
         const client::Limits& limits = context_.session.pool().limits();
         const uint64_t bytes = options.window_bytes + std::max(limits.record_bytes_max, limits.batch_bytes_max);
         if (!usage_.acquire(kDownload, bytes)) return false;
+
         tail_bytes_ = bytes;
         tail_ = open_caller_tail(context_.session, usage_, options);
         opened_at_ = now;
@@ -397,8 +435,10 @@ private:
         if (!query_.tail.follow) last_ = std::min(last_, std::max(tail.last_position(), first.position_in(scope())));
         log_last_ = tail.caught_up_lsn();
         set_position(first.position_in(scope()));
+
         if (query_.is_single) return begin_single(first, now);
         if (has_begun_) return false;
+
         begin_response(now);
         // If the connection breaks within the first event, a relative start must not be resolved again.
         if (is_event_stream() && !query_.tail.from.number() && query_.tail.from != From::first())
@@ -419,12 +459,16 @@ private:
     void wait_at_end(const client::TailStream& tail) {
         has_used_slice_ = true;
         scope_end_ = tail.last_position() + 1;
+
+        // Only an unbounded reader of the log or of one topic can share encoded records. Any other reader still gives
+        // up its tail if the memory is needed, and uses a channel without records to be woken.
         const bool can_share = !is_bounded() && next_ != Position{} && !scope().is_pattern();
         if (can_share) channel_ = context_.fanout.subscribe(query_.record_format, next_, tail);
         if (!channel_ && usage_.is_contended(kDownload)) {
             const Scope watched = scope().is_pattern() ? Scope() : scope();  // any record may match a pattern
             channel_ = context_.fanout.subscribe({.kind = FormatKind::none, .scope = watched}, awaited(), tail);
         }
+
         needs_channel_ = can_share && scope().is_topic();
         if (channel_) release_buffers();
     }
@@ -435,12 +479,17 @@ private:
                 stale_at_ = kNever;
                 return;
             }
+
+            // Records in a channel may expire or be compacted away, so a reader that stays behind leaves the channel
+            // after kStaleTimeMax.
             stale_at_ = std::min(stale_at_, now + kStaleTimeMax);
             if (now >= stale_at_) break;
+
             Position after = next_;
             if (!send_text(channel_->read(after, text_bytes_max()), now)) return;
             next_ = reported_ = after;
         }
+
         channel_.reset();
         stale_at_ = kNever;
     }
@@ -449,12 +498,14 @@ private:
         const bool has_suffix = is_event_stream() && is_bounded();
         needs_channel_ = false;
         pending_items_.clear();
+
         Position expected = next_;
         for (uint64_t count = 0; const client::StreamRecord& record : records) {
             const Position position = record.position_in(scope());
             if (scope().is_log()) encode_gap(expected, position, count_after(count));
             is_last_chunk_ = record.timestamp_ms > query_.to_ms || position > last_;
             if (is_last_chunk_) return;
+
             expected = position + 1;
             ++count;
             pending_items_.push_back({position, expected, true});
@@ -484,6 +535,7 @@ private:
             reported_ = sent.back().end;
             set_position(after < pending_.size() ? pending_items_[after].begin : reported_);
         }
+
         if (is_last_chunk_) query_.count = 0;
         pending_.clear(2 * kSendChunkBytes);
         pending_sent_ = 0;
@@ -523,6 +575,7 @@ private:
     /// Tells the client that the event stream of a pattern or a compacted topic has no further record before next_.
     void send_progress(Instant now) {
         if (next_ <= reported_ || now < report_at_ || !can_send_notice()) return;
+
         reported_ = next_;
         report_at_ = now + kProgressInterval;
         const view::Json progress = view::Json::object().add(std::string("next_") + scope().key(), next_);
@@ -554,6 +607,9 @@ private:
                 response_head.headers.emplace_back("Raftd-Has-Metadata", "true");
             if (metadata->is_null) response_head.headers.emplace_back("Raftd-Tombstone", "true");
         }
+
+        // A small record is sent in one piece. A larger one is streamed like a range, so that its buffers can be
+        // released.
         if (record.data.size() <= io::kSmallWriteBytes) {
             context_.http.respond(id_, with_cluster_header(response_head), std::string(as_text(record.data)));
             return true;
@@ -572,8 +628,10 @@ private:
             type = "text/event-stream";
         else if (query_.record_format.kind == FormatKind::json_lines)
             type = "application/x-ndjson";
+
         io::HttpResponse response_head{
             200, {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
+
         if (topic_.id() != kNoTopic)
             response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(raw(topic_.id())));
         const Position first = tail_ ? context_.session.tail(*tail_).trimmed_before() : Position{};
@@ -582,8 +640,10 @@ private:
             response_head.headers.emplace_back("Raftd-Accepted-Loss", std::to_string(raw(query_.tail.accepted_loss)));
             response_head.headers.emplace_back("Raftd-As-Of", std::to_string(raw(query_.tail.as_of)));
         }
+
         has_announced_gaps_ = has_gaps_ && scope().is_log();
         if (has_announced_gaps_) response_head.headers.emplace_back("Raftd-May-Have-Gaps", "true");
+
         // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
         // If there are gaps, the count is known only if it is 0.
         has_sent_count_ = !query_.tail.follow && (!has_gaps_ || query_.count == 0);
@@ -593,6 +653,7 @@ private:
         else if (has_gaps_)
             response_head.headers.emplace_back(scope().is_topic() ? "Raftd-Last-Position" : "Raftd-Last-Lsn",
                                                std::to_string(raw(last_)));
+
         send_headers(response_head, now);
         if (first != Position{} && is_event_stream() && scope().is_topic())  // an EventSource cannot read headers
             context_.http.send_body(
@@ -630,6 +691,7 @@ private:
         const bool is_deleted = failure && failure->reason == Reason::no_topic;
         const bool can_look_up = is_deleted && topic_.invalidate();
         if (has_begun_ && failure) return abort();
+
         if (can_look_up) {  // The cached ID was stale, and the name may belong to a newer topic.
             close_tail();
             last_ = kNoLast;
@@ -638,17 +700,20 @@ private:
             return false;
         }
         if (is_deleted) return respond_error(topic_.deleted_error());
+
         if (has_begun_ && next_ == Position{}) return finish(now);  // `to` was reached before the start time
         if (has_begun_) {  // The member lacks records that the response still needs.
             close_tail();
             return false;
         }
+
         if (failure && failure->reason == Reason::gap) return respond_error(gap_error(tail.next_position()));
         // Reading an empty log, or starting right after the last record, gives an empty result, not an error.
         const std::optional<Position> start = query_.tail.from.number();
         const bool is_next = start == tail.nearest_position() + 1 && !query_.is_single;
         const bool is_empty = failure && failure->code == Errc::not_found && !has_loss(*failure) && (!start || is_next);
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
+
         const bool is_in_gap = query_.is_single && has_gaps_ && (start || query_.tail.from.count());
         if (is_in_gap && scope().is_log()) return respond_error(gap_error(start.value_or(tail.last_position())));
         if (is_in_gap && start)
@@ -656,6 +721,7 @@ private:
                 error(Errc::not_found, fmt::format("the record at position {} was removed by compaction", *start),
                       fmt::format("GET /v1/records?topic={}&from={} returns the next records", topic_.name(), *start)));
         if (query_.is_single) return respond_error(error(Errc::not_found, "the record does not exist"));
+
         last_ = std::min(last_, tail.next_position() != Position{} ? tail.next_position() - 1 : tail.last_position());
         if (query_.tail.to) last_ = std::min(last_, *query_.tail.to);
         return finish(now);
@@ -680,6 +746,7 @@ private:
     HttpError tail_error(const Error& failure, const client::TailStream& tail) const {
         HttpError http_error = to_http_error(failure);
         if (failure.code != Errc::not_found) return http_error;
+
         if (has_loss(failure)) {
             Error loss = failure;
             loss.hint =
@@ -687,6 +754,7 @@ private:
                 "accepted_loss";
             return {410, loss, {{"accepted_loss", raw(tail.nearest_position())}}};
         }
+
         const bool trimmed = tail.nearest_position() > query_.tail.from.number();
         http_error.status = trimmed ? 410 : 416;
         http_error.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;

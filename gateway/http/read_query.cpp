@@ -40,6 +40,7 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     const std::string format = parsed.text("format");
     if (!format.empty() && format != "jsonl") record_format.kind = FormatKind::framed;
     if (is_event_stream) record_format.kind = FormatKind::event_stream;
+
     if (is_event_stream && !format.empty() && format != "jsonl")
         parse_error = bad_request(fmt::format("cannot use format={} with an event stream", format),
                                   "remove `format` or the Accept header");
@@ -49,19 +50,23 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (!is_event_stream && !request.header("last-event-id").empty())
         parse_error = bad_request("Last-Event-ID applies only to an event stream",
                                   "send `Accept: text/event-stream`, or pass the start as `from`");
+
     record_format.framing = view::find_framing(format).value_or(Framing::lines);
     record_format.encoding = view::find_encoding(parsed.text("data")).value_or(DataEncoding::automatic);
+
     tail.scope = parsed.scope();
     tail.allow_gaps = parsed.text("allow_gaps") != "false";
     tail.accepted_loss = Lsn{parsed.number("accepted_loss")};
     tail.as_of = Index{parsed.number("as_of")};
     tail.follow = is_event_stream || parsed.flag("follow");
     tail.linearizable = !parsed.flag("stale") && !tail.follow;
+
     if (parsed.has("max_lag")) {
         if (!parsed.flag("stale") || tail.follow)
             parse_error = bad_request("`max_lag` applies only to stale reads without `follow`", "pass stale=true");
         tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ms());
     }
+
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
     if (parsed.has("count")) count = parsed.number("count");
     if (is_single)
@@ -78,6 +83,7 @@ void ReadQuery::set_single(const std::string& text, int64_t now_ms) {
             bad_request(fmt::format("invalid {} `{}`", tail.scope.unit(), text.substr(0, 200)), at.error().hint);
         return;
     }
+
     tail.from = client::start_of_single_read(*at);
     tail.to = at->number();
     count = 1;
@@ -89,10 +95,12 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     tail.from = From::last(parsed.has("last") ? parsed.number("last") : kDefaultRecordCount);
     if (tail.scope.is_pattern()) tail.from = Lsn{1};  // a pattern cannot count back from its end
     if (parsed.has("from")) tail.from = *view::parse_location(parsed.text("from"), now_ms);
+
     if (!parsed.has("to") || parsed.text("to") == "end") {
         if (parsed.has("to") && tail.follow) parse_error = bad_request("cannot use to=end when following the log");
         return;
     }
+
     if (!parsed.has("from"))
         parse_error = bad_request("`to` requires `from`", "pass from=first to start at the oldest record");
     const Location to = *view::parse_location(parsed.text("to"), now_ms);
@@ -137,11 +145,13 @@ bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
     uint64_t number = 0;  // a time, or the position of the last record that the client has received
     bool is_valid = prefix_bytes != 0 && consume_number(rest, number);
     if (is_valid && !rest.empty()) is_valid = consume_bound(rest, count) && consume_bound(rest, to_ms) && rest.empty();
+
     if (!is_valid) {
         parse_error = bad_request(fmt::format("invalid Last-Event-ID `{}`", id.substr(0, 100)),
                                   "send the last event's ID exactly as it was received");
         return false;
     }
+
     if (id.substr(0, cluster_bytes) != cluster && !id.starts_with(kAnyClusterPrefix)) {
         parse_error = HttpError{
             409, error(Errc::conflict, "Last-Event-ID belongs to a different cluster, whose records may differ",
@@ -149,8 +159,10 @@ bool ReadQuery::resume(const std::string& id, const std::string& cluster) {
         parse_error->error.reason = Reason::wrong_cluster;
         return false;
     }
+
     if (!id.starts_with(kAnyClusterPrefix) && !resume_topic(id.substr(cluster_bytes, prefix_bytes - cluster_bytes)))
         return false;
+
     tail.from = is_time ? From::unix_ms(number) : From::position(number + 1);
     if (!is_time && tail.to && Position{number} >= *tail.to) count = 0;
     return true;
@@ -163,6 +175,7 @@ bool ReadQuery::resume_topic(std::string_view text) {
         text.remove_prefix(1);
         if (!consume_number(text, number)) text = {};
     }
+
     if (tail.scope.is_pattern() && text.starts_with('p')) {
         text.remove_prefix(1);
         uint64_t as_of = 0;
@@ -172,6 +185,7 @@ bool ReadQuery::resume_topic(std::string_view text) {
             return true;
         }
     }
+
     const Scope sent(TopicId{number});
     const bool has_other_id = tail.scope.id() != kNoTopic && tail.scope.id() != sent.id();
     const bool has_other_kind = tail.scope.is_pattern() || sent.is_topic() != tail.scope.is_topic();
@@ -180,6 +194,7 @@ bool ReadQuery::resume_topic(std::string_view text) {
                                   "resume a stream with its original URL");
         return false;
     }
+
     if (sent.is_topic()) tail.scope = {tail.scope.name(), sent.id()};
     return true;
 }

@@ -24,6 +24,7 @@ void send_error(io::Http& http, io::HttpId id, const HttpError& http_error) {
         response_head.headers.emplace_back("Retry-After", std::to_string(http_error.retry_after_s));
     if (http_error.status == 401) response_head.headers.emplace_back("WWW-Authenticate", "Bearer realm=\"raftd\"");
     if (!http_error.allowed_methods.empty()) response_head.headers.emplace_back("Allow", http_error.allowed_methods);
+
     http.respond(id, response_head, format_error_body(http_error));
 }
 

@@ -44,21 +44,25 @@ std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
     for (const auto& [route, count] : context.request_counts)
         requests.samples.push_back(
             {{{"method", std::string(route->method)}, {"path", std::string(route->path)}}, static_cast<double>(count)});
+
     view::MetricFamily rejected{
         "raftgate_rejections_total", "Error responses by status, and dropped connections by cause.", true, {}};
     for (const auto& [reason, counter] : context.rejections.by_reason())
         rejected.samples.push_back({{{"reason", reason}}, static_cast<double>(counter.total)});
+
     view::MetricFamily buffered{
         "raftgate_buffered_bytes", "Memory in use or reserved for request and response bodies.", false, {}};
     for (const auto& [direction, resource] :
          {std::pair{"upload", Resource::upload_bytes}, {"download", Resource::download_bytes}})
         buffered.samples.push_back({{{"direction", direction}}, static_cast<double>(context.quotas.used(resource))});
+
     view::MetricFamily used{"raftgate_limit_used", "Current use of the limit.", false, {}};
     view::MetricFamily max{"raftgate_limit_max", "Use of the limit at which requests fail.", false, {}};
     for (const LimitUsage& limit : context.limits()) {
         used.samples.push_back({{{"limit", std::string(limit.name)}}, static_cast<double>(limit.used)});
         max.samples.push_back({{{"limit", std::string(limit.name)}}, static_cast<double>(limit.max)});
     }
+
     return {requests,
             rejected,
             buffered,
@@ -85,6 +89,7 @@ public:
     bool run(Instant now) override {
         const ClusterPoller& poller = context_.poller;
         if (!context_.poller.request_refresh(now) && now < deadline_) return false;
+
         const view::ClusterView& cluster = poller.cluster();
         switch (request_.route->operation) {
             case Operation::status: return respond_json(view::to_json(cluster));
@@ -104,6 +109,7 @@ private:
         // Without a lease, the gateway's own list of revoked keys is old or missing.
         if (lacks_lease(context_) && is_revoked_on_any_member(cluster, request_.credential_id))
             return respond_error(HttpError{401, error(Errc::denied, "the client certificate was revoked")});
+
         auto families = view::collect_metrics(cluster, "");
         for (view::MetricFamily& family : gateway_metrics(context_)) families.push_back(std::move(family));
         if (context_.kafka_metrics) std::ranges::move(context_.kafka_metrics(), std::back_inserter(families));
@@ -118,6 +124,7 @@ private:
                                        "look for not_registered or lease_expired in the gateway's log"));
         if (cluster.refusal_name.empty())
             return respond_json(view::Json::object().add("ready", true).add("state", view::to_string(cluster.state)));
+
         // With TLS, /readyz needs no authentication, so the details are limited to callers with read
         // permission.
         const std::string message =
@@ -143,12 +150,14 @@ public:
         ClusterPoller& poller = context_.poller;
         const bool is_fresh = poller.request_refresh(now);
         const bool has_new_poll = is_fresh && poller.poll_count() != sent_poll_;
+
         // A slow client skips polls, and gets the latest poll once its send buffer has drained.
         if (has_new_poll && context_.http.queued_bytes(id_) == 0 && !usage_.is_exceeding(Resource::download_bytes)) {
             sent_poll_ = poller.poll_count();
             const view::ClusterView& cluster = poller.cluster();
             send_if_changed("status", view::to_json(cluster).to_line(), last_status_, now);
             send_if_changed("why", diagnosis_json(cluster, 0).to_line(), last_diagnosis_, now);
+
             if (sent_events_ != poller.events_seen() || !has_begun_) {
                 const uint64_t new_events = has_begun_ ? poller.events_seen() - sent_events_ : kDefaultEventCount;
                 sent_events_ = poller.events_seen();
@@ -157,6 +166,7 @@ public:
             }
             has_begun_ = true;
         }
+
         if (now >= sent_at_ + kWatchHeartbeat) send(":\n\n", now);
         usage_.set(Resource::download_bytes, context_.http.queued_bytes(id_));
         return false;

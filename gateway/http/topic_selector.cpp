@@ -42,17 +42,20 @@ void TopicSelector::select(std::string name) {
 
 std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
     if (is_resolved()) return std::nullopt;
+
     if (!lookup_) {
         const TopicId cached = may_use_cache_ ? resolver_.find_cached(name_) : kNoTopic;
         if (required_id_ == kNoTopic || required_id_ == cached) id_ = cached;
         is_unconfirmed_ = id_ != kNoTopic && required_id_ == kNoTopic;
         if (id_ != kNoTopic) return std::nullopt;
+
         const bool creates = may_create && required_id_ == kNoTopic;
         const bool is_restricted = caller_->permissions.is_limited() || (creates && !caller_->permissions.admin);
         lookup_ =
             resolver_.look_up(charged_to_, name_, creates, is_restricted ? std::optional(*caller_) : std::nullopt);
         timeout_.restart(now);
     }
+
     if (!lookup_->is_done() && !timeout_.has_expired(now)) return std::nullopt;
     const auto lookup = std::exchange(lookup_, nullptr);
     if (!lookup->is_done()) {
@@ -60,14 +63,17 @@ std::optional<HttpError> TopicSelector::resolve(Instant now, bool may_create) {
         return to_http_error(error(Errc::unavailable, fmt::format("cannot look up topic {}: {}", name_,
                                                                   cause ? cause->message : "no leader responded")));
     }
+
     const bool is_missing = lookup->error && lookup->error->reason == Reason::no_topic;
     if (lookup->error && !is_missing) return to_http_error(*lookup->error);
+
     if (required_id_ != kNoTopic && lookup->id != required_id_) {
         if (!trusts_required_id_) return deleted_error();
         is_unauthorized_ = true;
         id_ = required_id_;
         return std::nullopt;
     }
+
     // The hint may name another topic. The leader has chosen that topic among those of a limited caller.
     if (is_missing) return to_http_error(can_read_ ? *lookup->error : no_topic_error(name_));
     id_ = lookup->id;

@@ -52,6 +52,7 @@ void find_changeable(Exchange& exchange, const std::string& name, const Completi
                      "the client and the gateway need the admin permission; hint: the gateway gets it from raftctl "
                      "tls gateway MEMBER --permissions admin"});
     if (name == kAllTopic) return fail({ErrorCode::invalid_topic, "__all is the entire log; change it with raftctl"});
+
     exchange.release_listings();  // those of the previous item
     exchange.look_up({name}, [name, fail, proceed = std::move(proceed)](const Result<TopicListing>& listing) {
         if (!listing) return fail(admin_failure(listing.error()));
@@ -79,6 +80,7 @@ void respond_with_settings(Exchange& exchange, const std::vector<Item>& items, u
     uint64_t results_bytes = 0;
     for (const Item& item : items) results_bytes += kResultBytesMax + item.name.size();
     const uint64_t bytes_max = std::min(results_bytes + settings_bytes, kSettingsResponseBytesMax);
+
     const Version version = exchange.header.body_version();
     const auto encode = [=, bytes_left = bytes_max - results_bytes](size_t index, Codec& codec) mutable {
         auto result = describe(index);
@@ -128,8 +130,10 @@ DescribedConfigs describe_resource(const Exchange& exchange, const DescribeConfi
         failure = admin_failure(!listing ? listing.error() : cluster.error());
     else if (is_topic && listing->find(resource.name, 0) == nullptr)
         failure = {ErrorCode::unknown_topic_or_partition, "the topic does not exist"};
+
     DescribedConfigs item{failure.code, failure.message, resource.type, resource.name};
     if (failure.code != ErrorCode::none) return item;
+
     item.configs = is_topic ? describe_topic_settings(listing->config_of(resource.name), *cluster)
                             : list_broker_configs(exchange, *cluster);
     if (!wants_synonyms)
@@ -154,15 +158,18 @@ void alter_resource(Exchange& exchange, const Alteration& alteration,
         return then({ErrorCode::cluster_authorization_failed, "the admin permission is required"});
     if (resource.type != ResourceType::topic)
         return then({ErrorCode::invalid_request, "only the settings of topics can be changed; use raftctl for others"});
+
     find_changeable(exchange, resource.name, then, [&, then](const TopicListing& listing) {
         const StoredConfig config = listing.config_of(resource.name);
         if (!alteration.cluster) return then(admin_failure(alteration.cluster.error()));
+
         pb::Request request;
         pb::ChangeSettings& change = *request.mutable_change_settings();
         change.set_topic(raw(listing.find(resource.name, 0)->id));
         change.set_only_validates(alteration.request.only_validates);
         const Failure failure =
             plan_edits(resource.configs, alteration.unnamed, config, *alteration.cluster, *change.mutable_settings());
+
         // MirrorMaker periodically repeats the settings of every topic, which must not write to the log.
         if (failure.code != ErrorCode::none || config.contains(change.settings())) return then(failure);
         execute(exchange, request, then);
@@ -204,6 +211,7 @@ Failure check_creation(const Exchange& exchange, const CreateTopicsRequest::Topi
     if (!is_valid_topic_name(topic.name))
         return {ErrorCode::invalid_topic, "a name has up to 249 letters, digits and . _ - and cannot have only dots"};
     if (!topic.assignments.empty()) return {ErrorCode::invalid_replica_assignment, kNoPlacement};
+
     const uint32_t factor_max = std::max(kRequestedFactorMax, exchange.backend.registration.lease().voter_count());
     const int16_t factor = topic.replication_factor;
     if (factor != -1 && (factor < 1 || std::cmp_greater(factor, factor_max)))
@@ -249,10 +257,12 @@ void create_topic(Exchange& exchange, Creation& creation, const CreateTopicsRequ
                   const Completion& then) {
     StoredConfig& config = creation.configs.emplace_back();
     if (const Failure failure = check_creation(exchange, topic); failure.code != ErrorCode::none) return then(failure);
+
     // Only a description depends on the default, which a gateway without the read permission cannot learn.
     const bool is_description = may_be_description(to_edits(topic.configs));
     if (is_description && !creation.cluster) return then(admin_failure(creation.cluster.error()));
     config.replication_factor = static_cast<uint32_t>(std::max<int>(topic.replication_factor, 0));
+
     const Completion create = [&, then](Failure failure) {
         const ClusterFacts cluster = creation.cluster ? *creation.cluster : make_cluster_facts(exchange, {});
         pb::TopicSettings settings;
@@ -262,6 +272,7 @@ void create_topic(Exchange& exchange, Creation& creation, const CreateTopicsRequ
         config.own = std::move(settings);
         send_creation(exchange, topic, config, creation.request.only_validates, then);
     };
+
     // A description is compared with that of the new topic without settings, which depends on the rules.
     if (is_description) return send_creation(exchange, topic, config, true, create);
     create({});
@@ -270,10 +281,12 @@ void create_topic(Exchange& exchange, Creation& creation, const CreateTopicsRequ
 CreatedTopic describe_creation(const Exchange& exchange, const Creation& creation, size_t index) {
     CreatedTopic result = creation.response.results[index];
     if (result.error != ErrorCode::none) return result;
+
     const StoredConfig& config = creation.configs[index];
     result.partition_count = partition_count(exchange, creation.request.topics[index]);
     result.replication_factor =
         static_cast<int16_t>(replication_factor_of(config.replication_factor, exchange.backend.registration.lease()));
+
     if (!creation.cluster || !may_read_configs(exchange, result.name)) return result;
     for (ConfigEntry& entry : describe_topic_settings(config, *creation.cluster))
         result.configs.push_back({std::move(entry)});
@@ -300,6 +313,7 @@ void create_partitions(Exchange& exchange, const CreatePartitionsRequest::Topic&
                        const Completion& then) {
     if (!exchange.may(Permission::append, topic.name))
         return then({ErrorCode::topic_authorization_failed, "the append permission is required"});
+
     find_changeable(exchange, topic.name, then, [=, &exchange, &topic](const TopicListing& listing) {
         const auto existing = static_cast<int32_t>(listing.topics.at(topic.name).size());
         Failure failure = check_partition_count(topic.partition_count);
@@ -309,6 +323,7 @@ void create_partitions(Exchange& exchange, const CreatePartitionsRequest::Topic&
         else if (topic.assignments && !topic.assignments->empty())
             failure = {ErrorCode::invalid_replica_assignment, kNoPlacement};
         if (failure.code != ErrorCode::none) return then(failure);
+
         add_partitions(exchange, topic, listing.config_of(topic.name), only_validates, then);
     });
 }
@@ -317,12 +332,14 @@ void create_partitions(Exchange& exchange, const CreatePartitionsRequest::Topic&
 /// Stops at the first one that does not exist, or if the topic has been created again.
 void delete_added_partitions(Exchange& exchange, const std::string& name, uint64_t index, const Completion& then) {
     if (index == kTopicsPerCommandMax) return then({});
+
     pb::Request lookup;
     for (const std::string& each : {name, partition_name(name, index)}) lookup.mutable_get_topics()->add_names(each);
     exchange.query(lookup, [=, &exchange](const QueryResult& result) {
         if (!result) return then(admin_failure(result.error()));
         const auto& found = (*result)->topics().topics();
         if (found.empty() || found[0].name() == name) return then({});
+
         pb::Request request;
         request.mutable_delete_topics()->add_topics()->set_id(found[0].id());
         exchange.backend.session.topics().forget(found[0].name(), TopicId{found[0].id()});
@@ -341,6 +358,7 @@ void delete_topic(Exchange& exchange, const std::string& name, const Completion&
             request.mutable_delete_topics()->add_topics()->set_id(raw(partition.id));
             exchange.backend.session.topics().forget(partition_name(name, index++), partition.id);
         }
+
         execute(exchange, request, [=, &exchange, count = listing.topics.at(name).size()](const Failure& failure) {
             if (failure.code != ErrorCode::none) return then(failure);
             delete_added_partitions(exchange, name, count, then);
@@ -357,6 +375,7 @@ void trim_partition(Exchange& exchange, const TopicListing::Partition* partition
         result.error = ErrorCode::unknown_topic_or_partition;
         return next();
     }
+
     const Position before = offset == DeleteRecordsRequest::kEnd ? partition->end : to_position(offset);
     const auto complete = [=, &exchange, &result](const Failure& failure) {
         result.error = failure.code;
@@ -373,8 +392,10 @@ void trim_partition(Exchange& exchange, const TopicListing::Partition* partition
             return true;
         });
     };
+
     if (before == Position{} || before > partition->end) return complete({ErrorCode::offset_out_of_range});
     if (before <= partition->position_floor) return complete({});
+
     pb::Request request;
     request.mutable_trim_topic()->set_topic(raw(partition->id));
     request.mutable_trim_topic()->set_before(raw(before));
@@ -391,6 +412,7 @@ void trim_partitions(Exchange& exchange, const PerTopic<DeleteRecordsRequest::Pa
         for (DeleteRecordsResponse::Partition& result : results) result.error = failure.code;
         next();
     };
+
     find_changeable(exchange, topic.name, fail, [&, fail, next](const TopicListing& found) {
         if (found.config_of(topic.name).cleanup() == pb::TopicSettings::COMPACT)
             return fail({ErrorCode::policy_violation, "its cleanup.policy does not include delete"});
@@ -430,6 +452,7 @@ void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {
                     next();
                 });
             };
+
             exchange.for_each(state->request.topics.size(), create, [&exchange, state] {
                 uint64_t bytes = 0;
                 for (const StoredConfig& config : state->configs) bytes += described_bytes_max(config);
@@ -478,6 +501,7 @@ void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest decoded)
     const auto request = std::make_shared<DescribeConfigsRequest>(std::move(decoded));
     std::set<std::string> names;
     for (const DescribeConfigsRequest::Item& resource : request->resources) names.insert(resource.name);
+
     exchange.look_up(std::move(names), [&exchange, request](const Result<TopicListing>& found) {
         const auto listing = std::make_shared<Result<TopicListing>>(found);
         query_cluster_facts(exchange, [=, &exchange](const Result<ClusterFacts>& cluster) {
@@ -490,6 +514,7 @@ void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest decoded)
                     bytes += described_bytes_max({});
             }
             if (request->wants_synonyms) bytes *= 2;
+
             respond_with_settings(exchange, request->resources, bytes, [=, &exchange](size_t index) {
                 return describe_resource(exchange, request->resources[index], request->wants_synonyms, *listing,
                                          cluster);

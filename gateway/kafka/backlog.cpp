@@ -23,6 +23,7 @@ client::TailRequest make_backlog_request(const client::Session& session, std::sp
         request.allow_gaps = true;
         return request;
     }
+
     for (const Backlog::Partition& partition : partitions) request.topics.push_back({partition.topic, partition.first});
     return request;
 }
@@ -50,6 +51,7 @@ Backlog::Partition* Backlog::find(TopicId topic) {
 bool Backlog::fill(uint64_t bytes_max) {
     DCHECK(check_invariants());
     if (has_ended_) return true;
+
     const bool is_log = stream().topics().empty();
     Partition* partition = nullptr;
     while (const client::StreamRecord* record = tail_.peek()) {
@@ -58,6 +60,7 @@ bool Backlog::fill(uint64_t bytes_max) {
         if (partition != nullptr && !add(*partition, *record, bytes_max)) return true;
         tail_.pop();
     }
+
     if (!stream().has_ended()) return false;
     for (Partition& each : partitions_) skip_to_end(each);
     has_ended_ = true;
@@ -69,6 +72,7 @@ bool Backlog::add(Partition& partition, const client::StreamRecord& record, uint
     const uint64_t other_bytes = bytes_ - partition.batch.size();
     uint64_t limit = bytes_ == 0 ? UINT64_MAX : bytes_max - std::min(bytes_max, other_bytes);
     if (partition.batch.size() != 0) limit = std::min(limit, partition.bytes_max);
+
     if (bytes_ == 0 && size() == 1) partition.batch.reserve(std::min(partition.bytes_max, stream().queued_bytes()));
     if (!partition.batch.try_add(record, to_offset(position), limit)) return false;
     bytes_ = other_bytes + partition.batch.size();

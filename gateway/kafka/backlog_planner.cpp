@@ -25,6 +25,9 @@ bool BacklogPlanner::add_to_fetch(PartitionReader& reader) {
 bool BacklogPlanner::can_keep(Backlog& backlog, Instant now) {
     // A short pause needs no new backlog, but the paused partitions must leave room for the others.
     if (count_bytes(backlog, Demand::paused) > kFetchBytesMax / 2) leave_paused_behind();
+
+    // The backlog stays only if each of its partitions continues where the client does, with a batch that fits the
+    // client's current limit.
     size_t usable = 0;
     for (const auto& [name, reader] : readers_) {
         Backlog::Partition* source = demand_of(reader) != Demand::none ? backlog.find(*reader.topic) : nullptr;
@@ -33,6 +36,9 @@ bool BacklogPlanner::can_keep(Backlog& backlog, Instant now) {
         if (source->batch.size() <= source->bytes_max || source->batch.record_count() <= 1) ++usable;
     }
     if (usable != backlog.size() || now >= turn_started_at_ + kStaleTimeMax) return false;
+
+    // Partitions that are missing from the backlog or starved get a new one once this turn is over. A backlog that was
+    // meant for all partitions is replaced as soon as one is missing.
     const bool is_turn_over = fetch_number_ >= turn_started_in_ + kFetchesPerTurn;
     if (has_outsider(backlog)) return !is_turn_over && turn_ != Turn::all;
     return !is_turn_over || list_starved().empty();
@@ -45,10 +51,13 @@ std::vector<Backlog::Partition> BacklogPlanner::start_turn(bool can_read_ahead) 
     turn_started_in_ = fetch_number_;
     if (turn_ == Turn::all) chosen = list(Demand::waiting);
     CHECK(!chosen.empty());
+
+    // The readers that were served least recently come first, in case not all of them fit.
     std::ranges::stable_sort(chosen, {}, &PartitionReader::served_in);
     if (turn_ == Turn::all && can_read_ahead && can_stall())
         for (Demand omitted : {Demand::buffered, Demand::paused})
             std::ranges::copy(list(omitted), std::back_inserter(chosen));
+
     std::vector<Backlog::Partition> partitions;
     const bool is_log = chosen.front()->topic == kNoTopic;  // The entire log needs a tail of its own.
     for (const PartitionReader* reader : chosen)
@@ -63,6 +72,7 @@ bool BacklogPlanner::should_replace(Backlog& backlog, bool has_records) {
         leave_paused_behind();
         return true;
     }
+
     if (turn_started_in_ == fetch_number_) return false;
     return backlog.has_ended() || (!has_records && (has_outsider(backlog) || !can_stall()));
 }
@@ -70,6 +80,7 @@ bool BacklogPlanner::should_replace(Backlog& backlog, bool has_records) {
 void BacklogPlanner::end_fetch(bool has_records, Instant now) {
     // The wait for the first records does not count, or a slow search would be repeated for each response.
     if (turn_started_in_ == fetch_number_) turn_started_at_ = now;
+
     bool is_waiting = false;
     for (auto& [name, reader] : readers_) {
         if (reader.requested_in != fetch_number_) continue;
@@ -77,6 +88,7 @@ void BacklogPlanner::end_fetch(bool has_records, Instant now) {
         reader.passed_over = is_unserved ? reader.passed_over + has_records : 0;
         is_waiting |= is_unserved;
     }
+
     if (has_records && stall_excess_ != 0) --stall_excess_;
     if (!has_records && is_waiting && can_stall()) ++stall_excess_;
 }

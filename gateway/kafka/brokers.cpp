@@ -13,6 +13,7 @@ Brokers::Brokers(const Registration& registration, std::string_view listener) : 
             {static_cast<int32_t>(gateway.id()), address->host(), static_cast<int32_t>(address->port())});
         if (gateway.can_append()) leaders_.push_back(brokers_.back().id);
     }
+
     if (leaders_.empty()) std::ranges::transform(brokers_, std::back_inserter(leaders_), &Broker::id);
 }
 
@@ -28,6 +29,7 @@ MetadataResponse::Partition Brokers::describe_partition(std::string_view topic, 
     const uint64_t seed = checksum(as_bytes(topic), static_cast<uint64_t>(index));
     const int32_t leader =
         std::ranges::max(leaders_, {}, [seed](int32_t id) { return Random(seed + static_cast<uint64_t>(id)).next(); });
+
     MetadataResponse::Partition partition{ErrorCode::none, index, leader, {leader}};
     std::vector<int32_t>& replicas = partition.replicas;
     for (const uint64_t member : lease_.members())
@@ -35,6 +37,7 @@ MetadataResponse::Partition Brokers::describe_partition(std::string_view topic, 
             replicas.push_back(static_cast<int32_t>(member));
     for (int32_t unused = INT32_MAX; replicas.size() < replication_factor; --unused)
         if (find(static_cast<uint64_t>(unused)) == nullptr) replicas.push_back(unused);
+
     // Tools take a leader that is not in sync for a partition that is offline.
     for (const int32_t replica : replicas)
         if (replica == leader || std::ranges::count(lease_.lagging_members(), static_cast<uint64_t>(replica)) == 0)

@@ -28,6 +28,7 @@ uint64_t Codec::transfer_integer(uint64_t value, size_t bytes) {
         for (size_t i = bytes; i-- > 0;) output_->push_back(static_cast<char>(value >> (8 * i)));
         return value;
     }
+
     uint64_t decoded = 0;
     for (const char byte : transfer_raw({}, static_cast<int64_t>(bytes)))
         decoded = decoded << 8 | static_cast<uint8_t>(byte);
@@ -43,6 +44,7 @@ int64_t Codec::transfer_varint(int64_t value) {
         result |= static_cast<int64_t>(byte & 0x7f) << shift;
         if (byte <= 0x7f) return result;
     }
+
     is_valid_ = false;
     return 0;
 }
@@ -53,6 +55,7 @@ std::string_view Codec::transfer_raw(std::string_view bytes, int64_t length) {
         *output_ += bytes;
         return bytes;
     }
+
     is_valid_ &= length >= -1 && length <= std::ssize(input_);
     const std::string_view decoded = input_.substr(0, is_valid_ && length > 0 ? static_cast<size_t>(length) : 0);
     input_.remove_prefix(decoded.size());
@@ -73,6 +76,7 @@ int64_t Codec::transfer_size(int64_t size) {
 int64_t Codec::transfer_length(int64_t length) {
     const int64_t result = transfer_size<int32_t>(length);
     if (output_ != nullptr) return result;
+
     element_count_ += static_cast<uint64_t>(std::max<int64_t>(result, 0));
     is_valid_ &= result >= -1 && result <= std::ssize(input_) && element_count_ <= elements_max_;
     return is_valid_ ? result : 0;

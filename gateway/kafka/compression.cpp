@@ -19,6 +19,7 @@ constexpr std::string_view kSnappyHeader{"\x82SNAPPY\0\0\0\0\1\0\0\0\1", 16}, kS
 std::string compress_gzip(std::string_view input) {
     // Incompressible input is stored, which adds 5 bytes for each 64 KiB, and gzip's header and trailer.
     std::string output(input.size() + input.size() / 1024 + 1024, '\0');
+
     const auto tables = std::make_unique_for_overwrite<uint8_t[]>(ISAL_DEF_LVL1_DEFAULT);
     const auto stream = std::make_unique_for_overwrite<isal_zstream>();
     isal_deflate_stateless_init(stream.get());
@@ -27,10 +28,12 @@ std::string compress_gzip(std::string_view input) {
     stream->level_buf_size = ISAL_DEF_LVL1_DEFAULT;
     stream->gzip_flag = IGZIP_GZIP;
     stream->end_of_stream = 1;
+
     stream->next_in = reinterpret_cast<uint8_t*>(const_cast<char*>(input.data()));
     stream->avail_in = static_cast<uint32_t>(input.size());
     stream->next_out = reinterpret_cast<uint8_t*>(output.data());
     stream->avail_out = static_cast<uint32_t>(output.size());
+
     const int status = isal_deflate_stateless(stream.get());
     CHECK_EQ(status, COMP_OK);
     output.resize(stream->total_out);
@@ -81,6 +84,7 @@ std::optional<size_t> count_zstd_blocks(std::string_view input) {
         input.remove_prefix(std::min(bytes, input.size()));
         return value;
     };
+
     constexpr size_t kDictionaryIdBytes[] = {0, 1, 2, 4}, kContentSizeBytes[] = {0, 2, 4, 8}, kRunLengthBlock = 1;
     size_t blocks = 0;
     while (!input.empty()) {
@@ -90,9 +94,11 @@ std::optional<size_t> count_zstd_blocks(std::string_view input) {
             continue;
         }
         if (magic != ZSTD_MAGICNUMBER) return std::nullopt;
+
         const size_t flags = take(1), size_bytes = kContentSizeBytes[flags >> 6];
         const bool has_window_byte = (flags & 0x20) == 0;
         take(kDictionaryIdBytes[flags & 3] + (has_window_byte ? 1 + size_bytes : std::max<size_t>(size_bytes, 1)));
+
         for (bool is_last = false; !is_last && !input.empty(); ++blocks) {
             const size_t header = take(3);
             is_last = (header & 1) != 0;
@@ -109,16 +115,19 @@ ErrorCode decompress_gzip(std::string_view input, std::span<char>& space) {
     constexpr int kGzipWindowBits = 16 + MAX_WBITS;
     z_stream stream{};
     if (inflateInit2(&stream, kGzipWindowBits) != Z_OK) return ErrorCode::corrupt_message;
+
     stream.next_in = reinterpret_cast<Bytef*>(const_cast<char*>(input.data()));
     stream.avail_in = static_cast<uInt>(input.size());
     stream.next_out = reinterpret_cast<Bytef*>(space.data());
     stream.avail_out = static_cast<uInt>(space.size());
+
     int status = Z_OK;
     size_t steps = blocks_max(space.size());
     for (; status == Z_OK && steps > 0; --steps) {
         status = inflate(&stream, Z_BLOCK);
         if (status == Z_STREAM_END && stream.avail_in != 0) status = inflateReset(&stream);  // the next member
     }
+
     space = space.last(stream.avail_out);
     inflateEnd(&stream);
     if (status == Z_STREAM_END) return ErrorCode::none;
@@ -138,6 +147,7 @@ ErrorCode decompress_snappy_block(std::string_view input, std::span<char>& space
 ErrorCode decompress_snappy(std::string_view input, std::span<char>& space) {
     const bool has_header = input.starts_with(kSnappyMagic) && input.size() >= kSnappyHeader.size();
     if (!has_header) return decompress_snappy_block(input, space);
+
     ErrorCode result = ErrorCode::none;
     for (Codec blocks = Codec::decoder(input.substr(kSnappyHeader.size()));
          result == ErrorCode::none && !blocks.remaining().empty();) {
@@ -151,6 +161,7 @@ ErrorCode decompress_snappy(std::string_view input, std::span<char>& space) {
 ErrorCode decompress_lz4(std::string_view input, std::span<char>& space) {
     LZ4F_dctx* context = nullptr;
     if (LZ4F_isError(LZ4F_createDecompressionContext(&context, LZ4F_VERSION))) return ErrorCode::corrupt_message;
+
     size_t status = 0;  // 0 at the end of a frame
     for (size_t consumed = 1; consumed != 0 && !input.empty();) {
         size_t produced = space.size();
@@ -160,6 +171,7 @@ ErrorCode decompress_lz4(std::string_view input, std::span<char>& space) {
         input.remove_prefix(consumed);
         space = space.subspan(produced);
     }
+
     LZ4F_freeDecompressionContext(context);
     if (status == 0 && input.empty()) return ErrorCode::none;
     return space.empty() ? ErrorCode::message_too_large : ErrorCode::corrupt_message;
@@ -169,6 +181,7 @@ ErrorCode decompress_zstd(std::string_view input, std::span<char>& space) {
     const std::optional<size_t> blocks = count_zstd_blocks(input);
     if (!blocks) return ErrorCode::corrupt_message;
     if (*blocks > blocks_max(space.size())) return ErrorCode::message_too_large;
+
     const size_t size = ZSTD_decompress(space.data(), space.size(), input.data(), input.size());
     if (ZSTD_getErrorCode(size) == ZSTD_error_dstSize_tooSmall) return ErrorCode::message_too_large;
     if (ZSTD_isError(size)) return ErrorCode::corrupt_message;
@@ -190,6 +203,7 @@ std::string compress(Compression compression, std::string_view input) {
 ErrorCode decompress(Compression compression, std::string_view input, std::span<char>& output) {
     // No codec expands its data by a quarter. Snappy comes closest, with a sixth.
     if (input.size() > output.size() + output.size() / 4 + 1024) return ErrorCode::message_too_large;
+
     std::span<char> space = output;
     ErrorCode result = ErrorCode::unsupported_compression_type;
     switch (compression) {
@@ -199,6 +213,7 @@ ErrorCode decompress(Compression compression, std::string_view input, std::span<
         case Compression::zstd: result = decompress_zstd(input, space); break;
         default: break;
     }
+
     output = output.first(output.size() - space.size());
     return result;
 }

@@ -50,6 +50,7 @@ bool is_member_request(int16_t key) {
 bool outlives_client(const Exchange& exchange) {
     const int16_t key = exchange.header.api_key;
     if (key != kProduceKey) return key == kSaslHandshakeKey || key == kSaslAuthenticateKey;
+
     std::optional<std::string> transactional_id;
     int16_t acks = 0;
     Codec codec = Codec::decoder(exchange.body(), exchange.header.body_version());
@@ -62,7 +63,10 @@ bool outlives_client(const Exchange& exchange) {
 template <class Request>
 void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> handler) {
     exchange.await([&exchange, handler, bytes = uint64_t{0}](Instant) mutable {
+        // A request is decoded to find out how much memory it needs. If it has to wait for that memory, it is discarded
+        // and decoded again later.
         if (bytes != 0 && !exchange.charge_decoded(bytes)) return false;
+
         Request request;
         Codec codec = Codec::decoder(exchange.body(), exchange.header.body_version());
         codec(request);
@@ -73,6 +77,7 @@ void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> 
                             Codec::kElementsMax, Codec::kStringBytesMax));
             return true;
         }
+
         const uint64_t needed = codec.element_count() * kDecodedElementBytes<Request> +
                                 codec.string_bytes() * kStringCopies + codec.copied_bytes();
         // The fixed cost of a connection covers one small request.
@@ -81,6 +86,7 @@ void decode_request(Exchange& exchange, std::function<void(Exchange&, Request)> 
             bytes = kExchangeBytes + needed + std::min(exchange.request_bytes(), io::kSmallReadBytes);
             if (!exchange.charge_decoded(bytes)) return false;
         }
+
         handler(exchange, std::move(request));
         return true;
     });
@@ -185,6 +191,7 @@ void Connection::authenticate(const std::string& caller, const Permissions& perm
     client_ = std::make_unique<Client>(backend_, caller);
     client_->permissions = permissions;
     client_->credential_id = credential_id;
+
     if (!client_->usage.try_add(Resource::connections, 1))
         return drop("kafka_connection_limit", "too many connections; see caller_connections_max and connections_max");
     is_authenticated_ = true;
@@ -230,15 +237,19 @@ bool Connection::awaits_any(std::span<const TopicId> topics) const {
 
 bool Connection::run(Instant now) {
     if (is_finished_) return false;
+
     // The session sends and resends queries after this call, so even a deferred connection must drop them first.
     has_checked_peer_ = false;
     if (needs_peer_check(now)) check_peer(now);
     drop_abandoned_requests();
+
     is_deferred_ = !client_->usage.acquire_turn();
     if (is_deferred_) return false;
+
     const Quotas::Timer timer(client_->usage, backend_.clock);
     const bool is_idle = is_authenticated_ && exchanges_.empty() && !incoming_ && client_->readers.empty();
     deadline_ = now + (is_idle ? kSubscriptionTime : kTimeoutCheckInterval);
+
     bool has_progress = run_exchanges(now, exchanges_.size());
     for (size_t count = 0; !is_finished_ && start_next_request(now); ++count) {
         run_exchanges(now, 1);
@@ -250,12 +261,15 @@ bool Connection::run(Instant now) {
         deadline_ = now;  // lets other connections run
         break;
     }
+
     // Prepares the next response while the client works on the previous one. Sending that one comes first.
     const bool is_between_requests = !is_finished_ && exchanges_.empty();
     if (is_between_requests && client_->backlog && streams_.queued_bytes(id_) == 0)
         client_->backlog->fill(kFetchBytesMax);
+
     for (const std::unique_ptr<Exchange>& exchange : exchanges_)
         if (!exchange->is_finished()) deadline_ = std::min(deadline_, exchange->deadline());
+
     // A producer with acks=0 may disconnect right after its last request, which must still be read and appended.
     const bool is_done = exchanges_.empty() ? is_draining_ || (is_stream_closed_ && is_reading_)
                                             : is_draining_ && exchanges_.front()->is_long_poll();
@@ -306,6 +320,7 @@ bool Connection::run_exchanges(Instant now, size_t newest_count) {
         oldest.mark_oldest();
         oldest.run(now);
         if (!oldest.is_finished()) break;
+
         send_response(oldest);
         if (oldest.closes_connection()) {
             is_draining_ = true;
@@ -315,13 +330,17 @@ bool Connection::run_exchanges(Instant now, size_t newest_count) {
         }
         has_finished = true;
     }
+
     const size_t size = exchanges_.size();
     for (size_t index = size > newest_count ? size - newest_count : 1; index < size && !is_finished_; ++index)
         exchanges_[index]->run(now);
+
+    // Each request refers to `client_`, so a new identity can replace it only when no request is in progress.
     if (new_identity_ && exchanges_.empty() && !is_finished_) {
         const VerifiedToken identity = *std::exchange(new_identity_, std::nullopt);
         authenticate(identity.holder->name, identity.holder->permissions, identity.id);
     }
+
     if (has_finished) active_at_ = now;  // The duration of a slow fetch is not idle time.
     account_for_output(now);
     return has_finished;
@@ -332,6 +351,7 @@ void Connection::send_response(Exchange& exchange) {
     if (is_peer_gone_) return;
     std::string response = exchange.take_response();
     if (response.empty()) return;
+
     const uint64_t bytes = response.capacity();
     streams_.write(id_, std::move(response));
     if (!client_->output.add(bytes, streams_.queued_bytes(id_)) && !client_->has_download)
@@ -341,11 +361,13 @@ void Connection::send_response(Exchange& exchange) {
 /// Counts unread responses against the download quota, and releases the memory for reading ahead when it is not needed.
 void Connection::account_for_output(Instant now) {
     const uint64_t queued = streams_.queued_bytes(id_);
+
     const bool is_contended = client_->usage.is_contended(Resource::download_bytes);
     const int16_t key = exchanges_.empty() ? int16_t{-1} : exchanges_.front()->header.api_key;
     const bool may_read_records = key == kFetchKey || key == kListOffsetsKey || key == kDeleteRecordsKey;
     const bool is_reading_ahead = client_->backlog && !is_contended && now < active_at_ + kReadAheadTime;
     if (!may_read_records && !is_reading_ahead) client_->release_download();
+
     if (!client_->output.update(queued, now, backend_.settings.body_timeout))
         return drop("not_reading", "the client reads its responses too slowly");
     if (queued > io::kSmallWriteBytes || client_->has_download)
@@ -354,16 +376,19 @@ void Connection::account_for_output(Instant now) {
 
 /// Starts the next request if it has arrived and may run. Returns true if a request was started.
 bool Connection::start_next_request(Instant now) {
+    // No request starts while the client has much of the earlier responses left to read (backpressure).
     if (is_draining_ || streams_.queued_bytes(id_) > io::kSmallWriteBytes) return false;
     if (!exchanges_.empty() && (!exchanges_.back()->is_pipelined() || exchanges_.size() >= kPipelinedRequestsMax)) {
         if (input_.empty()) request_data(io::kSmallReadBytes);  // detects a disconnect
         return false;
     }
+
     if (!receive_request(now)) return false;
     const int16_t key = incoming_->header.api_key;
     if (key != kProduceKey && !exchanges_.empty()) return false;
     if (!has_bounded_response(key) && !is_peer_gone_ && !incoming_->has_memory_for_response()) return false;
     if (key != kFetchKey) check_peer(now);
+
     exchanges_.push_back(std::move(incoming_));
     dispatch(*exchanges_.back());
     drop_abandoned_requests();
@@ -383,6 +408,7 @@ bool Connection::receive_request(Instant now) {
         request_data(io::kSmallReadBytes);
         return false;
     }
+
     int32_t size = 0;
     Codec::decoder(input_)(size);
     if (!incoming_) {
@@ -395,6 +421,9 @@ bool Connection::receive_request(Instant now) {
         input_step_bytes_ = 0;
         input_step_at_ = now;
     }
+
+    // A large request is charged in full before the rest of it is read. The wait for that memory does not count against
+    // the client's timeout.
     const size_t total = static_cast<size_t>(size) + 4;
     if (total > io::kSmallReadBytes) {
         if (!incoming_->charge_request(total)) {
@@ -403,6 +432,7 @@ bool Connection::receive_request(Instant now) {
         }
         if (input_.capacity() < total) input_.reserve(total + io::kSmallWriteBytes);
     }
+
     if (input_.size() >= input_step_bytes_ + kTransferStepBytes) {
         input_step_at_ = now;
         input_step_bytes_ = input_.size();
@@ -412,6 +442,8 @@ bool Connection::receive_request(Instant now) {
         deadline_ = std::min(deadline_, now + kTimeoutCheckInterval);
         return false;
     }
+
+    // A large request takes over the buffer, so that its bytes are not copied.
     if (total > io::kSmallReadBytes) {
         std::string request = std::exchange(input_, input_.substr(total));
         request.resize(total);
@@ -428,15 +460,17 @@ bool Connection::check_prefix(Exchange& exchange, int32_t size) {
     Codec::decoder(std::string_view(input_).substr(4))(exchange.header);
     const int16_t key = exchange.header.api_key, version = exchange.header.version;
     const Api* api = find_api(key);
+
     const bool is_http = std::all_of(input_.begin(), input_.begin() + 3, [](char c) { return c >= 'A' && c <= 'Z'; });
     const int32_t size_max = is_authenticated_ ? kKafkaRequestBytesMax : kUnauthenticatedRequestBytesMax;
     // Only the listed versions are supported, except that a newer ApiVersions request gets the list as its response.
     const bool is_supported = api != nullptr && version >= api->versions.version_min &&
                               (version <= api->versions.version_max || key == kApiVersionsKey);
+
     if (is_http) {
         exchange.disconnect("kafka_wrong_protocol",
                             "this port speaks the Kafka protocol; send HTTP requests to " + http_address_);
-    } else if (input_.starts_with("\x16\x03")) {
+    } else if (input_.starts_with("\x16\x03")) {  // the start of a TLS handshake record
         exchange.disconnect("kafka_wrong_protocol", "the client uses TLS, but this gateway does not");
     } else if (exchange.api_name = request_name(key); size < int32_t{kPrefixBytes} - 4 || size > size_max) {
         exchange.disconnect("kafka_too_large",
@@ -465,10 +499,12 @@ bool Connection::can_serve(int16_t key) const {
 void Connection::dispatch(Exchange& exchange) {
     if (!exchange.start()) return exchange.disconnect("kafka_malformed", "the request header is truncated");
     if (outlives_client(exchange)) exchange.mark_outliving_client();
+
     const int16_t key = exchange.header.api_key;
     may_use_sasl_ &= is_handshake_request(key);
     ++counts_[exchange.api_name];
     has_member_request_ |= is_member_request(key);
+
     if (!can_serve(key))
         return exchange.disconnect("kafka_unavailable", "the gateway has no lease from the cluster's leader");
     if (client_->permissions.is_limited() && !find_api(key)->checks_grants)
@@ -483,6 +519,7 @@ void Connection::dispatch(Exchange& exchange) {
 void Connection::handle_api_versions(Exchange& exchange) {
     ApiVersionsResponse response;
     for (const Api& api : apis()) response.apis.push_back(api.versions);
+
     if (exchange.header.version > find_api(kApiVersionsKey)->versions.version_max) {
         exchange.header.version = 0;
         response.error = ErrorCode::unsupported_version;
@@ -498,6 +535,7 @@ void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRe
         error = ErrorCode::illegal_sasl_state;
     else if (request.mechanism != "PLAIN")
         error = ErrorCode::unsupported_sasl_mechanism;
+
     exchange.respond(SaslHandshakeResponse{error, {"PLAIN"}});
     has_sasl_handshake_ = true;
     if (error != ErrorCode::none)
@@ -512,6 +550,7 @@ void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenti
     const bool allows_stale = services_.coordinator.is_handing_over();  // the client can then only get errors
     const Result<VerifiedToken> token =
         backend_.auth ? backend_.auth->tokens.verify(password, backend_.clock.now(), allows_stale) : VerifiedToken();
+
     const bool follows_handshake = has_sasl_handshake_ && may_use_sasl_;
     if (follows_handshake) may_use_sasl_ = false;
     Failure failure;
@@ -522,6 +561,7 @@ void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenti
     else if (!token)
         failure = {ErrorCode::sasl_authentication_failed,
                    "the token is unknown or was revoked; pass a token from `raftctl token create` as the password"};
+
     exchange.respond(SaslAuthenticateResponse{failure.code, failure.message});
     if (failure.message) return exchange.close_afterward("kafka_authentication", *failure.message);
     if (backend_.auth) new_identity_ = *token;
@@ -531,10 +571,12 @@ void Connection::check_timeouts(Instant now) {
     const Duration timeout = backend_.settings.body_timeout;
     if (!is_authenticated_ && now >= opened_at_ + kAuthenticationTimeout)
         return drop("kafka_authentication", "the client did not authenticate in time");
+
     if (incoming_ && incoming_->state() == Exchange::State::receiving && is_reading_) {
         const Duration step_time = incoming_->holds_scarce_memory() ? std::min(kContendedStepTime, timeout) : timeout;
         if (now >= input_step_at_ + step_time) return drop("kafka_timeout", "the request was sent too slowly");
     }
+
     if (!exchanges_.empty() || incoming_) return;
     if (now >= active_at_ + kSubscriptionTime) {
         client_->readers.clear();

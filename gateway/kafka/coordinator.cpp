@@ -21,6 +21,7 @@ void Coordinator::update_role(Instant now) {
     Registration& registration = backend_.registration;
     const bool was_active = is_active_;
     is_active_ = registration.state() == Registration::State::live && registration.coordinator_epoch() != 0;
+
     // The previous coordinator may confirm heartbeats until its lease ends, and the members of this gateway's own
     // groups could not send any while it had no lease.
     const Duration grace = milliseconds(static_cast<int64_t>(registration.lease().lease_ms())) * 5 / 4;
@@ -29,11 +30,14 @@ void Coordinator::update_role(Instant now) {
             for (auto& [name, group] : groups_) group.extend_timeouts(now);
         return;
     }
+
+    // The role has moved, so the groups of the old epoch are void. A new coordinator starts from the stored groups.
     epoch_ = registration.coordinator_epoch();
     store_.reset();
     storing_.clear();
     groups_.clear();
     if (epoch_ == 0) return;
+
     for (const pb::StoredGroup& stored : registration.take_groups()) {
         auto slot = std::make_unique<Quotas::Usage>(backend_.quotas, stored.caller());
         slot->set(Resource::groups, 1);
@@ -71,6 +75,7 @@ Group* Coordinator::find_or_create(const std::string& name, bool adds_member, Qu
     if (adds_member && !usage.try_add(Resource::group_members, 1)) return nullptr;
     usage.set(Resource::group_members, 1);
     if (const auto found = groups_.find(name); found != groups_.end()) return &found->second;
+
     auto slot = std::make_unique<Quotas::Usage>(backend_.quotas, usage.caller());
     if (!slot->try_add(Resource::groups, 1)) return nullptr;
     return &groups_.try_emplace(name, std::move(slot)).first->second;
@@ -85,6 +90,7 @@ Result<void> Coordinator::check_share(const std::string& name, bool adds_member,
                      fmt::format("cannot join the group: client {} has its share of {} {}; stop some of its consumers",
                                  usage.caller(), share, what));
     };
+
     const uint64_t groups_max = table_share(proto::kGroupsMax), members_max = table_share(proto::kGroupMembersMax);
     if (!groups_.contains(name) && usage.held_by_caller(Resource::groups) >= groups_max)
         return refuse("kafka_groups", "groups", groups_max);
@@ -120,16 +126,19 @@ bool Coordinator::is_next(const std::string& group, const CommitTicket& ticket) 
 Instant Coordinator::run(Instant now) {
     if (now >= handover_ends_at_) handover_ends_at_ = kNever;
     if (!is_active_) return handover_ends_at_;
+
     bool has_progress = false;  // requests may be waiting for the outcome
     if (now >= sweep_at_) {
         sweep(now);
         has_progress = !groups_.empty();
     }
+
     if (!store_ && now >= store_at_) start_store();
     if (const std::optional<QueryResult> result = store_ ? store_->poll(now) : std::nullopt) {
         finish_store(*result, now);
         has_progress = true;
     }
+
     CHECK(check_invariants());
     if (has_progress) return now;
     return groups_.empty() ? kNever : sweep_at_;
@@ -142,6 +151,8 @@ void Coordinator::sweep(Instant now) {
         if (backend_.auth)
             group.remove_revoked(std::bind_front(&TokenVerifier::is_revoked, &backend_.auth->tokens), now);
     }
+
+    // An empty group is forgotten only once the cluster has stored that it is empty.
     std::erase_if(
         groups_, [this](const auto& entry) { return request_stored(entry.first) && entry.second.member_count() == 0; });
     std::erase_if(commits_, [](const auto& entry) {
@@ -156,6 +167,7 @@ void Coordinator::start_store() {
     pb::StoreGroups& params = *request.mutable_store_groups();
     params.set_epoch(epoch_);
     params.set_serial(++last_serial_);
+
     size_t members = 0;
     for (auto& [name, group] : groups_) {
         if (!group.has_unstored_change()) continue;
@@ -165,6 +177,7 @@ void Coordinator::start_store() {
         *params.add_groups() = group.take_record(name);
         storing_.insert(name);
     }
+
     // No caller has this name, so no caller can delay the request.
     if (!storing_.empty()) store_.emplace(backend_, "/coordinator", request);
 }
@@ -178,6 +191,7 @@ void Coordinator::finish_store(const QueryResult& result, Instant now) {
         store_at_ = now + kStoreRetryDelay;
         backend_.rejections.add(now, {.reason = "kafka_coordinator", .peer = "-", .detail = result.error().message});
     }
+
     storing_.clear();
     store_.reset();
 }

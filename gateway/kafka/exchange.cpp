@@ -69,6 +69,7 @@ std::optional<TopicConfig> TopicConfigCache::find(TopicId topic, const pb::Gatew
 
 void TopicConfigCache::remember(TopicId topic, const TopicConfig& config, uint64_t policies_changed) {
     advance(policies_changed);
+    // A lookup that precedes the latest known change may have returned the old configuration.
     if (policies_changed < policies_changed_) return;
     if (configs_.size() >= kCachedPoliciesMax) clear();
     configs_[topic] = config;
@@ -201,6 +202,7 @@ void Exchange::query(const pb::Request& message, std::function<void(const QueryR
     await([this, message, then = std::move(then), pending = std::shared_ptr<Query>()](Instant now) mutable {
         if (!pending) pending = std::make_shared<Query>(backend, caller(), message);
         if (usage_.held(Resource::lists) != 0) pending->skip_queue();  // other callers may be waiting to list
+
         const std::optional<QueryResult> result = pending->poll(now);
         wake_at(pending->deadline());
         if (result && message.has_change_settings()) services.configs.clear();  // the lease may lag by a second
@@ -220,6 +222,7 @@ void Exchange::look_up(std::set<std::string> names, std::function<void(const Res
 void Exchange::continue_look_up(std::set<std::string> names, TopicListing listing,
                                 std::function<void(const Result<TopicListing>&)> then) {
     if (names.empty()) return then(std::move(listing));
+
     pb::Request message;
     pb::GetTopics& params = *message.mutable_get_topics();
     params.set_with_partitions(true);
@@ -229,11 +232,13 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
         if (bytes > kLookupBytesMax) break;
         params.add_names(name);
     }
+
     std::string last = *params.names().rbegin();
     query(message, [this, names = std::move(names), listing = std::move(listing), then = std::move(then),
                     last = std::move(last)](const QueryResult& result) mutable {
         if (!result) return then(result.error());
         const pb::Topics& found = (*result)->topics();
+
         const Lsn log_last{found.last_lsn()};
         if (names.erase(std::string(kAllTopic)) != 0)
             listing.topics[std::string(kAllTopic)] = {{.end = as_position(log_last) + 1,
@@ -241,6 +246,7 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
                                                        .position_floor = Position{found.first_lsn()},
                                                        .gapless_lsn = Lsn{found.gapless_lsn()},
                                                        .policies_changed = found.policies_changed()}};
+
         uint64_t listed_bytes = 0;
         for (const pb::TopicInfo& info : found.topics()) {
             const std::string topic = info.name().substr(0, info.name().find(':'));
@@ -248,20 +254,25 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
                 listing.configs[topic] = StoredConfig::of(info);
             else if (info.has_settings() || listing.configs.contains(topic))
                 listing.configs[topic].add_partition(info);
+
             std::vector<TopicListing::Partition>& partitions = listing.topics[topic];
             const TopicConfig config =
                 partitions.empty() ? TopicConfig(info) : partitions[0].config.for_partition(info);
             partitions.push_back(to_partition(info, config, found));
             services.configs.remember(TopicId{info.id()}, config, found.policies_changed());
+
             listed_bytes += kListedPartitionBytes;
             for (const pb::TopicSettings::Text& text : info.settings().texts()) listed_bytes += text.SpaceUsedLong();
             backend.session.topics().remember(info.name(), TopicId{info.id()});
             if (found.more()) last = topic;
         }
+
         listing.partition_count += static_cast<uint64_t>(found.topics_size());
         if (listing.partition_count > kFreeListedPartitions && !charge_listing(listed_bytes))
             return then(error(Errc::unavailable,
                               "too many partitions are being looked up; raise memory_bytes_max in gateway.toml"));
+
+        // The response covers the names up to `last`, whether or not their topics exist.
         names.erase(names.begin(), names.upper_bound(last));
         continue_look_up(std::move(names), std::move(listing), std::move(then));
     });
@@ -286,10 +297,12 @@ void Exchange::respond_with_results(size_t count, uint64_t bytes_max, std::funct
             codec.constant(0, kNoThrottling);
             codec.start_array(count);
         }
+
         while (index < count) {
             encode(index++, codec);
             if (!has_time()) return false;
         }
+
         codec.tagged_fields();
         patch_int32(bytes, 0, bytes.size() - 4);
         hold_response(0);  // the connection charges the response from now on
@@ -360,6 +373,7 @@ bool Exchange::acquire_buffer(uint64_t bytes) {
         usage_.stop_waiting(Resource::upload_bytes);
         return has_time();
     }
+
     if (!usage_.acquire(Resource::upload_bytes, bytes)) return false;
     if (has_time()) return true;
     usage_.set(Resource::upload_bytes, usage_.held(Resource::upload_bytes) - bytes);

@@ -73,10 +73,12 @@ public:
         planner_.start_fetch();
         std::erase_if(client_.readers,
                       [&](const auto& entry) { return now > entry.second.requested_at + kReaderLifetime; });
+
         for (size_t t = 0; t < request.topics.size(); ++t)
             for (size_t p = 0; p < request.topics[t].partitions.size(); ++p)
                 add_item(response_.topics[t].name, request.topics[t].partitions[p], response_.topics[t].partitions[p],
                          now);
+
         for (Item& item : items_) order_.push_back(&item);
         std::ranges::stable_sort(order_, {}, [](const Item* item) { return item->reader.served_in; });
     }
@@ -109,12 +111,16 @@ private:
                 *client_.readers.try_emplace(partition_name(topic, to_unsigned(request.index))).first;
             if (!planner_.add_to_fetch(reader)) return;
             reader.requested_at = now;
+
+            // What the reader knows is valid only if the client continues where it stopped, no settings have changed,
+            // and the buffered records are recent.
             const Position position = to_position(request.offset);
             const bool has_moved = reader.next != position;
             reader.next = position;
             const uint64_t policies_changed = exchange_.backend.registration.lease().policies_changed();
             const bool has_old_settings = reader.policies_changed < policies_changed;
             if (has_moved || has_old_settings || reader.may_be_stale(now)) reset_reader(reader);
+
             reader.bytes_max = std::min(to_unsigned(request.max_bytes), bytes_max_);
             items_.push_back({topic, name, reader, result, position});
         }
@@ -148,12 +154,15 @@ private:
     bool run(Instant now) {
         DCHECK(check_invariants());
         if (bytes_ == 0 && now >= look_up_at_ && start_lookup()) return true;
+
         if (!has_reviewed_backlog_) {
             has_reviewed_backlog_ = true;
             if (client_.backlog && !planner_.can_keep(*client_.backlog, now)) client_.backlog.reset();
         }
+
         const bool has_pending_records = !std::ranges::all_of(order_, [&](Item* item) { return read(*item, now); });
         DCHECK(check_invariants());
+
         const bool is_contended = client_.usage.is_contended(Resource::download_bytes);
         // Wait for records that exist until the deadline. An empty response waits even longer, because the client would
         // only repeat the request.
@@ -163,6 +172,7 @@ private:
             if (now < deadline_) exchange_.wake_at(deadline_);
             return false;
         }
+
         const bool holds_scarce_memory = (client_.has_download && is_contended) || exchange_.holds_scarce_memory();
         const bool has_result = has_pending_records || bytes_ >= bytes_min_ || is_full_ || has_error_;
         // A long poll lasts until the deadline, unless its memory is needed or the client has to request an omitted
@@ -185,6 +195,7 @@ private:
             names.insert(item.topic_name);
         }
         if (names.empty()) return false;
+
         client_.usage.stop_waiting(Resource::download_bytes);
         exchange_.look_up(std::move(names), [self = shared_from_this()](const Result<TopicListing>& listing) {
             self->on_lookup(listing);
@@ -207,9 +218,11 @@ private:
                 exchange_.wake_at(look_up_at_);
             }
         }
+
         std::ranges::sort(awaited_);
         client_.backlog.reset();  // Its records would become older than the planner allows.
         if (bytes_ == 0) client_.release_download();
+
         exchange_.mark_waiting_for(awaited_);
         exchange_.wake_at(std::min(deadline_, now + kContentionCheckInterval));
         return false;
@@ -232,6 +245,7 @@ private:
         const Instant now = exchange_.backend.clock.now();
         look_up_at_ = now + kLookupInterval;
         exchange_.release_listings();
+
         for (Item& item : items_) {
             if (item.state != Item::State::in_lookup) continue;
             item.state = Item::State::open;
@@ -250,9 +264,12 @@ private:
                 reader.end = found->end;
                 reader.compression = found->config.compression();
                 reader.policies_changed = found->policies_changed;
+
                 // A fetch at the floor fails unless the partition starts there.
                 reader.log_start_offset =
                     reader.next == found->position_floor ? to_offset(reader.next) : known_start_offset(*found);
+
+                // The shared tail has only the newest records, so a reader that is far behind uses the backlog alone.
                 if (reader.end - reader.next > kSubscribeDistance) continue;
                 const RecordFormat format{.kind = RecordFormat::Kind::binary,
                                           .scope = found->id == kNoTopic ? Scope() : Scope(item.partition, found->id)};
@@ -270,6 +287,7 @@ private:
             is_full_ = true;
             return true;
         }
+
         if (!item.reader.is_shared()) {
             if (!read_backlog(item, now)) return false;
             if (item.is_open() && item.reader.may_be_stale(now)) mark_full(item);  // The next fetch looks it up.
@@ -294,6 +312,7 @@ private:
             is_backlog_ready_ = client_.reserve_download() && fill_backlog(now);
             if (!is_backlog_ready_) return false;
         }
+
         PartitionReader& reader = item.reader;
         Backlog::Partition* source = item.awaits_backlog() ? find_in_backlog(reader) : nullptr;
         if (source != nullptr && source->batch.size() != 0 && source->batch.size() <= batch_bytes_max(item)) {
@@ -305,6 +324,7 @@ private:
             if (!reader.needs_backlog()) client_.backlog->remove(*source);
             if (client_.backlog->size() == 0) client_.backlog.reset();
         }
+
         if (item.is_open() && reader.needs_backlog()) mark_full(item);
         return true;
     }
@@ -322,6 +342,7 @@ private:
                 exchange_.wake_at(until);
                 return false;
             }
+
             if (!is_complete) return false;
             if (client_.backlog->has_ended() && client_.backlog->stream().failure())
                 fail_backlog();
@@ -341,10 +362,12 @@ private:
         const auto has_failed = [&](const PartitionReader& reader) {
             return reader.topic && (concerns_all ? backlog->find(*reader.topic) != nullptr : *reader.topic == cause);
         };
+
         // An error about a partition that has left the backlog must not reset the positions in the other partitions.
         const bool is_foreign = concerns_all && cause != kNoTopic;
         const ErrorCode error =
             is_foreign ? ErrorCode::not_leader_or_follower : read_error(*backlog->stream().failure());
+
         for (Item& item : items_)
             if (item.is_open() && has_failed(item.reader)) fail(item, error);
         for (auto& [name, reader] : client_.readers)
@@ -401,6 +424,7 @@ private:
 
     void respond(Instant now) {
         planner_.end_fetch(bytes_ != 0, now);
+
         size_t response_bytes = items_.size() * 64 + 1024;
         for (Item& item : items_) {
             if (item.result.error != ErrorCode::none) continue;
@@ -410,12 +434,14 @@ private:
             item.result.log_start_offset = item.reader.log_start_offset;
             item.result.records.data = encode_records(item);
             response_bytes += item.result.records.data.size();
+
             // A failed reader has forgotten its topic, but the client continues after the records that it gets.
             const bool has_failed = item.state == Item::State::failed;
             if (const auto last = client_.read_topics.find(checksum(as_bytes(item.partition)));
                 last != client_.read_topics.end() && (has_failed || last->second.topic == item.reader.topic))
                 last->second = {last->second.topic, item.first, item.reader.next};
         }
+
         exchange_.respond(std::move(response_), response_bytes);
     }
 
@@ -463,6 +489,7 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
     if (is_earliest) result.offset = known_start_offset(partition);
     if (timestamp < ListOffsetsRequest::kEarliest) result.error = ErrorCode::unsupported_version;
     if (result.offset >= 0 || result.error != ErrorCode::none) return true;
+
     Client& client = exchange.client;
     if (!client.reserve_download()) return false;
     client.backlog.reset();
@@ -475,6 +502,7 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
         request.allow_gaps = true;
         client.search = std::make_unique<Lookahead>(exchange.backend.session, client.usage, std::move(request));
     }
+
     const client::TailStream& stream = client.search->stream();
     // A member finds the batch. The entire log has no index of record times, so it is searched by the time of the
     // append.
@@ -485,6 +513,7 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
     for (; !is_earliest && client.search->peek() != nullptr && time_of(*client.search->peek()) < timestamp;
          client.search->pop())
         if (!exchange.has_time()) return false;
+
     if (is_earliest && stream.next_position() != Position{}) {
         result.offset = to_offset(stream.next_position());  // the record may have been removed
     } else if (const client::StreamRecord* record = client.search->peek()) {
@@ -497,6 +526,7 @@ bool find_offset(Exchange& exchange, const TopicListing::Partition& partition, i
     } else if (is_earliest) {
         result.offset = to_offset(partition.end);  // all records were trimmed
     }
+
     client.release_download();
     return true;
 }
@@ -526,6 +556,7 @@ void handle_list_offsets(Exchange& exchange, ListOffsetsRequest request) {
                     if (found != nullptr && !find_offset(exchange, *found, topic.partitions[p].timestamp, result))
                         return false;
                 }
+
             exchange.respond(std::move(response));
             return true;
         });

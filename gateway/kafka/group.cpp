@@ -110,6 +110,7 @@ void Group::restore(const pb::StoredGroup& record, Instant start, Quotas& quotas
         member.memory = std::make_unique<Quotas::Usage>(quotas, record.caller());
         member.memory->set(Resource::group_members, 1);
     }
+
     assigned_generation_ = generation_.number = record.generation();
     phase_ = Phase::restored;
     extend_timeouts(start);
@@ -129,6 +130,7 @@ pb::StoredGroup Group::take_record(const std::string& name) {
     record.set_name(name);
     record.set_caller(slot_->caller().substr(0, proto::kCallerNameBytesMax));
     if (!assigned_generation_) return record;
+
     record.set_generation(*assigned_generation_);
     record.set_assignment_index(raw(assignment_index_));
     for (const Member& member : members_) {
@@ -174,13 +176,16 @@ bool Group::has_static_member(const std::string& instance_id, const std::string&
 ErrorCode Group::check_member(const MemberIdentity& sender, Instant now, Member*& member) {
     member = find(sender.member_id, sender.instance_id);
     if (member == nullptr || member->is_pending()) return ErrorCode::unknown_member_id;
+
     // librdkafka clears its member ID when it considers its session expired, and then commits. Fencing would be fatal.
     if (sender.member_id.empty()) return ErrorCode::unknown_member_id;
     if (member->id_hash != hash_of(sender.member_id)) return ErrorCode::fenced_instance_id;
+
     // The generation must be the current one. A restored group also accepts later generations, because the previous
     // coordinator may have started them without distributing assignments.
     if (sender.generation < generation_.number || (sender.generation > generation_.number && phase_ != Phase::restored))
         return ErrorCode::illegal_generation;
+
     member->expires_at = std::max(member->expires_at, now + member->session_timeout);
     if (member->state == Member::State::restored)
         member->grace_ends_at = std::min(member->grace_ends_at, now + kCommitRetryGrace);
@@ -208,6 +213,7 @@ bool Group::keeps_generation(const JoinGroupRequest& request, const Member& memb
     if (!is_restart)
         return member.protocols == request.protocols &&
                (phase_ == Phase::syncing || (phase_ == Phase::stable && member.id != generation_.leader_id));
+
     const auto requested = std::ranges::find(request.protocols, generation_.protocol, &NamedBytes::name);
     if (phase_ != Phase::stable || requested == request.protocols.end()) return false;
     const Bytes& previous = member.find_protocol(generation_.protocol)->bytes;
@@ -219,6 +225,7 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     const bool has_id = !request.member_id.empty();
     Member* member = find(request.member_id, request.instance_id);
     if (has_id && member == nullptr) return join_error(ErrorCode::unknown_member_id, request.member_id);
+
     // A client can construct another ID with the same hash, which must not rename the member.
     if (has_id &&
         (member->id.empty() ? member->id_hash != hash_of(request.member_id) : member->id != request.member_id))
@@ -226,6 +233,7 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     if (!is_compatible(request, member)) return join_error(ErrorCode::inconsistent_group_protocol, request.member_id);
     if (member == nullptr && members_.size() >= joiner.group_size_max)
         return join_error(ErrorCode::group_max_size_reached, request.member_id);
+
     const bool is_restart = !has_id && member != nullptr;  // a static member replaces its previous process
     if (member == nullptr)
         member =
@@ -233,16 +241,21 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     member->fail_replies(is_restart ? ErrorCode::fenced_instance_id : ErrorCode::rebalance_in_progress);
     const bool is_leader = member->has_joined() && member->id == generation_.leader_id;
     const bool has_same_subscription = keeps_generation(request, *member, is_restart);
+
     member->id = has_id ? request.member_id : joiner.new_member_id;
     member->id_hash = hash_of(member->id);
     if (request.instance_id) member->instance_id = request.instance_id;
     member->memory = std::move(joiner.memory);
     member->credential_id = joiner.credential_id;
+
+    // A new member first gets only its ID, and joins again with it (KIP-394). A client that misses the response and
+    // retries therefore leaves no full member behind.
     if (!has_id && !request.instance_id && joiner.can_retry_with_id) {
         member->expires_at = now + kPendingMemberTimeout;
         DCHECK(check_invariants());
         return join_error(ErrorCode::member_id_required, member->id);
     }
+
     member->state = Member::State::joined;
     member->protocols = std::move(request.protocols);
     member->client_id = std::move(joiner.client_id);
@@ -253,6 +266,7 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
     member->expires_at = now + member->session_timeout;
     protocol_type_ = std::move(request.protocol_type);
     if (is_restart) on_members_changed();
+
     // The preferences of a restarted member can change the outcome of the vote.
     if (has_same_subscription && (!is_restart || choose_protocol() == generation_.protocol)) {
         member->inherits_assignment |= is_restart;
@@ -262,6 +276,7 @@ Reply<JoinGroupResponse> Group::join(JoinGroupRequest request, Joiner joiner, In
         DCHECK(check_invariants());
         return make_reply<JoinGroupResponse>(join_response(*member));
     }
+
     const auto reply = member->join_reply = make_reply<JoinGroupResponse>(std::nullopt);
     start_rebalance(now);
     DCHECK(check_invariants());
@@ -272,6 +287,8 @@ JoinGroupResponse Group::join_response(const Member& member) const {
     JoinGroupResponse response{ErrorCode::none, generation_.number, generation_.protocol, generation_.leader_id,
                                member.id};
     response.protocol_type = protocol_type_;
+
+    // Only the leader gets the members' subscriptions, from which it computes the assignments.
     if (member.id != generation_.leader_id) return response;
     response.skips_assignment = phase_ == Phase::stable;
     for (const Member& other : members_)
@@ -311,17 +328,22 @@ void Group::try_start_generation(Instant now) {
     if (!is_joining() || now < join_until_) return;
     const auto is_waiting = [](const Member& member) { return member.join_reply != nullptr; };
     if (now < phase_deadline_ && !std::ranges::all_of(members_, is_waiting)) return;
+
     const auto is_overdue = [](const Member& member) { return !member.join_reply && !member.instance_id; };
     if (members_.remove_if(is_overdue) != 0) on_members_changed();
     const auto first = std::ranges::find_if(members_, is_waiting);
     if (first == members_.end()) return;
+
+    // The previous leader stays the leader if it has joined again.
     const Member* leader = find(generation_.leader_id, {});
     generation_.leader_id = leader != nullptr && is_waiting(*leader) ? leader->id : first->id;
     CHECK(std::ranges::all_of(members_, &Member::has_joined));
+
     ++generation_.number;
     generation_.protocol = choose_protocol();
     start_phase(Phase::syncing, now);
     generation_.assignment_memory.reset();
+
     for (Member& member : members_) {
         member.assignment = {};
         member.inherits_assignment = false;
@@ -336,6 +358,7 @@ std::string Group::choose_protocol() const {
     std::map<std::string, size_t> votes;
     for (const NamedBytes& protocol : std::ranges::find_if(members_, &Member::has_joined)->protocols)
         if (is_supported_by_all(protocol.name)) votes[protocol.name] = 0;
+
     const auto is_candidate = [&](const NamedBytes& protocol) { return votes.contains(protocol.name); };
     for (const Member& member : members_)
         if (member.has_joined()) ++votes[std::ranges::find_if(member.protocols, is_candidate)->name];
@@ -350,15 +373,20 @@ Reply<SyncGroupResponse> Group::sync(SyncGroupRequest request, std::unique_ptr<Q
                                    request.protocol.value_or(generation_.protocol) == generation_.protocol;
     if (error == ErrorCode::none && !has_same_protocol) error = ErrorCode::inconsistent_group_protocol;
     if (error != ErrorCode::none) return make_reply<SyncGroupResponse>(SyncGroupResponse{error});
+
+    // In a stable group, the member gets its assignment at once. Otherwise it waits for the leader's request.
     member->fail_replies(ErrorCode::rebalance_in_progress);
     const auto reply = member->sync_reply = make_reply<SyncGroupResponse>(std::nullopt);
     if (phase_ == Phase::stable) complete(member->sync_reply, sync_response(*member));
     if (phase_ == Phase::stable || member->id != generation_.leader_id) return reply;
+
+    // This is the leader's request. It has the assignments of all members, and makes the group stable.
     phase_ = Phase::stable;
     assigned_generation_ = generation_.number;
     assignment_index_ = {};
     has_unstored_change_ = true;
     generation_.assignment_memory = std::move(memory);
+
     std::map<std::string, Bytes> assignments;
     for (NamedBytes& assignment : request.assignments) assignments[assignment.name] = std::move(assignment.bytes);
     for (Member& other : members_) {
@@ -382,6 +410,7 @@ const Bytes& Group::subscription_of(const Member& member) const {
 std::optional<std::set<std::string>> Group::find_unwatched(const Member& member) const {
     std::set<std::string> topics;
     if (!member.inherits_assignment) return topics;
+
     const bool is_leader = member.id == generation_.leader_id;
     size_t bytes = 0;
     for (const Member& other : members_) {
@@ -405,15 +434,21 @@ SyncGroupResponse Group::confirm_assignment(const MemberIdentity& sender, SyncGr
                                             const CreationIndexes& topics, Instant now) {
     Member* member = nullptr;
     if (const ErrorCode error = check_member(sender, now, member); error != ErrorCode::none) return {error};
+
+    // A member that has restarted without a rebalance may have missed new partitions while it was down. In that case,
+    // the group has to rebalance after all.
     const bool may_be_outdated = newest_creation(topics) > assignment_index_ || !find_unwatched(*member);
     if (member->inherits_assignment && may_be_outdated) {
         end_generation(sender.generation, now);
         return {ErrorCode::rebalance_in_progress};
     }
     member->inherits_assignment = false;
+
+    // A member must not keep its position in a partition that was deleted and created again since its last assignment.
     const Index previous = member->assignment_index;
     if (previous != Index{} && has_newer_partition(kept_partitions(subscription_of(*member)), topics, previous))
         return revoke_partitions(*member, std::move(response), sender.generation, now);
+
     member->assignment_index = assignment_index_;
     member->refused_syncs = 0;
     return response;
@@ -428,6 +463,7 @@ SyncGroupResponse Group::revoke_partitions(Member& member, SyncGroupResponse res
         ++member.refused_syncs;
         return {ErrorCode::illegal_generation};
     }
+
     response.assignment = make_empty_assignment();
     end_generation(generation, now);
     return response;
@@ -437,6 +473,7 @@ ErrorCode Group::heartbeat(const MemberIdentity& sender, Instant now) {
     Member* member = nullptr;
     const ErrorCode error = check_member(sender, now, member);
     if (error != ErrorCode::none || !is_joining()) return error;
+
     if (member->state != Member::State::restored || now >= member->grace_ends_at)
         return ErrorCode::rebalance_in_progress;
     // After this response, the member may assume that it has its entire rebalance timeout to join.
@@ -445,7 +482,9 @@ ErrorCode Group::heartbeat(const MemberIdentity& sender, Instant now) {
 }
 
 ErrorCode Group::check_commit(const MemberIdentity& sender, Instant now) {
+    // A consumer that assigns its own partitions commits without a generation, which only an empty group allows.
     if (phase_ == Phase::empty && sender.generation < 0) return ErrorCode::none;
+
     // Members may commit except in the second phase of a rebalance. They commit in the first phase just before joining.
     Member* member = nullptr;
     const ErrorCode error = check_member(sender, now, member);
@@ -477,6 +516,7 @@ void Group::remove_members(const std::function<bool(const Member&)>& should_remo
         needs_rebalance |= !member->is_pending();
         members_.erase(member);
     }
+
     if (needs_rebalance) on_members_changed();
     if (needs_rebalance && phase_ != Phase::empty) start_rebalance(now);
     try_start_generation(now);
@@ -484,6 +524,7 @@ void Group::remove_members(const std::function<bool(const Member&)>& should_remo
 }
 
 void Group::expire(Instant now) {
+    // A member that waits for a reply from the group never expires.
     const bool is_sync_overdue = phase_ == Phase::syncing && now >= phase_deadline_;
     remove_members(
         [&](const Member& member) {
@@ -539,6 +580,7 @@ bool Group::check_invariants() const {
         CHECK_IMPLIES(has_generation && !member.is_pending(), member.find_protocol(generation_.protocol) != nullptr);
         has_leader |= member.has_joined() && member.id == generation_.leader_id;
     }
+
     CHECK_IMPLIES(has_generation, has_leader);
     CHECK_EQ(phase_ == Phase::empty, std::ranges::all_of(members_, &Member::is_pending));
     CHECK_IMPLIES(phase_ == Phase::empty, !assigned_generation_);

@@ -78,6 +78,7 @@ SyncGroupResponse confirm_assignment(Exchange& exchange, const MemberIdentity& s
     if (!listing) return {ErrorCode::coordinator_not_available};
     Group* group = exchange.services.coordinator.find(sender.group);
     if (group == nullptr) return {ErrorCode::unknown_member_id};
+
     CreationIndexes topics;
     for (const auto& [name, partitions] : listing->topics) {
         std::vector<Index>& indexes = topics[name];
@@ -90,12 +91,14 @@ SyncGroupResponse confirm_assignment(Exchange& exchange, const MemberIdentity& s
 void deliver(Exchange& exchange, const MemberIdentity& sender, SyncGroupResponse response) {
     Group* group = exchange.services.coordinator.find(sender.group);
     std::set<std::string> names = group != nullptr ? group->topics_to_confirm(sender) : std::set<std::string>();
+
     uint64_t bytes = 0;
     for (const std::string& name : names) bytes += kListedItemBytes + name.size();
     if (bytes > kFreeListingBytes && !exchange.charge_listing(bytes)) {
         exchange.log_rejection("kafka_memory", kGroupMemoryAdvice);
         return exchange.respond(SyncGroupResponse{ErrorCode::coordinator_not_available});
     }
+
     exchange.look_up(std::move(names),
                      [&exchange, sender, response = std::move(response)](const Result<TopicListing>& listing) mutable {
                          exchange.respond(confirm_assignment(exchange, sender, std::move(response), listing));
@@ -110,6 +113,8 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
     exchange.await([&exchange, sender, reply, failure](Instant now) {
         Coordinator& coordinator = exchange.services.coordinator;
         exchange.mark_long_poll();
+
+        // An error promises nothing, so it is sent without waiting for the cluster.
         if (*reply && (*reply)->error != ErrorCode::none) {
             exchange.respond(std::move(**reply));
         } else if (coordinator.epoch() != exchange.origin.epoch) {
@@ -122,6 +127,7 @@ void respond_when_stored(Exchange& exchange, const MemberIdentity& sender, Reply
                 deliver(exchange, sender, std::move(**reply));
                 return true;
             }
+
             if (bytes > io::kSmallWriteBytes && !exchange.has_memory_for_response())
                 exchange.respond(failure);  // the client tries again
         }
@@ -142,6 +148,7 @@ ErrorCode commit_error(Exchange& exchange, const Error& cause) {
     const bool is_full = cause.reason == Reason::cursor_limit || cause.reason == Reason::too_large;
     exchange.log_rejection("kafka_commit",
                            cause.message + (is_full ? "; delete unused groups with raftctl group delete" : ""));
+
     if (cause.reason == Reason::too_large) return ErrorCode::offset_metadata_too_large;
     if (is_full) return ErrorCode::invalid_commit_offset_size;
     if (cause.code == Errc::bad_input) return ErrorCode::invalid_group_id;
@@ -192,6 +199,7 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
                 break;
             *commit.add_cursors() = std::move(cursor);
         }
+
         exchange.query(exchange.on_behalf(request),
                        [=, &exchange, changes = std::move(changes)](const QueryResult& result) mutable {
                            if (!result) return fail(commit_error(exchange, result.error()));
@@ -217,6 +225,7 @@ void visit_cursors(Exchange& exchange, const std::string& group, std::function<u
                    [=, &exchange, then = std::move(then)](const QueryResult& result) mutable {
                        if (!result) return then(false);
                        const pb::RetentionInfo& found = (*result)->retained();
+
                        uint64_t bytes = 0;
                        for (const pb::CursorInfo& cursor : found.cursors()) bytes += visit(cursor);
                        if (total_bytes + bytes > kFreeListingBytes && !exchange.charge_listing(bytes)) {
@@ -225,6 +234,7 @@ void visit_cursors(Exchange& exchange, const std::string& group, std::function<u
                                "a list of offsets or groups needs more memory; raise memory_bytes_max in gateway.toml");
                            return then(false);
                        }
+
                        if (found.next_page().empty()) return then(true);
                        visit_cursors(exchange, group, visit, std::move(then), found.next_page(), total_bytes + bytes);
                    });
@@ -251,12 +261,14 @@ void reassign(Exchange& exchange, const MemberIdentity& sender, const std::strin
 void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, std::optional<Index> assignment_index,
                     const Coordinator::CommitTicket& ticket, const Result<TopicListing>& listing) {
     if (!listing) return refuse_commit(exchange, request, commit_error(exchange, listing.error()));
+
     const auto response = std::make_shared<OffsetCommitResponse>();
     response->topics = mirror_topics<OffsetCommitResponse>(request.topics);
     const auto undecided = std::make_shared<std::vector<std::pair<TopicId, ErrorCode*>>>();  // points into `response`
     const uint64_t metadata_bytes_max =
         std::min(kCommitMetadataBytesMax,
                  exchange.backend.session.pool().lowest_limits().batch_bytes_max - kCommitOverheadBytes);
+
     CursorChanges changes;
     const std::string* newer_topic = nullptr;
     for (size_t t = 0; t < request.topics.size(); ++t)
@@ -277,6 +289,7 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, std:
             if (error == ErrorCode::none) undecided->emplace_back(found->id, &error);
             if (error == ErrorCode::illegal_generation) newer_topic = &request.topics[t].name;
         }
+
     if (newer_topic != nullptr) reassign(exchange, request.sender, *newer_topic);
     commit_cursors(exchange, request.sender.group, ticket, std::move(changes),
                    [&exchange, response, undecided](ErrorCode error, TopicId failed_from) {
@@ -294,6 +307,7 @@ uint64_t add_commit(const Exchange& exchange, const pb::CursorInfo& cursor, bool
     const auto& [name, index] = *partition;
     const auto topic = commits.find(name);
     if (!adds_partitions && (topic == commits.end() || !topic->second.contains(index))) return 0;
+
     const uint64_t topic_bytes = topic == commits.end() ? kListedItemBytes + name.size() : 0;
     commits[name][index] = {
         cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()}),
@@ -307,6 +321,7 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
     const auto add = [&](int32_t index, Commit& commit, ErrorCode code) {
         response.topics.back().partitions.push_back({index, commit.offset, code, std::exchange(commit.metadata, {})});
     };
+
     if (!request.topics) {
         for (auto& [name, partitions] : commits) {
             response.topics.push_back({name});
@@ -314,6 +329,7 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
         }
         return exchange.respond(std::move(response));
     }
+
     for (const PerTopic<int32_t>& topic : *request.topics) {
         response.topics.push_back({topic.name});
         std::map<int32_t, Commit>& of_topic = commits[topic.name];
@@ -337,17 +353,22 @@ void respond_with_members(Exchange& exchange, DescribeGroupsResponse response) {
 void describe_next_group(Exchange& exchange, bool wants_operations, std::set<std::string> names,
                          DescribeGroupsResponse response) {
     if (names.empty()) return respond_with_members(exchange, std::move(response));
+
     const std::string name = std::move(names.extract(names.begin()).value());
     const ErrorCode error = check_coordinator(exchange, name);
     response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
     if (wants_operations && error == ErrorCode::none)  // access to a group allows these operations
         response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
+
+    // A group with members needs no query. Its members are added last, by respond_with_members().
     if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
         return exchange.await(
             [&exchange, wants_operations, names = std::move(names), response = std::move(response)](Instant) mutable {
                 describe_next_group(exchange, wants_operations, std::move(names), std::move(response));
                 return true;
             });
+
+    // A group without members exists only if it has a cursor.
     const auto exists = std::make_shared<bool>(false);
     const auto note = [exists](const pb::CursorInfo&) {
         *exists = true;
@@ -369,12 +390,14 @@ void remove_cursors(Exchange& exchange, const std::string& name, const Coordinat
                     const std::string& page, ErrorCode result, const std::function<void(ErrorCode)>& then) {
     exchange.query(cursors_request(name, page), [=, &exchange](const QueryResult& found) {
         if (!found) return then(ErrorCode::coordinator_not_available);
+
         CursorChanges removals;
         for (const pb::CursorInfo& cursor : (*found)->retained().cursors()) {
             if (!exchange.may(Permission::read, cursor.topic_name()))
                 return then(ErrorCode::group_authorization_failed);
             removals[TopicId{cursor.topic()}] = {};
         }
+
         const ErrorCode so_far = removals.empty() ? result : ErrorCode::none;
         commit_cursors(exchange, name, ticket, std::move(removals),
                        [=, &exchange, next = (*found)->retained().next_page()](ErrorCode error, TopicId) {
@@ -388,9 +411,11 @@ void remove_cursors(Exchange& exchange, const std::string& name, const Coordinat
 void delete_group(Exchange& exchange, const std::string& name, const std::function<void(ErrorCode)>& then) {
     Coordinator& coordinator = exchange.services.coordinator;
     if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return then(error);
+
     // Static members never leave, so a tool may wait exactly for their session timeout, which the sweep would exceed.
     if (Group* group = coordinator.find(name)) group->expire(exchange.backend.clock.now());
     if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
+
     const Coordinator::CommitTicket ticket = coordinator.queue_commit(name);
     // Only one request per group holds a list of its cursors.
     await_turn(exchange, name, ticket, then,
@@ -401,13 +426,16 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
 void delete_offsets(Exchange& exchange, const OffsetDeleteRequest& request, const Coordinator::CommitTicket& ticket,
                     const Result<TopicListing>& listing) {
     if (!listing) return exchange.respond(OffsetDeleteResponse{ErrorCode::coordinator_not_available});
+
     const Group* group = exchange.services.coordinator.find(request.group);
     if (group != nullptr && !group->protocol_type().empty() && group->protocol_type() != "consumer")
         return exchange.respond(OffsetDeleteResponse{ErrorCode::non_empty_group});
     const auto subscribed =
         group != nullptr ? group->find_subscribed(topic_names(request.topics)) : std::set<std::string>();
+
     const auto response = std::make_shared<OffsetDeleteResponse>();
     response->topics = mirror_topics<OffsetDeleteResponse>(request.topics);
+
     CursorChanges removals;
     for (auto& [name, partitions] : response->topics)
         for (auto& [index, error] : partitions) {
@@ -421,6 +449,7 @@ void delete_offsets(Exchange& exchange, const OffsetDeleteRequest& request, cons
             else
                 removals[found->id] = {kNoOffset};
         }
+
     commit_cursors(exchange, request.group, ticket, std::move(removals),
                    [&exchange, response](ErrorCode error, TopicId) {
                        exchange.respond(error == ErrorCode::none ? std::move(*response) : OffsetDeleteResponse{error});
@@ -443,12 +472,15 @@ void list_groups(Exchange& exchange, const std::vector<std::string>& states) {
         const bool is_new = found->try_emplace(name.substr(kGroupCursorPrefix.size()), "consumer").second;
         return is_new ? kListedItemBytes + name.size() : 0;
     };
+
     visit_cursors(exchange, {}, add, [&exchange, states, found](bool is_complete) {
         if (!is_complete) return exchange.respond(ListGroupsResponse{ErrorCode::coordinator_not_available});
+
         std::map<std::string, std::string> types = std::move(*found);
         for (const auto& [name, group] : exchange.services.coordinator.groups())
             if (group.member_count() != 0)
                 types[name] = group.protocol_type().empty() ? "consumer" : group.protocol_type();
+
         ListGroupsResponse response;
         std::map<std::string_view, bool> is_wanted;  // by state, because `states` can be long
         for (const auto& [name, type] : types) {
@@ -472,16 +504,19 @@ void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request)
             FindCoordinatorResponse{ErrorCode::cluster_authorization_failed,
                                     "transactions are not supported by raftd; remove transactional.id"});
     }
+
     if (!exchange.may(Permission::cursor, cursor_name(request.key)))
         return exchange.respond(FindCoordinatorResponse{
             ErrorCode::group_authorization_failed,
             fmt::format(
                 "the read permission is required for the entire log, or a cursor grant that matches the group {:.200}",
                 request.key)});
+
     const Registration& registration = exchange.backend.registration;
     const Brokers brokers(registration, exchange.origin.listener);
     if (const Brokers::Broker* broker = brokers.find(registration.table().coordinator()))
         return exchange.respond(FindCoordinatorResponse{ErrorCode::none, {}, broker->id, broker->host, broker->port});
+
     const std::string reason =
         fmt::format("no gateway with the listener {} coordinates groups; run raftctl why", exchange.origin.listener);
     exchange.log_rejection("kafka_coordinator", reason);
@@ -501,20 +536,24 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
     const auto failure = [id = request.member_id](ErrorCode code) {
         return JoinGroupResponse{.error = code, .member_id = id};
     };
+
     if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none)
         return exchange.respond(failure(error));
     if (request.session_timeout_ms <= 0 || request.session_timeout_ms > kSessionTimeoutMaxMs)
         return exchange.respond(failure(ErrorCode::invalid_session_timeout));
     if (request.protocols.size() > kGroupProtocolsMax)
         return exchange.respond(failure(ErrorCode::inconsistent_group_protocol));
+
     auto memory = charge_request(exchange);
     if (!memory) return exchange.respond(failure(ErrorCode::coordinator_not_available));
+
     const bool adds_member = is_new_member(coordinator, request, memory->caller());
     if (exchange.client.permissions.is_limited())
         if (const Result<void> fits = coordinator.check_share(name, adds_member, *memory); !fits) {
             exchange.log_rejection("kafka_group_limit", fits.error().message);
             return exchange.respond(failure(ErrorCode::coordinator_not_available));
         }
+
     Group* group = coordinator.find_or_create(name, adds_member, *memory);
     if (group == nullptr) {
         exchange.log_rejection(
@@ -522,6 +561,7 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
             "cannot join the group: the limit of 1,000 groups or of 10,000 members in total was reached");
         return exchange.respond(failure(ErrorCode::coordinator_not_available));
     }
+
     // The client sends the member ID back, so encoding must not change it.
     const std::string client_id = to_kafka_string(exchange.header.client_id, kClientIdBytesMax);
     Group::Joiner joiner{fmt::format("{}-{:016x}", client_id, exchange.services.random.next()),
@@ -531,6 +571,7 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
                          coordinator.group_size_max(),
                          std::move(memory),
                          exchange.client.credential_id};
+
     respond_when_stored(exchange, {name},
                         group->join(std::move(request), std::move(joiner), exchange.backend.clock.now()),
                         failure(ErrorCode::not_coordinator));
@@ -540,6 +581,7 @@ void handle_sync_group(Exchange& exchange, SyncGroupRequest request) {
     const MemberIdentity sender = request.sender;
     if (const ErrorCode error = check_change(exchange, sender.group); error != ErrorCode::none)
         return exchange.respond(SyncGroupResponse{error});
+
     Group* group = exchange.services.coordinator.find(sender.group);
     if (group == nullptr) return exchange.respond(SyncGroupResponse{ErrorCode::unknown_member_id});
     auto memory = charge_request(exchange);
@@ -558,13 +600,13 @@ void handle_heartbeat(Exchange& exchange, HeartbeatRequest request) {
     exchange.respond(HeartbeatResponse{error});
 }
 
-// Removing a member takes time in proportion to the size of its group, so a long list takes several turns.
 void refuse_consumer_group_heartbeat(Exchange& exchange) {
     const std::string message = "group.protocol=consumer is not supported by raftd; set group.protocol=classic";
     exchange.log_rejection("kafka_unsupported", message);
     exchange.respond(ConsumerGroupHeartbeatResponse{ErrorCode::unsupported_version, message});
 }
 
+// Removing a member takes time in proportion to the size of its group, so a long list takes several turns.
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
     exchange.await([&exchange, request = std::move(request), response = LeaveGroupResponse()](Instant now) mutable {
         response.error = check_change(exchange, request.group);
@@ -572,6 +614,7 @@ void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
         const auto leave = [&](const std::string& id, const std::optional<std::string>& instance_id) {
             return group != nullptr ? group->leave(id, instance_id, now) : ErrorCode::unknown_member_id;
         };
+
         while (response.error == ErrorCode::none && response.members.size() < request.members.size()) {
             if (!exchange.has_time()) return false;
             const auto& [id, instance_id] = request.members[response.members.size()];
@@ -579,6 +622,7 @@ void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
         }
         if (response.error == ErrorCode::none && exchange.header.version < 3)
             response.error = leave(request.member_id, {});
+
         // Otherwise, the next coordinator could wait for the session of a member that has left.
         respond_when_stored(exchange, {request.group},
                             std::make_shared<std::optional<LeaveGroupResponse>>(std::move(response)),
@@ -590,12 +634,15 @@ void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
 void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
     Coordinator& coordinator = exchange.services.coordinator;
     ErrorCode error = check_change(exchange, request.sender.group);
+
     // A group without members is checked like a new group, which accepts only commits without a generation.
     Group empty(nullptr);
     Group* found = coordinator.find(request.sender.group);
     Group& group = found != nullptr ? *found : empty;
     if (error == ErrorCode::none) error = group.check_commit(request.sender, exchange.backend.clock.now());
     if (error != ErrorCode::none) return refuse_commit(exchange, request, error);
+
+    // The commit takes its place in the group's queue before the lookup, so that commits apply in the order of arrival.
     const std::optional<Index> assignment_index = group.assignment_index_of(request.sender);
     const Coordinator::CommitTicket ticket = coordinator.queue_commit(request.sender.group);
     exchange.look_up(topic_names(request.topics), [=, &exchange](const Result<TopicListing>& listing) {
@@ -607,12 +654,14 @@ void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
 void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
     if (const ErrorCode error = check_group(exchange, request.group); error != ErrorCode::none)
         return respond_with_offsets(exchange, request, {}, error);
+
     const auto commits = std::make_shared<Commits>();
     if (request.topics)
         for (const PerTopic<int32_t>& topic : *request.topics) {
             std::map<int32_t, Commit>& partitions = (*commits)[topic.name];
             for (const int32_t index : topic.partitions) partitions[index] = {};
         }
+
     const auto add = [&exchange, commits, wants_all = !request.topics](const pb::CursorInfo& cursor) {
         return add_commit(exchange, cursor, wants_all, *commits);
     };
@@ -625,12 +674,14 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
 void handle_offset_delete(Exchange& exchange, OffsetDeleteRequest request) {
     if (const ErrorCode error = check_change(exchange, request.group); error != ErrorCode::none)
         return exchange.respond(OffsetDeleteResponse{error});
+
     const pb::Request cursors = cursors_request(request.group);
     const Coordinator::CommitTicket ticket = exchange.services.coordinator.queue_commit(request.group);
     exchange.query(cursors, [&exchange, request = std::move(request), ticket](const QueryResult& result) {
         if (!result) return exchange.respond(OffsetDeleteResponse{ErrorCode::coordinator_not_available});
         if ((*result)->retained().cursors().empty() && exchange.services.coordinator.find(request.group) == nullptr)
             return exchange.respond(OffsetDeleteResponse{ErrorCode::group_id_not_found});
+
         exchange.look_up(topic_names(request.topics),
                          [&exchange, request, ticket](const Result<TopicListing>& listing) {
                              delete_offsets(exchange, request, ticket, listing);

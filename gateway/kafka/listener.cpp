@@ -49,17 +49,21 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
             impl.connections.try_emplace(event.id, impl.services, *impl.options.streams, event,
                                          impl.services.backend.settings.kafka.at(event.listener).name,
                                          impl.options.http_address, impl.request_counts);
+
         const auto found = impl.connections.find(event.id);
         if (found == impl.connections.end()) continue;
         found->second.on_event(event);
         if (impl.phase == Impl::Phase::draining) found->second.drain();
         impl.activate(event.id, found->second);
     }
+
+    // A parked connection runs again when a topic that it awaits has new records, or at its deadline.
     if (!woken.empty())
         for (const auto& [id, connection] : impl.connections)
             if (connection.awaits_any(woken)) impl.activate(id, connection);
     for (; !impl.parked.empty() && impl.parked.begin()->first <= now; impl.parked.erase(impl.parked.begin()))
         impl.active.insert(impl.parked.begin()->second);
+
     bool has_progress = false;
     impl.deadline = impl.parked.empty() ? kNever : impl.parked.begin()->first;
     std::erase_if(impl.active, [&](io::StreamId id) {
@@ -69,6 +73,7 @@ bool Listener::run(Instant now, std::span<const TopicId> woken) {
         if (connection.is_finished()) return impl.connections.erase(id) != 0;
         return connection.can_park() && impl.parked.emplace(connection.deadline(), id).second;
     });
+
     impl.deadline = std::min(has_progress ? now : impl.deadline, impl.services.coordinator.run(now));
     if (impl.phase == Impl::Phase::handing_over && !impl.services.coordinator.is_handing_over()) {
         impl.drain();
@@ -83,9 +88,11 @@ Result<void> Listener::update_registration(Instant now) {
     using State = Registration::State;
     Impl& impl = *impl_;
     impl.services.coordinator.update_role(now);
+
     const State state = impl.services.backend.registration.state();
     const State previous = std::exchange(impl.registration_state, state);
     if (state == State::live && previous != State::live) return impl.options.streams->start_accepting();
+
     if (state != State::expired || previous != State::live) return {};
     for (auto& [id, connection] : impl.connections) {
         connection.close();
@@ -110,6 +117,7 @@ void Listener::stop(Instant now) {
     Impl& impl = *impl_;
     impl.services.coordinator.start_handover(now);
     if (!impl.services.coordinator.is_handing_over()) return impl.drain();
+
     impl.phase = Impl::Phase::handing_over;
     for (auto& [id, connection] : impl.connections) {
         if (connection.is_idle_group_member()) continue;
@@ -129,10 +137,12 @@ std::vector<view::MetricFamily> Listener::metrics() const {
         "raftgate_kafka_requests_total", "Kafka requests received since the gateway started.", true, {}};
     for (const auto& [name, count] : impl_->request_counts)
         requests.samples.push_back({{{"request", std::string(name)}}, static_cast<double>(count)});
+
     view::MetricFamily members{
         "raftgate_kafka_group_members", "Members of each consumer group that this gateway coordinates.", false, {}};
     for (const auto& [name, group] : impl_->services.coordinator.groups())
         members.samples.push_back({{{"group", name}}, static_cast<double>(group.member_count())});
+
     return {requests,
             members,
             {"raftgate_kafka_takeovers_total",

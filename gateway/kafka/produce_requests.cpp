@@ -60,6 +60,7 @@ Place place_of(std::string_view encoded, const std::string& topic, int32_t index
     Codec codec = Codec::decoder(encoded);
     codec(header);
     if (!codec.is_valid() || header.producer_id < 0) return {};
+
     const int64_t numbers[] = {header.producer_id, header.producer_epoch};
     // Longer names are invalid, and hashing them for each partition would be slow.
     const ByteView name = as_bytes(std::string_view(topic).substr(0, kTopicNameBytesMax));
@@ -109,6 +110,7 @@ public:
                 request_bytes_ += item.records.size();
                 item.fail(check_request(request, item));
                 if (item.topic_name == kAllTopic || item.has_failed()) continue;
+
                 item.topic = exchange.backend.session.topics().find_cached(item.partition());
                 const std::optional<TopicConfig> config =
                     exchange.services.configs.find(item.topic, exchange.backend.registration.lease());
@@ -218,20 +220,26 @@ private:
         DCHECK(check_invariants());
         collect_outcomes(now);
         if (exchange_.is_finished()) return true;
+
         submit_waiting(now);
         if (!refused_.empty() && !resubmit(now)) return false;
+
         for (; next_ < items_.size(); ++next_) {
             if (!items_[next_].has_failed() && !submit(items_[next_], now)) return false;
             if (items_[next_].has_failed()) remember_failure(items_[next_]);
         }
+
         exchange_.mark_pipelined();
         if (!in_flight_.empty() || !waiting_.empty()) return false;
+
         const auto failed = std::ranges::find_if(items_, &Item::has_failed);
-        // The requests that the client has already sent would get OUT_OF_ORDER_SEQUENCE_NUMBER, which can be fatal.
+        // If the client will retry an idempotent batch, the connection closes. Otherwise the requests that the client
+        // has already sent would get OUT_OF_ORDER_SEQUENCE_NUMBER, which can be fatal.
         if (const auto blocking = std::ranges::find_if(items_, &Item::blocks_later_batches); blocking != items_.end())
             exchange_.close_afterward("kafka_produce", blocking->result.error_message.value_or(""));
         else if (failed != items_.end() && client_.failed_sequences.size() > kFailedSequencesMax)
             exchange_.close_afterward("kafka_produce", "the batches of too many partitions have failed");
+
         if (needs_response_)
             exchange_.respond(std::move(response_));
         else if (failed == items_.end())
@@ -268,12 +276,14 @@ private:
             exchange_.wake_at(timeout.deadline());
             return false;
         }
+
         const auto lookup = std::exchange(item.lookup, nullptr);
         item.topic = lookup->id;
         item.is_confirmed = true;
         item.config = lookup->info ? TopicConfig(*lookup->info) : TopicConfig();
         enforce_config(item);
         item.producer.clear();  // The name contains the topic's ID.
+
         if (lookup->error && lookup->error->reason == Reason::no_topic)
             item.fail({ErrorCode::unknown_topic_or_partition, lookup->error->message});
         else if (lookup->id == kNoTopic)  // An earlier attempt of this batch may have been committed.
@@ -288,6 +298,7 @@ private:
         if (!in_flight_.empty()) return false;
         for (Item* item : refused_)
             if (!complete_lookup(*item, now)) return false;
+
         const auto series = std::make_shared<client::BatchSeries>();
         for (Item* item : std::exchange(refused_, {})) {
             client::EncodedBatch batch = std::exchange(item->batch, {});
@@ -347,11 +358,14 @@ private:
     /// and all later ones have to wait.
     bool submit(Item& item, Instant now) {
         if (!decoded_ && !decode(item)) return item.has_failed();
-        if (violates_config(item)) {  // Only a lookup may establish an error.
+
+        // The cached settings may be stale, so a batch is refused only after a lookup has confirmed them.
+        if (violates_config(item)) {
             if (!item.is_confirmed && !item.lookup) start_lookup(item, now);
             if (!complete_lookup(item, now)) return false;
             enforce_config(item);
         }
+
         if (!item.has_failed() && decoded_->header.producer_id < 0) {
             if (client_.series->has_failed) {
                 // Earlier batches may have to be submitted again.
@@ -359,6 +373,7 @@ private:
                 client_.series = std::make_shared<client::BatchSeries>();
                 client_.has_stale_topic = false;
             }
+
             decoded_->batch.series = client_.series;
             item.batch = decoded_->batch;
             item.bytes = item.batch.frame.size();
@@ -373,6 +388,7 @@ private:
             client_.undecided_batches.insert(item.key);
             if (!submit_idempotent(item, now)) mark_waiting(item);
         }
+
         decoded_.reset();
         exchange_.set_buffer_bytes(in_flight_bytes_);
         return true;
@@ -383,6 +399,7 @@ private:
         if (in_flight_bytes_ >= kRequestInFlightBytes ||
             !exchange_.acquire_buffer(decoded_bytes_max(item.records, client_.limits)))
             return false;
+
         DecodedBatch decoded = decode_batch(item.records, client_.limits);
         item.fail(std::move(decoded.failure));
         item.summary = decoded.summary;
@@ -402,6 +419,7 @@ private:
         if (has_predecessor(client_.waiting_batches, item.key)) return false;
         if (!complete_lookup(item, now) || (item.inquiry && !complete_query(item, now))) return false;
         if (!item.has_failed() && !check_sequence(item, now)) return false;
+
         item.inquiry = nullptr;
         if (in_flight_.empty() || in_flight_.back() != &item) release(item);
         return true;
@@ -417,6 +435,7 @@ private:
             item.producer =
                 fmt::format("{}{}/{:x}/{}/{}", kKafkaProducerPrefix, exchange_.backend.auth ? exchange_.caller() : "",
                             header.producer_id, header.producer_epoch, item.topic);
+
         ProducerState& state = client_.producers[item.producer];
         const auto sequence = static_cast<uint64_t>(header.base_sequence);
         if (state.last.producer != 0 && state.records % kSequenceModulus == sequence) {
@@ -430,11 +449,16 @@ private:
             append(item, decoded.batch, state.last);
             return true;
         }
+
+        // The producer is not open, or the sequence number is unexpected. The cached topic ID may be the cause, so it
+        // is confirmed first.
         if (!item.is_confirmed) {
             if (state.last.producer == 0) client_.producers.erase(item.producer);
             start_lookup(item, now);
             return false;
         }
+
+        // The batch may be a retry. The inquiry opens the producer and then fetches its recent batches to find out.
         if (const ProducerState::Batch* original = find_original(item, state)) {
             item.result.base_offset = original->base_offset;
             return true;
@@ -443,6 +467,7 @@ private:
             start_query(item);
             return false;
         }
+
         // Clients treat DUPLICATE_SEQUENCE_NUMBER as a success, so a batch that cannot be compared must not get it.
         item.fail({ErrorCode::out_of_order_sequence_number,
                    fmt::format("the next sequence number is {}, and the batch is not a retry of a recent one",
@@ -501,6 +526,7 @@ private:
             if (client_.producers.size() > kConnectionProducersMax || !client_.charge_state())
                 client_.producers.clear();
         }
+
         Query& query =
             item.inquiry->query.emplace(exchange_.backend, exchange_.caller(), request, Resource::producer_queries);
         query.try_send();
@@ -514,6 +540,7 @@ private:
         exchange_.wake_at(inquiry.query->deadline());
         if (!result) return false;
         inquiry.query.reset();
+
         ProducerState& state = client_.producers[item.producer];
         const bool is_unknown =
             *result ? (**result)->producer().last_sequence() == 0 : result->error().code == Errc::not_found;
@@ -523,6 +550,7 @@ private:
             item.fail({ErrorCode::not_enough_replicas, "an earlier batch of this producer has failed"});
             return true;
         }
+
         if (!*result) {
             // An earlier attempt of this batch may have been committed, so the error must not claim otherwise.
             state = {};
@@ -530,6 +558,7 @@ private:
             if (item.result.error == ErrorCode::not_enough_replicas) item.result.error = ErrorCode::request_timed_out;
             return true;
         }
+
         const pb::ProducerResponse& producer = (**result)->producer();
         if (!inquiry.opened) {
             state = {{producer.id(), producer.epoch(), producer.last_sequence()},
@@ -538,6 +567,8 @@ private:
             inquiry.opened = state;
             return true;
         }
+
+        // The second response lists the producer's recent batches, newest first.
         inquiry.has_recent_batches = true;
         state = *inquiry.opened;  // Another item may have emptied the cache in the meantime.
         uint64_t records = state.records;
@@ -553,24 +584,30 @@ private:
 
     void collect_outcomes(Instant now) {
         if (client_.series->has_failed && !exchange_.is_oldest()) return;  // An earlier request may find the cause.
+
         for (; !in_flight_.empty() && !exchange_.is_finished(); in_flight_.pop_front()) {
             Item& item = *in_flight_.front();
             const std::optional<client::AppendReceipt> result = queue_.take_result(item.ticket);
             if (!result) return;
+
             if (result->refusal == client::Refusal::no_topic) {
                 exchange_.backend.session.topics().forget(item.partition(), item.topic);
                 client_.has_stale_topic |= item.batch.series != nullptr;
             }
+            // A batch without idempotence that a stale topic ID has stopped is submitted again by resubmit(), and so
+            // are the later batches of its series.
             if (client_.has_stale_topic && item.batch.series && result->outcome == Outcome::refused) {
                 if (item.topic != kNoTopic) start_lookup(item, now);
                 refused_.push_back(&item);
                 continue;
             }
+
             if (item.decoded && update_producer(item, *result)) {
                 item.is_confirmed = item.topic == kNoTopic;
                 mark_waiting(item);
                 continue;
             }
+
             if (result->outcome == Outcome::committed)
                 item.result.base_offset = to_offset(result->position_in(Scope(item.topic)));
             else
@@ -589,6 +626,7 @@ private:
             else
                 client_.producers.erase(state);
         }
+
         // A batch is out of order if its predecessor was refused.
         return result.outcome == Outcome::refused &&
                (result.refusal == client::Refusal::no_topic || result.refusal == client::Refusal::expired ||
@@ -598,6 +636,7 @@ private:
     void on_failure(Item& item, const client::AppendReceipt& result) {
         item.fail(append_failure(result));
         if (item.producer.empty()) return;
+        // The connection closes, so that the client's retry opens the producer again and learns what was committed.
         if (result.outcome == Outcome::unknown || result.refusal == client::Refusal::fenced)
             exchange_.disconnect("kafka_produce", result.error->message);
     }
@@ -632,6 +671,7 @@ void handle_init_producer_id(Exchange& exchange, InitProducerIdRequest request) 
     }
     if (!exchange.may(Permission::append, Subject::some()))
         return exchange.respond(InitProducerIdResponse{ErrorCode::cluster_authorization_failed});
+
     exchange.respond(
         InitProducerIdResponse{ErrorCode::none, static_cast<int64_t>(exchange.services.random.next() >> 2), 0});
 }

@@ -42,12 +42,14 @@ Failure large_value_failure(uint64_t bytes, const client::Limits& limits) {
 Failure check_header(std::string_view encoded, const BatchHeader& header) {
     if (encoded.size() > BatchHeader::kMagicOffset && header.magic < 2)
         return {ErrorCode::unsupported_for_message_format, "message formats before Kafka 0.11 are not supported"};
+
     const int64_t bytes = int64_t{header.length} + int64_t{BatchHeader::kLengthEnd};
     if (bytes < int64_t{BatchHeader::kBytes} || bytes > std::ssize(encoded) || header.magic != 2)
         return {ErrorCode::corrupt_message, "the record batch is truncated or has an invalid header"};
     if (bytes < std::ssize(encoded))
         return {ErrorCode::invalid_record, "a request may have only one record batch for each partition"};
     if (header.crc != batch_crc(encoded)) return {ErrorCode::corrupt_message, "the record batch has a wrong checksum"};
+
     if ((header.attributes & (BatchHeader::kTransactional | BatchHeader::kControl)) != 0)
         return {ErrorCode::transactional_id_authorization_failed, "transactions are not supported"};
     if (header.record_count <= 0 || header.last_offset_delta != header.record_count - 1)
@@ -64,16 +66,20 @@ std::optional<std::string_view> take_record(std::string_view& input, int32_t off
     std::optional<std::string_view> record, value;
     if (!take_nullable(input, record) || !record || record->empty()) return std::nullopt;
     std::string_view rest = record->substr(1);  // skips the unused attributes
+
     RecordMetadata metadata;
     const std::optional<uint64_t> time = take_varint(rest);
     if (!time || take_varint(rest) != to_zigzag(offset_delta)) return std::nullopt;
     if (!take_nullable(rest, metadata.key) || !take_nullable(rest, value)) return std::nullopt;
+
     const std::optional<uint64_t> header_count = take_varint(rest);
     for (metadata.headers = rest; !rest.empty(); ++metadata.header_count)
         if (!take_header(rest)) return std::nullopt;
     if (header_count != to_zigzag(metadata.header_count)) return std::nullopt;
+
     metadata.time_delta_ms = from_zigzag(*time);
     metadata.is_null = !value;
+
     BatchSummary& summary = decoded.summary;
     summary.lacks_key |= !metadata.key;
     if (const int64_t time_ms =
@@ -82,6 +88,7 @@ std::optional<std::string_view> take_record(std::string_view& input, int32_t off
         summary.time_min_ms = std::min(summary.time_min_ms, time_ms);
         summary.time_max_ms = std::max(summary.time_max_ms, time_ms);
     }
+
     metadata.encode(items);
     return value.value_or("");
 }
@@ -94,6 +101,7 @@ uint32_t hash_contents(const client::EncodedBatch& batch, std::span<const ByteVi
     uint64_t hash = checksum(
         batch.frame.view().subspan(client::EncodedBatch::kHeaderBytes, body_bytes_for(values.size(), value_bytes)),
         values.size());
+
     for (ByteView item : items) {
         std::string_view rest = as_text(item);
         take_varint(rest);  // the timestamp
@@ -104,12 +112,14 @@ uint32_t hash_contents(const client::EncodedBatch& batch, std::span<const ByteVi
 
 std::optional<DecodedBatch> convert_records(const BatchHeader& header, std::string_view input) {
     if (header.record_count > std::ssize(input) / kEncodedRecordBytesMin) return std::nullopt;
+
     std::vector<ByteView> values, metadata;
     values.reserve(static_cast<size_t>(header.record_count));
     metadata.reserve(values.capacity());
     DecodedBatch decoded{.header = header};
     std::string items;
     items.reserve(input.size());  // an item is smaller than its record, so the views stay valid
+
     for (int32_t i = 0; i < header.record_count; ++i) {
         const size_t start = items.size();
         const std::optional<std::string_view> value = take_record(input, i, items, decoded);
@@ -118,6 +128,7 @@ std::optional<DecodedBatch> convert_records(const BatchHeader& header, std::stri
         metadata.push_back(as_bytes(std::string_view(items).substr(start)));
     }
     if (!input.empty()) return std::nullopt;
+
     decoded.batch = client::EncodedBatch::encode(values, metadata, header.base_time_ms);
     if (header.producer_id >= 0) decoded.content_tag = hash_contents(decoded.batch, values, metadata);
     return decoded;
@@ -153,6 +164,7 @@ DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits
     BatchHeader header;
     Codec::decoder(encoded)(header);
     if (Failure failure = check_header(encoded, header); failure.code != ErrorCode::none) return {std::move(failure)};
+
     std::string_view records = encoded.substr(BatchHeader::kBytes);
     std::unique_ptr<char[]> buffer;
     if (const auto compression = static_cast<Compression>(header.attributes & BatchHeader::kCompressionMask);
@@ -164,16 +176,20 @@ DecodedBatch decode_batch(std::string_view encoded, const client::Limits& limits
         if (code != ErrorCode::none) return {{code, "cannot decompress the record batch"}};
         records = {output.data(), output.size()};
     }
+
     if (records.size() > body_bytes_max(limits)) return {large_batch_failure(limits)};
     if (header.record_count > kBatchRecordsMax && header.record_count <= std::ssize(records) / kEncodedRecordBytesMin)
         return {{ErrorCode::message_too_large, fmt::format("a batch may have at most {} records", kBatchRecordsMax)}};
+
     std::optional<DecodedBatch> decoded = convert_records(header, records);
     if (!decoded)
         return {{ErrorCode::invalid_record, "a record is malformed, or the counts or offsets are inconsistent"}};
+
     const client::EncodedBatch& batch = decoded->batch;
     if (batch.record_bytes_max > limits.record_bytes_max) return {large_value_failure(batch.record_bytes_max, limits)};
     if (batch.body_bytes() > (batch.count == 1 ? body_bytes_max(limits) : limits.batch_bytes_max))
         return {large_batch_failure(limits)};
+
     decoded->summary.bytes = encoded.size();
     return std::move(*decoded);
 }
@@ -190,9 +206,11 @@ bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offs
     const std::optional<RecordMetadata> decoded = RecordMetadata::decode(record.metadata);
     const RecordMetadata metadata = decoded.value_or(RecordMetadata());
     const int64_t time_ms = record_time_ms(decoded, record.base_time_ms, record.timestamp_ms);
+
     if (bytes_.empty()) header_ = {.base_offset = offset, .base_time_ms = time_ms};
     const int64_t offset_delta = offset - header_.base_offset;
     if (offset_delta > kOffsetDeltaMax) return false;
+
     const int64_t time_delta = subtract_times(time_ms, header_.base_time_ms);
     const std::string_view key = metadata.key.value_or(""), value = as_text(record.data);
     const std::string before_key =
@@ -200,14 +218,17 @@ bool RecordBatchWriter::try_add(const client::StreamRecord& record, int64_t offs
     const std::string before_value = encode_varints({metadata.is_null && value.empty() ? -1 : std::ssize(value)});
     const std::string before_headers = encode_varints({metadata.header_count});
     const std::string_view parts[] = {before_key, key, before_value, value, before_headers, metadata.headers};
+
     uint64_t record_bytes = 0;
     for (std::string_view part : parts) record_bytes += part.size();
     const std::string length = encode_varints({static_cast<int64_t>(record_bytes)});
     const uint64_t start = std::max(bytes_.size(), BatchHeader::kBytes), end = start + length.size() + record_bytes;
     if (end > bytes_max) return false;
+
     bytes_.resize(end);
     char* out = std::copy_n(length.data(), length.size(), bytes_.data() + start);
     for (std::string_view part : parts) out = std::copy_n(part.data(), part.size(), out);
+
     header_.last_offset_delta = static_cast<int32_t>(offset_delta);
     ++header_.record_count;
     header_.max_time_ms = std::max(header_.max_time_ms, time_ms);
@@ -246,19 +267,23 @@ BatchHeader BatchSplitter::take(int64_t end, size_t bytes_max, std::string& reco
     const Record first = peek();
     BatchHeader part{.base_offset = first.offset, .attributes = header_.attributes, .base_time_ms = first.time_ms};
     records.clear();
+
     while (has_records()) {
         const Record record = peek();
         const bool fits = record.offset < end && records.size() + record.contents.size() <= bytes_max;
         if (!fits && part.record_count != 0) return part;
+
         part.last_offset_delta = static_cast<int32_t>(record.offset - part.base_offset);
         part.max_time_ms = std::max(part.max_time_ms, record.time_ms);
         ++part.record_count;
+
         const std::string prefix = encode_varints(
             {kRecordAttributes, subtract_times(record.time_ms, part.base_time_ms), part.last_offset_delta});
         put_varint(records, to_zigzag(std::ssize(prefix) + std::ssize(record.contents)));
         records.append(prefix).append(record.contents);
         records_.remove_prefix(record.encoded_bytes);
     }
+
     part.last_offset_delta = static_cast<int32_t>(header_.base_offset + header_.last_offset_delta - part.base_offset);
     return part;
 }

@@ -239,6 +239,7 @@ Result<std::string> parse_value(const Setting& setting, std::string_view text) {
     const auto is_printable = [](char character) { return character >= ' ' && character <= '~'; };
     if (text.size() > kValueBytesMax || !std::ranges::all_of(text, is_printable))
         return must_be(fmt::format("at most {} characters of printable ASCII", kValueBytesMax));
+
     std::string value(strip_spaces(text));
     if (setting.type == ConfigType::int32 || setting.type == ConfigType::int64) {
         const int64_t max = setting.type == ConfigType::int32 ? INT32_MAX : INT64_MAX;
@@ -246,16 +247,19 @@ Result<std::string> parse_value(const Setting& setting, std::string_view text) {
         if (number && *number >= setting.min && *number <= max) return std::to_string(*number);
         return must_be(fmt::format("an integer from {} to {}", setting.min, max));
     }
+
     if (setting.type == ConfigType::ratio) {
         const double number = parse_config_number<double>(value).value_or(-1);
         if (number >= 0 && number <= 1) return value;
         return must_be("a number from 0 to 1");
     }
+
     if (setting.type == ConfigType::boolean) {
         for (char& character : value) character = static_cast<char>(std::tolower(character));
         if (value == "true" || value == "false") return value;
         return must_be("true or false");
     }
+
     const Items items = setting.type == ConfigType::list ? split_items(value) : Items{value};
     const Items choices = split_items(setting.choices);
     const auto is_choice = [&](std::string_view item) { return has_item(choices, item); };
@@ -271,6 +275,7 @@ uint64_t to_field(const Setting& setting, std::string_view value) {
         const uint64_t compact = has_item(items, kCleanupNames[Settings::COMPACT]) ? Settings::COMPACT : 0;
         return compact + (has_item(items, kCleanupNames[Settings::DELETE]) ? 1u : 0u);
     }
+
     const int64_t number = integer_of(value);
     if (number < 0) return UINT64_MAX;  // no limit
     return number == 0 ? setting.field->zero : static_cast<uint64_t>(number);
@@ -293,9 +298,11 @@ std::optional<std::string> own_value(const Setting& setting, const Settings& own
     std::optional<std::string> value;
     if (const std::optional<std::string_view> text = find_text(own, setting.name))
         if (const Result<std::string> parsed = parse_value(setting, *text)) value = *parsed;
+
     if (setting.treatment == Treatment::reported) return std::nullopt;
     if (setting.treatment == Treatment::refused && value != setting.default_value) return std::nullopt;
     if (setting.field == nullptr) return value;
+
     const uint64_t stored = setting.field->get(own);
     if (value && to_field(setting, *value) == stored) return value;
     return stored != 0 ? std::optional(from_field(setting, stored)) : std::nullopt;
@@ -313,6 +320,7 @@ std::optional<ConfigEntry> describe_setting(const Setting& setting, const Stored
                       setting.treatment == Treatment::reported};
     std::optional<std::string> own = own_value(setting, config.own);
     if (own && exceeds_ceiling(setting, *own, cluster)) own.reset();
+
     if (setting.in_force != nullptr) {
         const InForce value = setting.in_force(config, cluster);
         if (!value) return std::nullopt;
@@ -320,10 +328,12 @@ std::optional<ConfigEntry> describe_setting(const Setting& setting, const Stored
         const bool is_overruled = setting.field != nullptr && setting.field->get(config.own) != *value;
         if (is_overruled) own.reset();
     }
+
     if (own) {
         entry.value = *own;
         entry.source = ConfigSource::topic;
     }
+
     const std::string_view origin = own ? setting.name : setting.broker_name;
     if (!origin.empty()) entry.synonyms.push_back({std::string(origin), entry.value, entry.source});
     return entry;
@@ -340,6 +350,7 @@ void store_value(const Setting& setting, std::optional<std::string> value, Setti
         // Texts are scarcer than fields, so only a value that the field does not read back needs one.
         if (encoded != 0 && from_field(setting, encoded) == value) value.reset();
     }
+
     auto& texts = *change.mutable_texts();
     const auto has_name = [&](const Settings::Text& text) { return text.name() == setting.name; };
     texts.erase(std::remove_if(texts.begin(), texts.end(), has_name), texts.end());
@@ -366,6 +377,7 @@ Failure check_support(const Setting& setting, const std::string& value, const Cl
         return {ErrorCode::invalid_config, fmt::format("{} can be at most {}, so lower or omit it: {}", setting.name,
                                                        setting.ceiling(cluster), setting.reason)};
     if (setting.treatment == Treatment::enforced || setting.treatment == Treatment::stored) return {};
+
     const std::optional<ConfigEntry> standard = describe_setting(setting, {}, cluster);
     if (standard && standard->value == value) return {};
     return {ErrorCode::invalid_config,
@@ -379,20 +391,24 @@ Failure plan_edit(const ConfigEdit& edit, const StoredConfig& config, const Clus
         return {ErrorCode::invalid_config, "Kafka has no topic setting " + to_kafka_string(name, 100)};
     if (edit.operation < ConfigEdit::Operation::set || edit.operation > ConfigEdit::Operation::subtract)
         return {ErrorCode::invalid_request, "the operation on " + name + " is unknown"};
+
     if (edit.operation == ConfigEdit::Operation::remove) {
         store_value(*setting, std::nullopt, change);
         return {};
     }
+
     if (!edit.value) return {ErrorCode::invalid_request, name + " needs a value"};
     const bool is_list_edit = edit.operation != ConfigEdit::Operation::set;
     if (is_list_edit && setting->type != ConfigType::list)
         return {ErrorCode::invalid_config, name + " is not a list, so it can only be set or deleted"};
+
     Result<std::string> value = parse_value(*setting, *edit.value);
     if (value && is_list_edit) {
         const std::string described = describe_setting(*setting, config, cluster).value().value;
         value = parse_value(*setting, edit_list(described, edit));
     }
     if (!value) return {ErrorCode::invalid_config, value.error().message};
+
     if (Failure failure = check_support(*setting, *value, cluster); failure.code != ErrorCode::none) return failure;
     store_value(*setting, *value, change);
     return {};
@@ -413,6 +429,7 @@ bool drop_repetitions(std::vector<ConfigEdit>& edits, const std::vector<ConfigEn
         return !entry.is_read_only && std::ranges::count(edits, entry.name, &ConfigEdit::name) != 1;
     };
     if (std::ranges::any_of(described, is_omitted)) return false;
+
     const auto is_repeated = [&](const ConfigEdit& edit) {
         const auto entry = std::ranges::find(described, edit.name, &ConfigEntry::name);
         return edit.operation == ConfigEdit::Operation::set && entry != described.end() && edit.value == entry->value;
@@ -421,6 +438,7 @@ bool drop_repetitions(std::vector<ConfigEdit>& edits, const std::vector<ConfigEn
         const Setting* setting = find_setting(edit.name);
         return setting != nullptr && setting->field != nullptr;
     };
+
     const bool changes_retention = std::ranges::any_of(
         edits, [&](const ConfigEdit& edit) { return is_about_retention(edit) && !is_repeated(edit); });
     std::erase_if(edits, [&](const ConfigEdit& edit) {
@@ -480,6 +498,7 @@ Settings::Cleanup StoredConfig::cleanup() const {
 
 bool StoredConfig::contains(const Settings& change) const {
     if (change.ByteSizeLong() == 0) return true;
+
     Settings changed = own;
     changed.MergeFrom(change);
     const auto is_current = [&](const Settings::Text& text) {
@@ -493,10 +512,12 @@ bool may_be_description(const std::vector<ConfigEdit>& edits) { return edits.siz
 Failure plan_edits(std::vector<ConfigEdit> edits, Unnamed unnamed, const StoredConfig& config,
                    const ClusterFacts& cluster, Settings& change) {
     if (Failure failure = check_distinct_names(edits); failure.code != ErrorCode::none) return failure;
+
     const bool is_description =
         may_be_description(edits) && drop_repetitions(edits, describe_topic_settings(config, cluster));
     if (unnamed == Unnamed::removed && !is_description)
         for (const Setting& setting : all_settings()) store_value(setting, std::nullopt, change);
+
     for (const ConfigEdit& edit : edits)
         if (Failure failure = plan_edit(edit, config, cluster, change); failure.code != ErrorCode::none) return failure;
     return {};

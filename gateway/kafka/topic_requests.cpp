@@ -30,6 +30,7 @@ std::optional<MetadataResponse> describe_cluster(Exchange& exchange, const Broke
                         exchange.origin.listener));
         return std::nullopt;
     }
+
     const Brokers::Broker* self = brokers.find(exchange.backend.registration.id());
     MetadataResponse response{brokers.all(), to_hex(*exchange.backend.session.pool().cluster()),
                               (self != nullptr ? *self : brokers.all().front()).id};
@@ -43,6 +44,7 @@ void send_metadata(Exchange& exchange, WantedOperations wanted, const TopicSumma
     const Brokers brokers(exchange.backend.registration, exchange.origin.listener);
     std::optional<MetadataResponse> cluster = describe_cluster(exchange, brokers, wanted.of_cluster);
     if (!cluster) return;
+
     MetadataResponse& response = *cluster;
     for (const auto& [name, topic] : topics) {
         response.topics.push_back({topic.error, name, name == kAllTopic});
@@ -82,12 +84,15 @@ void list_all_topics(Exchange& exchange, const std::string& after,
     exchange.query(exchange.on_behalf(request), [&exchange, partitions = std::move(partitions),
                                                  then = std::move(then)](const QueryResult& result) mutable {
         if (!result) return then(result.error());
+
         const pb::Topics& page = (*result)->topics();
         for (const pb::TopicInfo& info : page.topics())
             if (auto partition = split_partition_name(info.name()))
                 partitions[std::move(*partition)] = {info.bytes(), info.replication_factor()};
         if (page.more())
             return list_all_topics(exchange, page.topics().rbegin()->name(), std::move(partitions), std::move(then));
+
+        // A Kafka topic has the partitions from 0 up to the first missing one. Any later partitions are left out.
         ListedTopics topics;
         for (; !partitions.empty(); partitions.erase(partitions.begin())) {
             const auto& [name, index] = partitions.begin()->first;
@@ -115,9 +120,11 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
     std::set<std::string> names{std::string(kAllTopic)};  // so that only a gateway with a leader responds
     for (const auto& [name, topic] : topics)
         if (topic.error == ErrorCode::none) names.insert(name);
+
     exchange.look_up(std::move(names), [&exchange, wanted, topics = std::move(topics),
                                         may_create](const Result<TopicListing>& listing) mutable {
         if (!listing) return fail_metadata(exchange, wanted, std::move(topics), listing.error());
+
         const uint64_t count = exchange.backend.settings.kafka_partitions;
         pb::Request creation;
         for (auto& [name, topic] : topics) {
@@ -132,6 +139,7 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
             else
                 topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
         }
+
         if (!creation.has_create_topics()) return send_metadata(exchange, wanted, topics);
         exchange.query(exchange.on_behalf(creation),
                        [&exchange, wanted, topics = std::move(topics)](const QueryResult& created) {
@@ -146,9 +154,11 @@ void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries
 void send_log_dirs(Exchange& exchange, const DescribeLogDirsRequest& request, const Result<ListedTopics>& listed) {
     // The response has no error code that makes clients retry.
     if (!listed) return exchange.disconnect("kafka_unavailable", listed.error().message);
+
     std::map<std::string, std::set<int32_t>> wanted;
     for (const auto& [name, partitions] : request.topics.value_or(std::vector<PerTopic<int32_t>>()))
         wanted[name].insert(partitions.begin(), partitions.end());
+
     LogDir directory{"/raftd"};  // every member stores all partitions, and not in separate files
     for (const auto& [name, partitions] : *listed) {
         directory.topics.push_back({name});
@@ -158,6 +168,7 @@ void send_log_dirs(Exchange& exchange, const DescribeLogDirsRequest& request, co
             ++index;
         }
     }
+
     DescribeLogDirsResponse response;
     response.results.push_back(std::move(directory));
     exchange.respond(std::move(response));
@@ -175,6 +186,7 @@ void handle_metadata(Exchange& exchange, MetadataRequest request) {
     const bool is_list = !request.topics || (exchange.header.version == 0 && request.topics->empty());
     if (is_list && may_list_topics(exchange))
         return exchange.wait_to_list([&exchange, wanted] { describe_all_topics(exchange, wanted); });
+
     TopicSummaries topics;
     for (const std::string& name : request.topics.value_or(std::vector<std::string>())) {
         ErrorCode& error = topics[name].error;
@@ -193,11 +205,13 @@ void handle_describe_cluster(Exchange& exchange, DescribeClusterRequest request)
 void handle_describe_log_dirs(Exchange& exchange, DescribeLogDirsRequest request) {
     // In these versions, Kafka reports a missing permission as a broker without directories.
     if (!may_list_topics(exchange)) return exchange.respond(DescribeLogDirsResponse{});
+
     const auto respond = [&exchange, request](const Result<ListedTopics>& listed) {
         send_log_dirs(exchange, request, listed);
     };
     if (!request.topics)
         return exchange.wait_to_list([&exchange, respond] { list_all_topics(exchange, "", {}, respond); });
+
     std::set<std::string> names = topic_names(*request.topics);
     names.erase(std::string(kAllTopic));
     exchange.look_up(std::move(names), [respond](const Result<TopicListing>& listing) {
