@@ -50,6 +50,7 @@ std::string describe_newer_logs(const ClusterView& view, const MemberView& survi
         if (member.status && log_position(member) > log_position(survivor))
             text += member.name + " has a more recent log, but its data is corrupt or incomplete. ";
     }
+
     if (unknown.empty()) return text;
     return text + fmt::format(
                       "The logs of {} are unknown and may be more recent; raftctl recover --force-new-cluster DATA_DIR "
@@ -114,6 +115,7 @@ std::string recovery_hint(const ClusterView& view, const std::map<std::string, L
     if (std::ranges::any_of(processes, [](const auto& entry) { return entry.second.is_container; }))
         return recommend_container_recovery(
             view, "start the containers of the missing members; recover only if their volumes are permanently lost");
+
     std::string remote_names;  // members on other machines, whose disks may be intact
     std::set<std::string> lost;
     for (const MemberView& member : view.members) {
@@ -121,6 +123,7 @@ std::string recovery_hint(const ClusterView& view, const std::map<std::string, L
         if (!member.status && process == processes.end()) remote_names += " " + member.name;
         if (process != processes.end() && !process->second.has_data) lost.insert(member.name);
     }
+
     const std::string hint = remote_names.empty()
                                  ? "too many members have lost their data"
                                  : fmt::format(
@@ -174,6 +177,7 @@ Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo
             fmt::format("set client = \"{}\" in cluster.toml; then, to change the address, run raftctl "
                         "member set {} --client {}",
                         process.client_address, name, member.client)};
+
     // A refused connection means that the port is closed. Only a timeout suggests that the
     // process is hung.
     const bool refused = is_stopped(member);
@@ -182,6 +186,7 @@ Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo
             "member_silent", name,
             fmt::format("{} is running but not listening on {} yet: it is still reading its log", name, member.client),
             fmt::format("raftctl logs {} shows the startup progress", name)};
+
     if (refused)
         return with_restart_hint(
             {"member_silent",
@@ -190,6 +195,7 @@ Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo
                          member.client),
              {}},
             {name});
+
     return with_restart_hint({"member_silent",
                               name,
                               fmt::format("{} is running but not responding: {}; the process may be "

@@ -31,25 +31,30 @@ std::optional<BackupProgress> find_backup_progress(const ClusterView& view) {
     const bool has_commit = view.leader != nullptr && has_known_commit(*view.leader->status);
     std::optional<BackupProgress> best;
     bool is_silent = true;
+
     for (const MemberView& member : view.members) {
         if (!member.status || !member.status->has_backup()) continue;
         const pb::Status::ContinuousBackup& backup = member.status->backup();
         if (!best) best = BackupProgress{.hint = kSaverHint};
         is_silent &= backup.is_silent();
+
         if (!backup.problem().empty() && !best->is_failing()) {
             best->problem = escape_unprintable(backup.problem());
             best->hint = backup.hint().empty() ? kRetryHint : escape_unprintable(backup.hint());
         }
+
         if (!backup.has_lsn()) continue;
         if (backup.lsn() > best->lsn ||
             (backup.lsn() == best->lsn && backup.evidence_age_ms() < best->evidence_age_ms)) {
             best->lsn = backup.lsn();
             best->evidence_age_ms = backup.evidence_age_ms();
         }
+
         const uint64_t lag_ms = backup.lag_ms();
         if (lag_ms != 0 || (has_commit && member.status->commit_index() >= view.leader->status->commit_index()))
             best->lag_ms = std::min(best->lag_ms.value_or(lag_ms), lag_ms);
     }
+
     if (best && !best->lsn && !best->is_failing())
         best->problem = is_silent ? "no saver has reported for more than two minutes"
                                   : "the saver is still saving a snapshot, or is stalled";

@@ -28,6 +28,7 @@ MembersById configured_members(const std::vector<MemberResponse>& responses,
         if (status.members_size() == 0) continue;
         if (newest == nullptr || status.config_index() > newest->config_index()) newest = &status;
     }
+
     MembersById members;
     auto add = [&](uint64_t id, const std::string& name, const std::string& peer, const std::string& client,
                    bool voter) {
@@ -38,6 +39,7 @@ MembersById configured_members(const std::vector<MemberResponse>& responses,
         member.client = client;
         member.is_voter = voter;
     };
+
     if (newest != nullptr) {
         for (const pb::MemberInfo& info : newest->members())
             add(info.id(), info.name(), info.peer(), info.client(), info.voter());
@@ -63,6 +65,7 @@ void apply_response(MembersById& members, const MemberResponse& response) {
         member.rtt_ms = response.rtt_ms;
         return;
     }
+
     std::string failure = response.failure;
     if (response.response && response.response->has_error()) failure = response.response->error().message();
     for (auto& [id, member] : members)
@@ -84,6 +87,7 @@ std::vector<MemberResponse> mark_other_clusters(std::vector<MemberResponse> resp
         if (status.cluster_id().high() == first->cluster_id().high() &&
             status.cluster_id().low() == first->cluster_id().low())
             continue;
+
         response.failure = fmt::format("belongs to another cluster ({})", status.cluster_name());
         response.is_wrong_cluster = true;
         response.response.reset();
@@ -106,11 +110,13 @@ void apply_leader_status(ClusterView& view) {
             member.match_index = status.durable_index();
             continue;
         }
+
         for (const pb::LinkStatus& link : status.links()) {
             if (link.id() != member.id) continue;
             if (member.status && !link.failure().empty()) member.failure = link.failure();
             member.hint = link.hint();
         }
+
         for (const pb::FollowerStatus& follower : status.followers()) {
             if (follower.id() != member.id) continue;
             bool is_overdue =
@@ -118,15 +124,18 @@ void apply_leader_status(ClusterView& view) {
             member.is_connected = follower.connected() && !is_overdue;
             member.is_silent = follower.connected() && is_overdue;
             if (member.is_silent) member.failure = "not responding to the leader";
+
             // For one election timeout, the leader still counts its contact with a previous process.
             if (member.status && member.status->leader() == 0 &&
                 member.status->uptime_ms() < 2 * status.election_timeout_ms())
                 member.is_connected = false;
+
             const uint64_t leader_lsn = status.last_lsn();
             const uint64_t follower_lsn = follower_last_lsn(follower, member);
             member.match_index = follower.match_index();
             if (member.status) member.lag_records = leader_lsn - std::min(leader_lsn, follower_lsn);
         }
+
         if (member.status && !member.is_connected && !member.is_silent)
             member.failure = "not connected to the leader" + (member.failure.empty() ? "" : ": " + member.failure);
     }
@@ -141,6 +150,7 @@ int64_t count_spare_voters(const ClusterView& view, const std::function<bool(con
         });
         return matching - (voters.size() / 2 + 1);
     };
+
     const pb::Status& leader = *view.leader->status;
     const int64_t spare = count_spare(leader.voters());
     return leader.config_joint() ? std::min(spare, count_spare(leader.next_voters())) : spare;
@@ -193,6 +203,7 @@ std::string find_reported_leader(const ClusterView& view) {
                         return link.id() == leader.id && link.connected();
                     }));
         });
+
         const bool is_silent = !leader.status && !leader.is_denied;
         if (is_silent && supporters.matching > 1 && supporters.has_quorum()) return leader.name;
     }
@@ -216,6 +227,7 @@ bool may_have_hidden_leader(const ClusterView& view) {
 std::string compute_refusal(const ClusterView& view) {
     if (may_have_hidden_leader(view)) return "unknown";
     if (view.leader == nullptr) return "no_leader";
+
     const pb::Status& leader = *view.leader->status;
     if (!leader.appends_refused().empty()) return leader.appends_refused();
     if (count_spare_voters(view, &MemberView::is_connected) < 0) return "no_majority";
@@ -246,6 +258,7 @@ std::string describe_cause(const MemberView& member, const AlarmInfo& info) {
 ClusterState compute_state(const ClusterView& view) {
     if (view.count_up() == 0) return ClusterState::unknown;
     if (view.leader == nullptr) return may_have_hidden_leader(view) ? ClusterState::unknown : ClusterState::unavailable;
+
     const bool all_healthy = std::ranges::all_of(view.members, [](const MemberView& member) {
         if (!member.status || !member.is_connected) return false;
         // A voter that is fetching a snapshot cannot acknowledge appends.
@@ -254,12 +267,14 @@ ClusterState compute_state(const ClusterView& view) {
                    return entry.write_failure != nullptr || entry.degrades_cluster;
                }) == nullptr;
     });
+
     if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
         return ClusterState::degraded;
     // A standalone gateway may be gone for good, so update_state() counts it, unless Kafka is left without a broker.
     const bool has_gateways = std::ranges::all_of(failed_gateways(view), [&view](const GatewayView* failed) {
         return failed->row.is_standalone() && !(view.kafka && view.kafka->broker_count == 0);
     });
+
     const bool is_healthy = all_healthy && view.refusal_name.empty() && has_gateways;
     return is_healthy ? ClusterState::healthy : ClusterState::degraded;
 }
@@ -373,10 +388,12 @@ ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
             view.failed_endpoints.push_back({response.endpoint, response.failure});
         }
     }
+
     for (auto& [id, member] : all) {
         const bool is_member = configured.empty() || configured.contains(id);
         (is_member ? view.members : view.non_members).push_back(std::move(member));
     }
+
     // A deposed leader may still claim leadership, so the highest term wins. Non-members are included because
     // a leader that is being removed keeps its role briefly.
     for (const auto* list : {&view.members, &view.non_members})
@@ -384,6 +401,7 @@ ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
             if (!member.status || member.status->role() != "leader") continue;
             if (view.leader == nullptr || member.status->term() > view.leader->status->term()) view.leader = &member;
         }
+
     if (view.leader != nullptr) apply_leader_status(view);
     if (view.leader == nullptr) view.reported_leader = find_reported_leader(view);
     view.refusal_name = compute_refusal(view);
@@ -394,6 +412,9 @@ ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
 void update_state(ClusterView& view) {
     view.state = compute_state(view);
     view.is_intact = view.state == ClusterState::healthy;
+
+    // A reached limit or a failed standalone gateway degrades the cluster but leaves it intact, so that a member can
+    // still be restarted safely.
     if (view.is_intact && (!failed_gateways(view).empty() ||
                            std::ranges::any_of(find_limit_problems(view), &LimitProblem::degrades_cluster)))
         view.state = ClusterState::degraded;
@@ -414,6 +435,7 @@ std::string describe_write_failures(const ClusterView& view, std::string_view al
         if (const AlarmInfo* alarm = find_write_alarm(member);
             alarm != nullptr && (alarm_filter.empty() || alarm_name(alarm->kind) == alarm_filter))
             names[alarm->write_failure].push_back(member.name + describe_cause(member, *alarm));
+
     std::string text;
     for (const auto& [what, list] : names)
         text += fmt::format("{}{} {}", text.empty() ? "" : "; ", what, fmt::join(list, ", "));
@@ -429,6 +451,7 @@ std::string describe_refusal(const ClusterView& view) {
         case Reason::leadership_transfer: return fmt::format("{} is transferring leadership", view.leader->name);
         default: break;
     }
+
     if (view.refusal_name == kSnapshotInstallCause) return "the quorum needs a voter that is fetching a snapshot";
     if (view.refusal_name == alarm_name(AlarmKind::corrupt)) return "the quorum needs a voter whose log is corrupt";
     const std::string members = describe_write_failures(view, view.refusal_name);
@@ -442,6 +465,7 @@ std::string format_summary_details(const ClusterView& view) {
     if (!view.diverged_members.empty())
         return fmt::format("{} and the leader {} have committed different entries under the same cluster ID",
                            fmt::join(view.diverged_members, ", "), view.leader->name);
+
     std::string up = fmt::format("{} of {} members up", view.count_up(), view.members.size());
     std::string problems = describe_write_failures(view);
     if (!problems.empty()) problems = "; " + problems;
@@ -454,18 +478,21 @@ std::string format_summary_details(const ClusterView& view) {
     if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
         problems += "; Kafka groups do not work";
     for (const LimitProblem& limit : find_limit_problems(view)) problems += "; " + limit.message;
+
     if (view.leader == nullptr) {
         // The first election may require a minimum number of members, which is set by `raftctl init`.
         for (const MemberView& member : view.members)
             if (member.status && member.status->last_index() == 0 && member.status->min_members() > view.count_up())
                 return fmt::format("waiting for members ({} of the {} required for the first election are up)",
                                    view.count_up(), member.status->min_members());
+
         const auto any = [&](bool MemberView::*flag) { return std::ranges::any_of(view.members, flag); };
         if (view.count_up() == 0) {
             if (any(&MemberView::is_denied)) return "access denied";
             return any(&MemberView::is_wrong_cluster) ? "its addresses belong to another cluster"
                                                       : "no member is responding";
         }
+
         std::string denied_names;
         for (const MemberView& member : view.members)
             if (member.is_denied) denied_names += (denied_names.empty() ? "" : ", ") + member.name;
@@ -474,6 +501,7 @@ std::string format_summary_details(const ClusterView& view) {
         if (view.state == ClusterState::unknown) return "access denied by " + denied_names;
         return "no leader, " + up + problems;
     }
+
     const pb::Status& leader = *view.leader->status;
     std::string text = fmt::format("leader {} (term {}), {}", view.leader->name, leader.term(), up);
     if (leader.has_committed_in_term()) {
@@ -481,6 +509,7 @@ std::string format_summary_details(const ClusterView& view) {
         const bool may_have_gaps = records != 0 && (leader.has_records_max() || leader.finished_round() != 0);
         text += (may_have_gaps ? ", up to " : ", ") + format_count(records, "record");
     }
+
     if (!view.refusal_name.empty()) return text + "; appends are refused: " + describe_refusal(view);
     return text + problems;
 }
@@ -540,8 +569,9 @@ Json to_json(const ClusterView& view, const MemberView& member) {
     };
     const bool has_commit = status != nullptr && has_known_commit(*status);
     const bool is_installing = status != nullptr && status->has_install();
-    return Json::object()
-        .add("id", member.id)
+
+    Json json = Json::object();
+    json.add("id", member.id)
         .add("name", member.name)
         .add("peer", null_if_empty(member.peer))
         .add("client", null_if_empty(member.client))
@@ -553,15 +583,17 @@ Json to_json(const ClusterView& view, const MemberView& member) {
         .add("commit_lsn", has_commit ? get(&pb::Status::commit_lsn) : std::nullopt)
         .add("match_index", member.match_index)
         .add("lag_records", member.lag_records)
-        .add("connected_to", connected_peers_json(view, member))
-        .add("data_bytes", known_data_bytes(status))
+        .add("connected_to", connected_peers_json(view, member));
+
+    json.add("data_bytes", known_data_bytes(status))
         .add("wal_bytes", get(&pb::Status::wal_bytes))
         .add("applied_index", get(&pb::Status::applied_index))
         .add("producers", get(&pb::Status::producers))
         .add("archive_bytes", get(&pb::Status::archive_bytes))
         .add("kept_file_bytes", get(&pb::Status::kept_file_bytes))
-        .add("snapshot_lsn", null_if_empty(status == nullptr ? 0 : status->snapshot_lsn()))
-        .add("rtt_ms", status == nullptr ? std::nullopt : std::optional(member.rtt_ms))
+        .add("snapshot_lsn", null_if_empty(status == nullptr ? 0 : status->snapshot_lsn()));
+
+    json.add("rtt_ms", status == nullptr ? std::nullopt : std::optional(member.rtt_ms))
         .add("sync_p99_ms", get(&pb::Status::sync_p99_ms))
         .add("sync_max_ms", get(&pb::Status::sync_max_ms))
         .add("unsynced_ms", get(&pb::Status::unsynced_ms))
@@ -573,6 +605,7 @@ Json to_json(const ClusterView& view, const MemberView& member) {
         .add("certificates_expiry_s", null_if_empty(status == nullptr ? 0 : status->certificates_expiry_s()))
         .add("alarms", status == nullptr ? Json::array() : Json::string_array(status->alarms()))
         .add("error", null_if_empty(member.failure));
+    return json;
 }
 
 /// Returns the names of the members in `ids` as a JSON array.
@@ -590,6 +623,7 @@ Json config_json(const ClusterView& view) {
     Json voters = Json::array(), learners = Json::array();
     for (const MemberView& member : view.members) (member.is_voter ? voters : learners).add(member.name);
     const bool joint = source != nullptr && source->config_joint();
+
     return Json::object()
         .add("phase", joint ? "joint" : "simple")
         .add("index", source == nullptr ? std::nullopt : std::optional(source->config_index()))
@@ -610,6 +644,7 @@ Json to_json(const ClusterView& view) {
     auto committed = [&](uint64_t (pb::Status::*field)() const) {
         return leader != nullptr && leader->has_committed_in_term() ? get(field) : std::nullopt;
     };
+
     Json members = Json::array(), others = Json::array();
     for (const MemberView& member : view.members) members.add(to_json(view, member));
     for (const MemberView& other : view.non_members)
@@ -618,6 +653,7 @@ Json to_json(const ClusterView& view) {
                        .add("name", other.name)
                        .add("client", other.client)
                        .add("removed", was_removed(other)));
+
     Json json = Json::object()
                     .add("cluster", view.name)
                     .add("cluster_id", view.id ? std::optional(to_hex(*view.id)) : std::nullopt)
@@ -634,6 +670,7 @@ Json to_json(const ClusterView& view) {
                     .add("data_bytes", known_data_bytes(leader))
                     .add("config", config_json(view))
                     .add("members", members);
+
     // These fields are omitted when empty.
     if (!view.refusal_name.empty()) json.add("appends_refused", view.refusal_name);
     if (!view.diverged_members.empty()) json.add("diverged_members", Json::string_array(view.diverged_members));

@@ -39,10 +39,13 @@ public:
         : view_(view), processes_(processes) {}
 
     std::vector<Finding> run(uint64_t lsn) {
+        // If a recovery has replaced the cluster, that is the only finding, because any other hint would revive the old
+        // cluster.
         for (const auto& [name, process] : processes_)
             if (!process.replacement.message.empty())
                 add({kClusterReplacedCause, name, process.replacement.message, process.replacement.hint, true});
-        if (!findings_.empty()) return std::move(findings_);  // any other hint would revive the old cluster
+        if (!findings_.empty()) return std::move(findings_);
+
         if (view_.state == ClusterState::unknown) {
             diagnose_unknown_state();
         } else if (view_.leader == nullptr) {
@@ -50,11 +53,13 @@ public:
         } else if (view_.leader->status->transfer_to() != 0) {
             diagnose_transfer();
         }
+
         for (const std::string& name : view_.diverged_members)
             add({"other_history", name, name + " has committed other entries than the leader", kOtherHistoryHint});
         check_joint_config();
         for (const MemberView& member : view_.members) check_member(member);
         for (const MemberView& other : view_.non_members) diagnose_non_member(other);
+
         check_gateways();
         for (const LimitProblem& limit : find_limit_problems(view_))
             add({std::string(alarm_name(limit.is_reached ? AlarmKind::limit_reached : AlarmKind::limit_near)),
@@ -62,9 +67,11 @@ public:
         if (const auto backup = find_backup_progress(view_); backup && backup->needs_attention())
             add({backup->is_failing() ? "backup_failing" : "backup_behind", "",
                  "the continuous backup is " + format_backup_progress(*backup), backup->hint});
+
         if (view_.leader != nullptr) check_lag();
         if (view_.leader != nullptr) diagnose_refusal();
         if (lsn != 0) diagnose_record(lsn);
+
         std::stable_partition(findings_.begin(), findings_.end(),
                               [](const Finding& finding) { return finding.blocks_commits; });
         return std::move(findings_);
@@ -95,16 +102,20 @@ private:
             const bool is_responding = gateway->health && gateway->health->failure.empty();
             if (is_responding) hint = std::string("the gateway is running; ") + check;
             if (has_containers()) hint = container_hint(gateway->member);
+
             if (gateway->row.is_standalone())
                 hint =
                     "start it; if it is running, read its log, and check its network connection to the members; to "
                     "retire it, start it and stop it with SIGTERM, or wait 10 minutes unless it was the last Kafka "
                     "broker";
+
             add({"gateway_down", gateway->member,
                  fmt::format("{} at {} is down: {}", gateway->subject(), gateway->url, gateway->failure), hint});
         }
+
         for (const GatewayView& gateway : view_.gateways)
             for (const std::string& alarm : gateway.alarms) check_gateway(gateway, alarm);
+
         if (!view_.kafka) return;
         for (const KafkaProblem& problem : view_.kafka->problems)
             add({problem.cause, problem.member, problem.message, problem.hint});
@@ -124,6 +135,7 @@ private:
                         fmt::format("the other members report {} as leader, but it is unreachable from this machine",
                                     view_.reported_leader),
                         "check the network between this machine and " + view_.reported_leader, true});
+
         const bool has_stopped = std::ranges::any_of(
             processes_, [](const auto& entry) { return entry.second.is_local && !entry.second.is_running; });
         // If all members are running, the hint for one member applies to all. Prefer a member that denied
@@ -134,11 +146,13 @@ private:
         if (first != nullptr && first->is_denied)
             return add({"denied", "", "the members are running, but access is denied: " + first->failure,
                         access_denied_hint(first->reason), true});
+
         const auto wrong_cluster = std::ranges::find_if(view_.members, &MemberView::is_wrong_cluster);
         if (wrong_cluster != view_.members.end())
             return add({"other_cluster", "",
                         "the addresses in cluster.toml are in use by another cluster: " + wrong_cluster->failure,
                         kWrongClusterHint, true});
+
         const auto processes = first == nullptr ? processes_.end() : processes_.find(first->name);
         const bool is_local = processes != processes_.end() && processes->second.is_local;
         Finding finding{"no_response", "", "no member of the cluster is responding",
@@ -156,6 +170,7 @@ private:
     void diagnose_refusal() {
         const bool is_explained = std::ranges::any_of(findings_, &Finding::blocks_commits);
         if (is_explained || view_.refusal_name.empty()) return;
+
         const bool lacks_majority = view_.refusal() == Reason::no_majority;
         const Finding finding{
             view_.refusal_name, "", "appends are refused: " + describe_refusal(view_),
@@ -176,6 +191,7 @@ private:
         // check_joint_config() reports this case.
         const pb::Status& config = *view_.newest_config();
         if (config.config_joint() && !(has_quorum(config.voters()) && has_quorum(config.next_voters()))) return;
+
         if (const VoterCount up = view_.count_voters_up(); !up.has_quorum())
             return add(with_start_hint({"no_quorum",
                                         "",
@@ -183,6 +199,7 @@ private:
                                                     up.matching, up.total, up.quorum()),
                                         {},
                                         true}));
+
         check_peer_links();
         // A member with a full disk can still persist a vote, unless its writes have stalled.
         const VoterCount voting = view_.count_voters([](const MemberView& entry) {
@@ -223,6 +240,7 @@ private:
                                     link.failure().empty() ? "" : ": " + link.failure()),
                         link.hint().empty() ? "check the network between their machines: raftctl events " + from.name
                                             : link.hint()};
+
         if (advertised.empty() || advertised == dialed) return finding;
         finding.message += fmt::format("; {} is listening on {}", to.name, advertised);
 
@@ -242,6 +260,7 @@ private:
         const bool would_have_quorum =
             view_.count_voters([](const MemberView& entry) { return is_reachable(entry) || entry.is_denied; })
                 .has_quorum();
+
         for (const MemberView& member : view_.members) {
             if (member.is_denied && would_have_quorum) {
                 finding.hint = access_denied_hint(member.reason);
@@ -255,6 +274,7 @@ private:
                      (can_regain_quorum() || processes->second.exit_reason.message.empty()))
                 stopped.push_back(member.name);
         }
+
         if (stopped.empty() && !silent.empty()) return with_restart_hint(std::move(finding), std::move(silent));
         finding.hint = stopped.empty() ? recovery_hint(view_, processes_)
                                        : fmt::format("raftctl start {}", fmt::join(stopped, " "));
@@ -301,12 +321,14 @@ private:
     void check_member(const MemberView& member) {
         if (!is_reachable(member) && member.name == view_.reported_leader) return;  // already reported
         if (!is_reachable(member)) return add(diagnose_unreachable(member));
+
         // A member that cannot persist the leader's term must not respond, so its silence says nothing about the
         // network.
         if (member.is_silent && std::ranges::none_of(member.status->alarms(), prevents_voting))
             diagnose_silent_link(member);
         if (!member.is_silent && !member.is_connected && view_.leader != nullptr) diagnose_disconnected(member);
         if (member.status->has_install()) diagnose_snapshot_install(member);
+
         // Other write failures also raise disk_stalled, so report that alarm only if it comes first.
         const AlarmInfo* first = find_write_alarm(member);
         for (const std::string& alarm : member.status->alarms()) {
@@ -322,6 +344,7 @@ private:
             if (link.id() == member.id && !advertised.empty() &&
                 advertised != member_info(member, *view_.leader).peer())
                 return add(diagnose_broken_link(*view_.leader, member, link));
+
         add({"not_connected", member.name,
              fmt::format("{} is up but {} ({})", member.name, member.failure, view_.leader->name),
              !member.hint.empty() ? member.hint
@@ -348,6 +371,7 @@ private:
         std::string message = fmt::format("{} is fetching a snapshot from {}: {}", member.name,
                                           from != nullptr ? from->name : "the leader", to_string(install));
         if (!install.why().empty()) message += "; waiting: " + install.why();
+
         std::string hint = "raftctl wait caught-up " + member.name;
         const uint64_t left = install.bytes_total() - install.bytes(), free = member.status->disk_free_bytes();
         const auto is_disk_full = [](const std::string& alarm) {
@@ -358,6 +382,7 @@ private:
         if (!install.why().empty() && (left > free || std::ranges::any_of(member.status->alarms(), is_disk_full)))
             hint = fmt::format("{} has {} free{}; add space to its disk, or shrink the snapshot with raftctl trim",
                                member.name, format_bytes(free), needed);
+
         add({kSnapshotInstallCause, member.name, message, hint, view_.refusal_name == kSnapshotInstallCause});
     }
 
@@ -383,18 +408,23 @@ private:
         if (info == nullptr)
             return add({cause, member.name, fmt::format("{} has raised the {} alarm", member.name, alarm),
                         "raftctl logs " + member.name});
+
         const bool blocks = info->write_failure != nullptr && !view_.refusal_name.empty() &&
                             (&member == view_.leader || cause == view_.refusal_name);
         std::string detail = parts.detail == info->detail ? "" : " (" + std::string(parts.detail) + ")";
         if (info->kind == AlarmKind::disk_stalled && member.status->unsynced_ms() != 0)
             detail =
                 fmt::format(" (a write has been waiting {} for fsync)", format_millis(member.status->unsynced_ms()));
+
         // The leader raises clock_skew on behalf of the affected member.
         const std::string subject = info->kind == AlarmKind::clock_skew ? parse_alarm_member(alarm) : "";
         if (!subject.empty())
             return add({cause, subject, subject + " " + info->description + detail,
                         format_alarm_hint(*info, subject, view_.members.size() == 1)});
+
         if (info->kind == AlarmKind::disk_full) detail = " (" + describe_free_space(member, *info) + ")";
+        // The most specific hint wins: the remedy for an errno value, then advice about what fills the disk, then the
+        // alarm's general hint.
         std::string hint = errno_hint(member.name, parse_errno(parts.detail));
         const bool lacks_space = info == &describe_alarm(AlarmKind::disk_full);  // and not inodes or quota
         if (hint.empty() && lacks_space) hint = advise_on_other_data(view_, *member.status);
@@ -402,6 +432,7 @@ private:
         if (info->kind == AlarmKind::disk_full && member.status->is_in_disk_reserve())
             hint += ". If a majority of the disks are this full, consumers cannot save their progress either";
         if (info->kind == AlarmKind::quorum_lost) hint = find_quorum_lost_hint(view_);
+
         add({cause, member.name, member.name + " " + info->description + detail, hint, blocks});
     }
 
@@ -410,12 +441,14 @@ private:
         const std::string remedy(errno_remedy(error_number));
         if (remedy.empty()) return {};
         if (has_containers()) return remedy + ", then restart the container of " + name;
+
         // A replacement needs a quorum of the other members. Without one, this disk may have the only copy of a record.
         const VoterCount others = view_.count_voters([&](const MemberView& other) {
             const AlarmInfo* alarm = find_write_alarm(other);
             return other.name != name && is_reachable(other) &&
                    (alarm == nullptr || alarm->kind == AlarmKind::disk_full);
         });
+
         const std::string repair = substitute_member_name(member_remedy(error_number, ""), name);
         if (!is_disk_failure(error_number)) return repair;
         if (others.has_quorum())
@@ -440,6 +473,7 @@ private:
         const std::string &name = member.name, &failure = member.failure;
         const auto it = processes_.find(name);
         const LocalProcessInfo process = it == processes_.end() ? LocalProcessInfo() : it->second;
+
         if (member.is_wrong_cluster && view_.count_up() == 0)
             return {"other_cluster", name,
                     fmt::format("the address of {} ({}) belongs to another cluster", name, member.client),
@@ -451,6 +485,7 @@ private:
                 fmt::format("stop the other cluster, or change the member's address: raftctl member set "
                             "{} --peer HOST:PORT --client HOST:PORT",
                             name)};
+
         if (member.is_denied)
             return {"denied", name,
                     name +
@@ -460,11 +495,13 @@ private:
                              : " is running, but access is denied: ") +
                         failure,
                     access_denied_hint(member.reason)};
+
         if (member.reason == Reason::name_unresolved && (!process.is_local || process.is_running))
             return {"name_unresolved", name, fmt::format("cannot reach {} at {}: {}", name, member.client, failure),
                     "check the host name, the DNS server and /etc/hosts, and that the member's container, if any, is "
                     "running; if the member is permanently gone, run raftctl member remove " +
                         name};
+
         if (!process.is_local) {
             // After a timeout, the process may be hung. `raftctl start` would leave it running, so suggest a
             // restart.
@@ -475,6 +512,7 @@ private:
             down.hint = has_containers() ? container_hint(name) : down.hint + " on its machine";
             return down;
         }
+
         if (process.is_running) return diagnose_running_member(member, process);
         if (process.disk_errno != 0) return diagnose_failed_disk(name, process);
         // If the member stopped because its data was moved, only its own message says where the data is.
@@ -482,6 +520,7 @@ private:
         if (!process.exit_reason.message.empty())
             return {"member_exited", name, fmt::format("{} exited unexpectedly: {}", name, process.exit_reason.message),
                     process.exit_reason.hint.empty() ? "raftctl logs " + name : process.exit_reason.hint};
+
         Finding down{"member_down", name, name + " is not running", "raftctl start " + name};
         down.members_to_start = {name};
         return down;
@@ -510,6 +549,7 @@ private:
         for (const auto& follower : leader.followers()) {
             const MemberView* member = find_member(follower.id());
             if (member == nullptr || !is_reachable(*member) || !follower.connected()) continue;
+
             // The match index is 0 until the follower first responds to the leader.
             const uint64_t match_index =
                 follower.match_index() != 0 ? follower.match_index() : member->status->last_index();
@@ -539,28 +579,31 @@ private:
         const MemberView* best = find_witness(lsn);
         if (best == nullptr) return;
         const pb::Status& status = *best->status;
+
         if (lsn < status.first_lsn())
-            add({"lsn_trimmed", "",
-                 fmt::format("record {} was trimmed; the oldest available LSN is {}", lsn, status.first_lsn()),
-                 "raftctl tail --from first"});
-        else if (lsn <= status.commit_lsn())
-            add({"lsn_committed", "", fmt::format("record {} is committed", lsn), fmt::format("raftctl get {}", lsn)});
-        else if (lsn > status.last_lsn() && view_.leader == nullptr)
-            add({"lsn_waits", "",
-                 fmt::format("record {} was not found on any reachable member; there is no leader, so it may "
-                             "still exist on an unreachable member",
-                             lsn),
-                 "raftctl wait leader", true});
-        else if (lsn > status.last_lsn())
-            add({"lsn_beyond_end", "",
-                 fmt::format("record {} does not exist; the last LSN is {}", lsn, status.last_lsn()),
-                 "raftctl tail -n 1"});
-        else
-            add({"lsn_waits", "",
-                 fmt::format("record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn,
-                             best->name,
-                             view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
-                 fmt::format("raftctl wait lsn {}", lsn), true});
+            return add({"lsn_trimmed", "",
+                        fmt::format("record {} was trimmed; the oldest available LSN is {}", lsn, status.first_lsn()),
+                        "raftctl tail --from first"});
+        if (lsn <= status.commit_lsn())
+            return add(
+                {"lsn_committed", "", fmt::format("record {} is committed", lsn), fmt::format("raftctl get {}", lsn)});
+
+        if (lsn > status.last_lsn() && view_.leader == nullptr)
+            return add({"lsn_waits", "",
+                        fmt::format("record {} was not found on any reachable member; there is no leader, so it may "
+                                    "still exist on an unreachable member",
+                                    lsn),
+                        "raftctl wait leader", true});
+        if (lsn > status.last_lsn())
+            return add({"lsn_beyond_end", "",
+                        fmt::format("record {} does not exist; the last LSN is {}", lsn, status.last_lsn()),
+                        "raftctl tail -n 1"});
+
+        add({"lsn_waits", "",
+             fmt::format("record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn,
+                         best->name,
+                         view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
+             fmt::format("raftctl wait lsn {}", lsn), true});
     }
 
     std::string describe_missing_replicas(uint64_t lsn, const pb::Status& leader) const {
@@ -594,6 +637,7 @@ Json to_json(const ClusterView& view, const std::vector<Finding>& findings) {
                      .add("blocks", entry.blocks_commits)
                      .add("message", entry.message)
                      .add("hint", entry.hint));
+
     Json json = Json::object().add("state", to_string(view.state)).add("findings", list);
     add_notes(view, json);
     add_writers(view, json);

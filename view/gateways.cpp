@@ -32,6 +32,7 @@ std::string describe_registration(const GatewayView& gateway) {
         case pb::GatewayInfo::DISCONNECTED: return "it lost its connection to the leader";
         default: return "it sends no heartbeats to the leader";
     }
+
     const bool has_lease =
         !gateway.health || gateway.health->registration.empty() || gateway.health->registration == kRegistrationLive;
     return has_lease ? "" : "it has no lease from the leader";
@@ -50,10 +51,12 @@ void apply_row(GatewayView& gateway, bool is_stale, bool is_configured) {
     if (gateway.row.state() == pb::GatewayInfo::LIVE && gateway.row.id() != 0) gateway.url = gateway.row.url();
     for (const std::string& alarm : gateway.row.alarms())
         if (!gateway.health || names_client(alarm)) gateway.alarms.push_back(alarm);
+
     const bool ignores_registration = is_stale && (gateway.health || gateway.row.id() == 0);
     if (gateway.state == State::down || ignores_registration) return;
     gateway.failure = describe_registration(gateway);
     gateway.state = gateway.failure.empty() ? State::up : State::down;
+
     // The row of a gateway that was turned off remains until its member is removed.
     if (!is_configured && gateway.row.state() == pb::GatewayInfo::STOPPED) gateway.state = State::unknown;
 }
@@ -67,6 +70,7 @@ void merge_table(ClusterView& view, const pb::GatewayTable& table, const std::ve
             if (member == nullptr || (member->id != row.id() && row.state() != pb::GatewayInfo::LIVE)) continue;
             if (row.state() != pb::GatewayInfo::LIVE && std::ranges::count(disabled, row.name()) != 0) continue;
         }
+
         auto gateway = std::ranges::find_if(view.gateways, [&](const GatewayView& other) {
             return !row.is_standalone() && other.member == row.name() && other.row.id() == 0;
         });
@@ -74,6 +78,7 @@ void merge_table(ClusterView& view, const pb::GatewayTable& table, const std::ve
         gateway->row = row;
         gateway->is_coordinator = row.id() == table.coordinator();
     }
+
     for (size_t i = 0; i < view.gateways.size(); ++i)
         apply_row(view.gateways[i], view.are_gateways_stale, i < configured_count);
 }
@@ -94,12 +99,14 @@ std::optional<KafkaProblem> check_coordinator(const ClusterView& view) {
         has_broker |= proto::is_live_broker(gateway.row);
         can_append |= proto::is_live_broker(gateway.row) && gateway.row.can_append();
     }
+
     const auto coordinator = std::ranges::find_if(view.gateways, &GatewayView::is_coordinator);
     std::vector<std::string> missing;
     for (const auto& [name, addresses] : list_brokers(view))
         if (coordinator == view.gateways.end() || proto::find_listener(coordinator->row, name) == nullptr)
             missing.push_back(name);
     if (!has_listener || (has_broker && missing.empty())) return std::nullopt;
+
     const char* const same_names = "give all gateways the same listener names, and restart those that change";
     if (coordinator != view.gateways.end())
         return KafkaProblem{"coordinator_lacks_listener", coordinator->member,
@@ -107,6 +114,7 @@ std::optional<KafkaProblem> check_coordinator(const ClusterView& view) {
                                         "{}, does not have",
                                         fmt::join(missing, ", "), coordinator->subject()),
                             same_names, true};
+
     const auto none = [](const std::string& why, const char* hint) {
         return KafkaProblem{"no_coordinator", "", "Kafka consumer groups have no coordinator: " + why, hint, true};
     };
@@ -127,10 +135,12 @@ void check_addresses(const ClusterView& view, const GatewayView& broker, std::ve
     for (const pb::KafkaListener& listener : broker.row.listeners()) {
         const std::string address = format_address(listener);
         const std::string claim = fmt::format("{} advertises {} to Kafka clients", broker.subject(), address);
+
         const auto twin = std::ranges::find_if(view.gateways, [&](const GatewayView& other) {
             const pb::KafkaListener* same = proto::find_listener(other.row, listener.name());
             return proto::is_live_broker(other.row) && same != nullptr && format_address(*same) == address;
         });
+
         // An additional listener with a loopback address is how a port mapping to the clients' machine looks.
         const bool may_be_port_mapping = !is_local_only && listener.name() != conf::kDefaultListener;
         if (is_loopback(listener) && is_multi_machine(view) && !may_be_port_mapping)
@@ -186,6 +196,7 @@ std::optional<ListenerAddress> locate_listener(const conf::MemberSpec& member, c
     if (!address) return std::nullopt;
     address->host = conf::reachable_host(configured, {}, &member);
     if (address->host.empty()) return std::nullopt;
+
     std::error_code ignored;
     const bool is_local =
         conf::is_loopback(member.peer) ||
@@ -200,6 +211,7 @@ ConfiguredGateways list_gateways(const conf::ClusterSpec& spec, const std::strin
         // This machine's file may not know the gateway of a member on another machine.
         if (member.http == conf::kListenerOff || (member.http.empty() && !member.data.empty()))
             configured.disabled.push_back(member.name);
+
         const std::optional<ListenerAddress> http = locate_listener(member, member.http, directory);
         if (!http) continue;
         const std::string address = conf::format_host_port(http->address);
@@ -212,6 +224,7 @@ ConfiguredGateways list_gateways(const conf::ClusterSpec& spec, const std::strin
 const pb::GatewayTable* find_gateway_table(const ClusterView& view) {
     if (has_current_leader(view))
         return view.leader->status->has_gateways() ? &view.leader->status->gateways() : nullptr;
+
     const pb::GatewayTable* newest = nullptr;
     for (const MemberView& member : view.members) {
         if (!member.status || !member.status->has_gateways()) continue;
@@ -226,14 +239,17 @@ void add_gateways(ClusterView& view, ConfiguredGateways configured) {
         return std::ranges::find(view.members, gateway.member, &MemberView::name) == view.members.end();
     });
     view.gateways = std::move(configured.gateways);
+
     const pb::GatewayTable* table = find_gateway_table(view);
     view.are_gateways_stale = table != nullptr && !table->gateways().empty() && !has_current_leader(view);
     if (table != nullptr && (view.are_gateways_stale || has_current_leader(view)))
         merge_table(view, *table, configured.disabled);
+
     const bool has_kafka = configured.has_kafka || std::ranges::any_of(view.gateways, [](const GatewayView& gateway) {
                                return !gateway.row.listeners().empty() && gateway.state != State::unknown;
                            });
     view.kafka = has_kafka && has_current_leader(view) ? std::optional(examine_kafka(view)) : std::nullopt;
+
     update_state(view);
 }
 

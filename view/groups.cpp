@@ -36,6 +36,7 @@ GroupListing::GroupListing(const std::string& name, size_t limit) : limit_(limit
 void GroupListing::add_page(const pb::RetentionInfo& page) {
     request_.mutable_cursors()->set_page(page.next_page());
     is_complete_ = page.next_page().empty();
+
     for (const pb::CursorInfo& cursor : page.cursors()) {
         if (!is_group_offset(cursor)) continue;
         GroupSummary& group = groups_[cursor.name().substr(kGroupCursorPrefix.size())];
@@ -43,6 +44,7 @@ void GroupListing::add_page(const pb::RetentionInfo& page) {
         group.lag_records += cursor.lag_records();
         enforce_limit();
     }
+
     for (const pb::ActiveGroups::Group& active : page.groups().groups()) {
         GroupSummary& group = groups_[active.name()];
         group.members = active.members();

@@ -12,6 +12,7 @@ std::string quote_json(std::string_view text) {
     std::string out;
     out.reserve(text.size() + 2);
     out += '"';
+
     while (!text.empty()) {
         if (is_plain(static_cast<unsigned char>(text.front()))) {
             const auto run = static_cast<size_t>(std::ranges::find_if_not(text, is_plain) - text.begin());
@@ -19,10 +20,11 @@ std::string quote_json(std::string_view text) {
             text.remove_prefix(run);
             continue;
         }
+
         size_t count = utf8_sequence_length(text);
         char c = text.front();
         if (count == 0)
-            out += "\xef\xbf\xbd";
+            out += "\xef\xbf\xbd";  // U+FFFD, the replacement character
         else if (c == '"' || c == '\\')
             out.append("\\").push_back(c);
         else if (c == '\n')
@@ -33,6 +35,7 @@ std::string quote_json(std::string_view text) {
             out += text.substr(0, count);
         text.remove_prefix(count == 0 ? 1 : count);
     }
+
     out += '"';
     return out;
 }

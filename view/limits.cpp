@@ -102,21 +102,25 @@ std::string find_limit_client(const LimitStatuses& limits, std::string_view name
 std::vector<LimitProblem> find_limit_problems(const ClusterView& view) {
     std::vector<LimitProblem> problems;
     std::set<std::string_view> replicated;
+    // The limits that have been reached come first.
     for (const bool is_reached : {true, false}) {
         const auto add = [&](std::string_view alarm, const std::string& member, const std::string& owner,
                              const LimitStatuses& limits) {
             const AlarmParts parts = split_alarm(alarm);
             if (parts.name != alarm_name(is_reached ? AlarmKind::limit_reached : AlarmKind::limit_near)) return;
+
             const auto [limit, client] = split_alarm(parts.detail);  // see format_share()
             const LimitInfo info = describe_limit(limit);
             if (info.is_replicated && !replicated.insert(parts.detail).second) return;
             if (!client.empty()) return problems.push_back(describe_share(info, client, is_reached));
+
             const std::string subject = info.is_replicated ? "the cluster" : owner;
             problems.push_back({is_reached, is_reached && info.can_be_freed, info.is_replicated ? "" : member,
                                 fmt::format("{} {} its limit on {}{}", subject, is_reached ? "has reached" : "is near",
                                             info.what, format_limit_usage(limits, info.name)),
                                 info.hint});
         };
+
         for (const MemberView& member : view.members)
             if (member.status)
                 for (const std::string& alarm : member.status->alarms())

@@ -60,6 +60,7 @@ public:
             sign = 1;
         else if (consume_any_of("-"))
             sign = -1;
+
         auto hours = consume_number(2, 0, 23);
         consume_any_of(":");
         auto minutes = consume_number(2, 0, 59);
@@ -78,6 +79,7 @@ Result<int64_t> parse_epoch(std::string_view text) {
     if (seconds.size() > 11)
         return invalid_time_error(
             fmt::format("\"{}\" is too far in the future: expected seconds since 1970, not milliseconds", text));
+
     TimeScanner scanner(text.substr(seconds.size()));
     auto ms = scanner.consume_fraction();
     if (!ms || !scanner.is_at_end())
@@ -157,6 +159,8 @@ Result<int64_t> find_local_offset(int64_t clock_ms) {
 
     const int64_t clock_s = clock_ms / 1000;
     const int64_t before = local_offset_at(clock_s - kDaySeconds), after = local_offset_at(clock_s + kDaySeconds);
+
+    // The zone's offset may change near this time. An offset is valid if it is in force at the instant that it yields.
     std::set<int64_t> offsets;
     for (const int64_t offset : {before, after})
         if (local_offset_at(clock_s - offset) == offset) offsets.insert(offset);
@@ -174,6 +178,7 @@ Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
     auto minute = hour && scanner.consume_any_of(":") ? scanner.consume_number(2, 0, 59) : std::nullopt;
     if (!minute) return invalid_time_error("the time of day must be in the form 10:00 or 23:59:59.250");
     time.seconds = *hour * 3600 + *minute * 60;
+
     if (scanner.consume_any_of(":")) {
         auto second = scanner.consume_number(2, 0, 60);
         auto ms = second ? scanner.consume_fraction() : std::nullopt;
@@ -181,6 +186,7 @@ Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
         time.seconds += std::min(*second, 59);  // Unix time has no leap seconds
         time.ms = *ms;
     }
+
     if (scanner.is_at_end()) return time;
     std::string zone(scanner.remaining());
     time.zone = scanner.consume_zone();
@@ -198,6 +204,7 @@ Result<ParsedTime> parse_timestamp(std::string_view text) {
         TRY(ms, parse_epoch(text));
         return ParsedTime{ms};
     }
+
     TimeScanner scanner(text);
     auto y = scanner.consume_number(4, 0, 9999);
     auto m = y && scanner.consume_any_of("-") ? scanner.consume_number(2, 0, 99) : std::nullopt;
@@ -205,15 +212,18 @@ Result<ParsedTime> parse_timestamp(std::string_view text) {
     if (!d)
         return invalid_time_error(
             fmt::format("invalid time \"{}\": expected a time such as 2026-11-20T10:00:00Z", text));
+
     year_month_day date{year(*y), month(static_cast<unsigned>(*m)), day(static_cast<unsigned>(*d))};
     if (!date.ok()) return invalid_time_error(fmt::format("invalid date {}", text.substr(0, 10)));
     if (date.year() < year(1970)) return invalid_time_error("times before 1970 are not supported");
+
     TimeOfDay time;
     if (!scanner.is_at_end()) {
         if (!scanner.consume_any_of("Tt ")) return invalid_time_error("expected T and a time of day after the date");
         TRY(parsed, parse_time_of_day(scanner));
         time = parsed;
     }
+
     const int64_t days = sys_days(date).time_since_epoch().count();
     const int64_t clock_ms = (days * 86'400 + time.seconds) * 1000 + time.ms;
     TRY(offset, time.zone ? Result<int64_t>(int64_t{*time.zone}) : find_local_offset(clock_ms));
@@ -237,6 +247,7 @@ std::string format_time_ms(int64_t time_ms) {
 Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
     if (text == "first") return ParsedLocation{Location::first()};
     if (text == "end") return ParsedLocation{Location::end()};
+
     std::string message = fmt::format("\"{}\" is not a valid location", text);
     if (text.starts_with("@")) {
         auto time = parse_timestamp(text.substr(1));
@@ -244,6 +255,7 @@ Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
             return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message, time.error().hint);
         return ParsedLocation{Location::unix_ms(static_cast<uint64_t>(time->ms)), time->is_local_time};
     }
+
     const bool dash = text.starts_with("-");
     const auto ago = conf::parse_duration(text.substr(dash ? 1 : 0));
     if (dash && (!ago || text == "-0"))
@@ -253,8 +265,10 @@ Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
         const auto time_ms = static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ms(), 0));
         return ParsedLocation{Location::unix_ms(time_ms), false, true, static_cast<uint64_t>(now_ms)};
     }
+
     if (is_all_digits(text) && text.size() < 19 && text.find_first_not_of('0') != std::string_view::npos)
         return ParsedLocation{Location::position(std::stoull(std::string(text)))};
+
     // Users often forget the @ before a time.
     if (!is_all_digits(text) && parse_time_ms(text))
         return error(Errc::bad_input, message, fmt::format("prefix a time with @: @{}", text));

@@ -256,6 +256,7 @@ void MetricsBuilder::add_alarms() {
         }
         ++counts[labels];
     };
+
     for (const MemberView* member : members_)
         if (member->status)
             for (const std::string& alarm : member->status->alarms())
@@ -265,6 +266,7 @@ void MetricsBuilder::add_alarms() {
             for (const std::string& alarm : gateway.alarms)
                 count_alarm({{"cluster", view_.name}, {"member", gateway.member}}, alarm,
                             gateway.row.report().limits());
+
     for (const auto& [labels, count] : counts) family.samples.push_back({labels, count});
     families_.push_back(std::move(family));
 }
@@ -287,11 +289,13 @@ void MetricsBuilder::add_gateways() {
                 if (gateway == view_.gateways.end() || gateway->state == GatewayView::State::unknown) return {};
                 return gateway->state == GatewayView::State::up ? 1 : 0;
             });
+
     std::map<std::string, bool> is_down;  // gateways on different machines can have the same loopback address
     for (const GatewayView& gateway : view_.gateways)
         if (gateway.row.is_standalone()) is_down[gateway.member] |= gateway.state == GatewayView::State::down;
     for (const auto& [address, down] : is_down)
         family.samples.push_back({{{"cluster", view_.name}, {"member", address}}, down ? 0.0 : 1.0});
+
     if (!view_.kafka) return;
     add_for_cluster("raftd_kafka_brokers", "Live Kafka brokers.", to_double(view_.kafka->broker_count));
     add_for_cluster("raftd_kafka_coordinator_up",
@@ -306,6 +310,7 @@ void MetricsBuilder::add_backups() {
             if (!m.status || !m.status->has_backup_time_ms()) return {};
             return to_double(m.status->backup_time_ms() / 1000);
         });
+
     const std::optional<BackupProgress> backup = find_backup_progress(view_);
     add_for_cluster("raftd_backup_lsn", "Last restorable LSN of the continuous backup. Absent without recent evidence.",
                     backup && backup->lsn ? Value(to_double(*backup->lsn)) : Value());
@@ -343,6 +348,7 @@ void MetricsBuilder::add_per_cursor(std::string name, std::string help,
             const std::optional<double> found = value(cursor);
             if (seen.insert(labels).second && found) family.samples.push_back({std::move(labels), *found});
         };
+
         std::ranges::for_each(member->status->trimmed_cursors(), add_cursor);
         std::ranges::for_each(member->status->slowest_cursors(), add_cursor);
     }
@@ -360,6 +366,7 @@ void MetricsBuilder::add_append_latency() {
             labels.emplace_back("le", std::move(bound));
             family.samples.push_back({std::move(labels), to_double(count), "_bucket"});
         };
+
         for (const auto& bucket : histogram.buckets())
             add_bucket(fmt::format("{:g}", bucket.seconds()), bucket.count());
         add_bucket("+Inf", histogram.count());
@@ -385,10 +392,12 @@ void MetricsBuilder::add_counters() {
         if (member->status)
             for (const auto& [key, value] : member->status->counters()) unknown.insert(key);
     unknown.erase(kScrubPercent);
+
     for (const CounterInfo& counter : kCounters) {
         add_counter(counter.key, counter.name, counter.help);
         unknown.erase(counter.key);
     }
+
     for (const std::string& key : unknown)
         add_counter(key, "raftd_" + key + "_total", fmt::format("The {} counter from raftctl debug dump.", key));
 }
@@ -418,6 +427,8 @@ std::string format_sample_value(double value) {
 std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::string& member_name) {
     MetricsBuilder metrics(view);
     using Value = std::optional<double>;
+
+    // These metrics cover all members, because a dead machine cannot report its own member.
     metrics.add("raftd_up", "1 if the member responds, otherwise 0.",
                 [](const MemberView& m) -> Value { return m.status ? 1 : 0; });
     metrics.add("raftd_connected", "1 if the member is the leader or is in contact with the leader, otherwise 0.",
@@ -425,6 +436,7 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
     metrics.add_gateways();
     metrics.add_identity();
     metrics.add_service();
+
     metrics.select(member_name);
     metrics.add("raftd_lag_records", "Number of records by which the member trails the leader.",
                 [](const MemberView& m) { return m.lag_records ? Value(to_double(*m.lag_records)) : Value(); });
@@ -436,10 +448,12 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
                     if (!m.status || !m.status->has_disk_full_seconds()) return {};
                     return to_double(m.status->disk_full_seconds());
                 });
+
     metrics.add_per_limit("raftd_limit_used", "Current use of the limit.", &pb::LimitStatus::used);
     metrics.add_per_limit("raftd_limit_max", "Use of the limit at which requests fail.", &pb::LimitStatus::max);
     metrics.add_written_bytes();
     metrics.add_backups();
+
     using CursorRef = const pb::CursorInfo&;
     metrics.add_per_cursor("raftd_cursor_lag_records", "Number of records at or after the cursor.",
                            [](CursorRef c) -> Value { return to_double(c.lag_records()); });
@@ -448,6 +462,7 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
         [](CursorRef c) { return c.has_lag_ms() ? Value(ms_to_seconds(to_double(c.lag_ms()))) : Value(); });
     metrics.add_per_cursor("raftd_cursor_trimmed", "1 if the record at the cursor was trimmed, otherwise 0.",
                            [](CursorRef c) -> Value { return c.is_trimmed() ? 1 : 0; });
+
     metrics.add_append_latency();
     metrics.add_from_status("raftd_scrub_ratio", "Progress of the current scrub pass, from 0 to 1.",
                             [](const pb::Status& status) {
@@ -469,6 +484,7 @@ std::string format_prometheus(const std::vector<MetricFamily>& families) {
         const char* type = family.is_counter ? "counter" : "gauge";
         if (family.is_histogram) type = "histogram";
         text += "# TYPE " + family.name + " " + type + "\n";
+
         std::set<std::string> written;  // two values can have the same escaped form, and a series must be unique
         for (const MetricSample& sample : family.samples) {
             std::string labels;

@@ -27,6 +27,7 @@ std::optional<Note> find_disk_note(const MemberView& member) {
 
 std::optional<Note> find_tolerance_note(const ClusterView& view) {
     if (count_failures_tolerated(view) != 0 || !view.refusal_name.empty()) return std::nullopt;
+
     std::vector<std::string> impaired;
     for (const MemberView& member : view.members)
         if (member.is_voter && !is_working(member)) impaired.push_back(member.name);
@@ -34,6 +35,7 @@ std::optional<Note> find_tolerance_note(const ClusterView& view) {
         return Note{"no_failure_tolerated", "",
                     "the cluster can tolerate no further failure without " + format_short_list(impaired),
                     "keep all other voters running meanwhile"};
+
     // Nobody expects a single voter to survive its own failure, but two voters look redundant.
     if (view.count_voters_up().total != 2) return std::nullopt;
     return Note{"no_failure_tolerated", "", "a cluster of two voters can tolerate no failure", "add a third voter"};
@@ -80,6 +82,7 @@ std::vector<Note> find_notes(const ClusterView& view) {
 void add_notes(const ClusterView& view, Json& json) {
     const std::vector<Note> notes = find_notes(view);
     if (notes.empty()) return;
+
     Json list = Json::array();
     for (const Note& note : notes)
         list.add(Json::object()

@@ -16,15 +16,20 @@ class RecordParser {
 public:
     Result<std::optional<InputRecord>> parse(std::string_view line) {
         if (!nlohmann::json::sax_parse(line, this)) return error(Errc::bad_input, std::move(problem_));
+
+        // An HTTP read reports a gap in a line of its own. Such a line is skipped, so that the output of a read can be
+        // appended again.
         if (record_fields_.erase("gap") != 0) {
             record_fields_.erase("schema");
             if (!record_fields_.empty()) return error(Errc::bad_input, "a gap cannot have the fields of a record");
             return std::optional<InputRecord>();
         }
+
         if (is_tombstone_ && !data_.value_or("").empty()) return error(Errc::bad_input, "a tombstone cannot have data");
         if (!is_tombstone_ && !data_)
             return error(Errc::bad_input, R"(the record needs "data", "data_base64" or "tombstone":true)");
         if (topic_) TRY_VOID(check_topic_name(*topic_));
+
         const RecordMetadata metadata{.is_null = is_tombstone_, .key = key_, .headers = headers_};
         return std::optional(
             InputRecord{std::move(data_).value_or(""), metadata.encode_if_needed(), std::move(topic_).value_or("")});
@@ -70,6 +75,7 @@ public:
     bool end_object() {
         if (place_ == Place::gap) place_ = Place::record;
         if (place_ == Place::record) return true;
+
         if (!name_) return stop(R"(a header needs "name" or "name_base64")");
         put_header(headers_, {*name_, value_});
         name_ = value_ = std::nullopt;
@@ -142,6 +148,7 @@ Result<std::string> LineRouter::route(const std::string& named) {
         return error(Errc::bad_input, fmt::format("the record belongs to topic {}, not to {}", topic, options_.topic),
                      fmt::format("add {} to copy the records into {}, or name no topic to keep their own",
                                  options_.ignore_option, options_.topic));
+
     if (!first_) first_ = topic;
     if (options_.requires_one_topic && topic != *first_)
         return error(Errc::bad_input, "the records of an atomic or conditional append must all have the same topic",

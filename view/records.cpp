@@ -68,11 +68,14 @@ Result<void> RecordSplitter::feed_length_prefixed(ByteView chunk, std::vector<By
                 continue;
             }
         }
+
+        // Otherwise, collect the length and then the data in `partial_`.
         uint64_t copy_bytes = std::min<uint64_t>(needed_bytes - partial_.size(), chunk.size());
         partial_ += as_text(chunk.first(copy_bytes));
         chunk = chunk.subspan(copy_bytes);
         if (partial_.size() == 4 && decode_big_endian(partial_) > record_bytes_max_)
             return too_long_error(decode_big_endian(partial_));
+
         if (partial_.size() < 4 || partial_.size() < 4 + uint64_t{decode_big_endian(partial_)}) continue;
         assembled_ = partial_.substr(4);
         partial_.clear();
@@ -83,6 +86,7 @@ Result<void> RecordSplitter::feed_length_prefixed(ByteView chunk, std::vector<By
 
 Result<void> RecordSplitter::feed(ByteView chunk, std::vector<ByteView>& records) {
     if (framing_ == Framing::length) return feed_length_prefixed(chunk, records);
+
     const char end = framing_ == Framing::nul ? '\0' : '\n';
     std::string_view text = as_text(chunk);
     while (framing_ != Framing::raw) {
@@ -97,6 +101,7 @@ Result<void> RecordSplitter::feed(ByteView chunk, std::vector<ByteView>& records
         }
         text.remove_prefix(at + 1);
     }
+
     partial_ += text;
     if (partial_.size() > record_bytes_max_) return too_long_error(partial_.size());
     return {};
@@ -115,10 +120,12 @@ void write_record(std::string& into, Framing framing, ByteView data, bool escape
         auto length = static_cast<uint32_t>(data.size());
         for (int shift = 24; shift >= 0; shift -= 8) into.push_back(static_cast<char>(length >> shift & 0xff));
     }
+
     if (escape)
         into += escape_unprintable(as_text(data));
     else
         into += as_text(data);
+
     if (framing == Framing::lines) into.push_back('\n');
     if (framing == Framing::nul) into.push_back('\0');
 }
@@ -139,6 +146,7 @@ std::string encode_base64(ByteView bytes) {
 std::optional<std::string> decode_base64(std::string_view text) {
     if (text.size() % 4 != 0) return std::nullopt;
     for (int i = 0; i < 2 && text.ends_with('='); ++i) text.remove_suffix(1);
+
     std::string bytes;
     uint32_t group = 0, bits = 0;
     for (const char digit : text) {
@@ -178,6 +186,7 @@ static std::string format_metadata_fields(ByteView encoded, DataEncoding encodin
     constexpr size_t kHeadersBytesMax = 64u << 10, kWholeKeyBytesMax = 64u << 10;
     std::optional<RecordMetadata> metadata = RecordMetadata::decode(encoded);
     if (!metadata) return {};
+
     std::string json;
     if (metadata->key) {
         ByteView key = as_bytes(*metadata->key);
@@ -187,9 +196,11 @@ static std::string format_metadata_fields(ByteView encoded, DataEncoding encodin
         }
         json += format_data_field(key, encoding, "key") + ",";
     }
+
     if (metadata->is_null) json += "\"tombstone\":true,";
     if (metadata->headers.empty()) return json;
     if (metadata->headers.size() > kHeadersBytesMax) return json + "\"headers_omitted\":true,";
+
     json += "\"headers\":[";
     while (const std::optional<RecordHeader> header = take_header(metadata->headers))
         json += format_header_json(*header, encoding) + ",";
@@ -201,10 +212,12 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
                                uint64_t bytes_max, const RecordExtras& extras) {
     std::string json =
         "{\"schema\":1,\"lsn\":" + std::to_string(lsn) + ",\"timestamp_ms\":" + std::to_string(timestamp_ms) + ",";
+
     if (extras.topic != kNoTopic)
         json += "\"topic\":" + (extras.topic_name.empty() ? "null" : quote_json(extras.topic_name)) +
                 ",\"position\":" + std::to_string(raw(extras.position)) + ",";
     if (!extras.metadata.empty()) json += format_metadata_fields(extras.metadata, encoding, bytes_max);
+
     if (data.size() > bytes_max) {
         json += "\"size\":" + std::to_string(data.size()) + ",";
         data = truncate_text(data, bytes_max);

@@ -43,6 +43,7 @@ void add_topic_retention(Json& json, const TopicInfo& topic) {
                 .add("retention_bytes", to_kafka_bytes(own.retention_bytes))
                 .add("tombstone_age_ms", to_json_ms(own.tombstone_age))
                 .add("compaction_lag_ms", to_json_ms(own.compaction_lag)));
+
     if (const std::optional<TopicInfo::Policy>& policy = topic.policy)
         json.add("policy", Json::object()
                                .add("age_ms", to_json_ms(policy->age))
@@ -54,6 +55,7 @@ void add_topic_retention(Json& json, const TopicInfo& topic) {
                                .add("source", source_name(policy->source)));
     else
         json.add_null("policy");
+
     json.add("has_gaps", topic.has_gaps);
 }
 

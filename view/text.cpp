@@ -40,6 +40,7 @@ std::string format_bytes(uint64_t bytes) {
         value /= 1024;
         ++unit;
     }
+
     bool is_integer = unit == 0 || value >= 100 || value == static_cast<double>(static_cast<uint64_t>(value));
     return fmt::format("{:.{}f} {}", value, is_integer ? 0 : 1, kUnits[unit]);
 }
@@ -78,6 +79,7 @@ std::string format_table(std::vector<std::vector<Cell>> rows, std::string_view a
     const auto is_right_aligned = [alignment](size_t column) {
         return column < alignment.size() && alignment[column] == 'r';
     };
+
     std::vector<size_t> widths;
     for (auto& row : rows) {
         for (size_t i = 0; i < row.size(); ++i) {
@@ -87,6 +89,7 @@ std::string format_table(std::vector<std::vector<Cell>> rows, std::string_view a
         }
         while (!row.empty() && row.back().text.empty()) row.pop_back();  // avoid trailing spaces
     }
+
     std::string text;
     for (const auto& row : rows) {
         for (size_t i = 0; i < row.size(); ++i) {

@@ -31,6 +31,7 @@ std::string clip_lines(const std::string& text, size_t width) {
             in_escape = c != 'm';
             continue;
         }
+
         bool is_lead_byte = (static_cast<unsigned char>(c) & 0xc0) != 0x80;
         if (c == '\n') column = 0;
         if (c != '\n' && is_lead_byte) ++column;
@@ -56,6 +57,7 @@ std::vector<Cell> make_member_row(const MemberView& member) {
         return {member.name, "-", {member_state_name(member), Highlight::error},
                 "-",         "-", "-",
                 "-",         "-", {member.failure, Highlight::error}};
+
     const pb::Status& status = *member.status;
     auto ms = [](double value) { return format_duration(microseconds(std::llround(value * 1000))); };
     std::string notes = member.failure;
@@ -63,6 +65,7 @@ std::vector<Cell> make_member_row(const MemberView& member) {
     if (status.has_install()) notes += "  fetching snapshot: " + to_string(status.install());
     for (const std::string& alarm : status.alarms()) notes += "  " + alarm;
     notes.erase(0, notes.find_first_not_of(' '));
+
     return {member.name,
             status.role(),
             "up",
@@ -78,6 +81,7 @@ std::vector<Cell> make_member_row(const MemberView& member) {
 std::string format_cursor_table(const ClusterView& view, bool color) {
     if (view.leader == nullptr || view.leader->status->slowest_cursors().empty()) return {};
     const pb::Status& leader = *view.leader->status;
+
     std::vector<std::vector<Cell>> rows = {{"CURSOR", "TOPIC", "NEXT", "LAG", "LAG TIME"}};
     bool has_topics = false;
     for (int i = 0; i < std::min(leader.slowest_cursors_size(), kCursorRowsMax); ++i) {
@@ -91,10 +95,12 @@ std::string format_cursor_table(const ClusterView& view, bool color) {
              std::to_string(cursor.lag_records()),
              {format_lag_time(lag_ms, cursor.is_trimmed()), cursor.is_trimmed() ? Highlight::error : Highlight::none}});
     }
+
     if (!has_topics) {
         for (auto& row : rows) row.erase(row.begin() + 1);
         rows[0][1] = "LSN";
     }
+
     const uint64_t shown = rows.size() - 1;
     return "\n" + format_table(rows, has_topics ? "llrrr" : "lrrr", color) +
            (leader.cursors() > shown ? fmt::format("and {} more: raftctl cursor list\n", leader.cursors() - shown)
@@ -115,9 +121,11 @@ void RateHistory::sample(const ClusterView& view, Duration elapsed) {
         push_sample(bytes_, 0);
         return;
     }
+
     const pb::Status& leader = *view.leader->status;
     const auto it = leader.counters().find("append_bytes");
     const uint64_t lsn = leader.commit_lsn(), bytes = it == leader.counters().end() ? 0 : it->second;
+
     // The byte counter is per process, so it is comparable only under the same leader. LSNs are cluster-wide.
     const bool is_same_leader = last_leader_ == view.leader->id && bytes >= last_bytes_;
     const double time = static_cast<double>(elapsed.ns) / 1e9;
@@ -125,6 +133,7 @@ void RateHistory::sample(const ClusterView& view, Duration elapsed) {
         push_sample(records_, static_cast<double>(lsn - std::min(lsn, last_lsn_)) / time);
         push_sample(bytes_, is_same_leader ? static_cast<double>(bytes - last_bytes_) / time : 0);
     }
+
     last_lsn_ = std::max(lsn, last_lsn_);
     last_bytes_ = bytes;
     last_leader_ = view.leader->id;
@@ -146,12 +155,14 @@ std::string format_other_processes(const ClusterView& view, bool color) {
         text += was_removed(other) ? fmt::format("{0} was removed but is still running: raftctl stop {0}\n", name)
                                    : fmt::format("{} is running but has not joined yet\n", name);
     }
+
     std::string coordinator;
     for (const GatewayView& gateway : view.gateways) {
         if (gateway.is_coordinator) coordinator = "Kafka coordinator: " + escape_unprintable(gateway.subject()) + "\n";
         const MemberView* member = view.find(gateway.member);
         const bool is_expected = gateway.row.is_standalone() || (member != nullptr && member->status);
         if (gateway.state != GatewayView::State::up && !is_expected) continue;
+
         const std::string subject = escape_unprintable(fmt::format("{} at {}", gateway.subject(), gateway.url));
         if (gateway.state == GatewayView::State::up)
             up += " " + escape_unprintable(gateway.url);
@@ -163,6 +174,7 @@ std::string format_other_processes(const ClusterView& view, bool color) {
                                   gateway.failure.empty() ? "status is available only on the gateway's machine"
                                                           : "stopped or turned off");
     }
+
     if (view.are_gateways_stale) text += "without a leader, the list of gateways may be stale\n";
     if (!up.empty()) text += "gateways up:" + up + "\n";
     for (const auto& [name, addresses] : list_brokers(view))
@@ -171,10 +183,12 @@ std::string format_other_processes(const ClusterView& view, bool color) {
                                                fmt::join(addresses, ","))) +
                 "\n";
     text += coordinator;
+
     if (const auto backup = find_backup_progress(view)) {
         const Highlight tone = color && backup->needs_attention() ? Highlight::warning : Highlight::none;
         others += "backup: " + colorize(format_backup_progress(*backup), tone) + "\n";
     }
+
     if (!view.kafka) return text + others;
     for (const KafkaProblem& problem : view.kafka->problems)
         text += colorize("warning", color ? Highlight::warning : Highlight::none) + ": " +

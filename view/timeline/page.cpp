@@ -96,10 +96,12 @@ public:
         json_.key("steps").write_values(int{timeline_.uses_step_time});
         json_.key("end").write_values(to_us(timeline_.end));
         json_.key("messagesGone").write_values(timeline_.dropped_messages);
+
         json_.key("names").open('[');
         for (const std::string& name : timeline_.names) json_.write_values(name);
         json_.close(']');
         json_.key("genesis").write_values(timeline_.genesis);
+
         write_events();
         write_members();
         write_commits();
@@ -120,11 +122,13 @@ private:
                 .write_values(to_us(item.at), static_cast<int>(item.kind), item.node, item.term, item.text, item.cause,
                               item.raw, item.scenario_line)
                 .close(']');
+
         json_.close(']').key("faults").open('[');
         for (const Timeline::Fault& item : timeline_.faults)
             json_.open('[')
                 .write_values(to_us(item.from), to_us_or_never(item.until), item.node, item.peer, item.text)
                 .close(']');
+
         json_.close(']').key("commands").open('[');
         for (const Timeline::Command& item : timeline_.commands)
             json_.open('[').write_values(to_us(item.at), item.line, item.text).close(']');
@@ -134,12 +138,14 @@ private:
         json_.key("states").open('[');
         for (const Timeline::MemberState& item : timeline_.member_states)
             json_.write_values(to_us(item.at), item.node, static_cast<int>(item.role), item.term, item.leader);
+
         json_.close(']').key("terms").open('[');
         for (const Timeline::LogTerms& item : timeline_.terms) {
             json_.open('[').write_values(to_us(item.at), item.node, item.base);
             for (const TermRun& run : item.runs) json_.write_values(raw(run.first), raw(run.term));
             json_.close(']');
         }
+
         json_.close(']').key("extents").open('[');
         DeltaEncoder at;
         std::map<uint32_t, std::array<DeltaEncoder, 3>> encoders;
@@ -187,15 +193,18 @@ private:
                 }
                 numbers.back() = numbers.back() * 10 + static_cast<uint64_t>(c - '0');
             }
+
             const size_t template_id = template_ids.try_emplace(text, templates.size()).first->second;
             if (template_id == templates.size()) templates.push_back(text);
             std::vector<DeltaEncoder>& last = encoders[template_id];
             last.resize(numbers.size());
+
             json_.write_values(sent(to_us(item.sent_at)),
                                item.received_at == kNever ? -1 : (item.received_at - item.sent_at).ns / 1000, item.from,
                                item.to, template_id);
             for (size_t i = 0; i < numbers.size(); ++i) json_.write_values(last[i](numbers[i]));
         }
+
         json_.close(']').key("templates").open('[');
         for (const std::string& text : templates) json_.write_values(text);
         json_.close(']');
