@@ -28,17 +28,21 @@ Result<void> AccessList::add(Role role, std::string_view text) {
     constexpr const char* kSyntax[] = {"a host name, such as *.raftd.example.org",
                                        "NAME or NAME=PERMISSIONS, such as edge.example.org",
                                        "NAME=PERMISSIONS, such as app.example.org=append+read"};
+
     while (!trim_spaces(text).empty()) {
         const std::string_view item = text.substr(0, text.find(','));
         text.remove_prefix(std::min(item.size() + 1, text.size()));
         const size_t equals = item.find('=');
         const std::string_view pattern = trim_spaces(item.substr(0, equals));
+
+        // A member's entry must not state permissions, and a client's must. A gateway's may, but cannot have grants.
         std::optional<Permissions> permissions;
         if (equals != item.npos && role != Role::member)
             permissions = parse_permissions(trim_spaces(item.substr(equals + 1)));
         else if (equals == item.npos && role != Role::client)
             permissions = Permissions{.read = true, .append = true, .admin = role == Role::member};
         if (permissions && permissions->is_limited() && role == Role::gateway) permissions.reset();
+
         if (!permissions || !(is_dns_pattern(pattern) || looks_like_ip_address(pattern)))
             return error(Errc::bad_input, "invalid entry `" + std::string(trim_spaces(item)) + "`: expected " +
                                               kSyntax[static_cast<size_t>(role)]);
@@ -54,6 +58,7 @@ std::optional<Principal> AccessList::identify(const std::vector<std::string>& ho
     std::optional<Role> role = members_only ? std::optional(Role::member) : std::nullopt;
     for (const Entry& entry : entries_)
         for (const std::string& host : hosts) {
+            // The first match decides the role. Later matches only add hosts of that role.
             if (role.value_or(entry.role) != entry.role || !matches_host(entry.pattern, host)) continue;
             role = entry.role;
             if (!principal) principal = {{}, NodeId{}, entry.permissions, host, entry.role != Role::client};

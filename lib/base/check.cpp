@@ -24,6 +24,7 @@ namespace {
         } restore{hook};
         hook(message);
     }
+
     std::fprintf(stderr, "%s\n", message.c_str());
     std::abort();
 }

@@ -50,6 +50,7 @@ BatchReader::BatchReader(const EntryHeader& header, ByteView body)
 std::optional<BatchRecord> BatchReader::next() {
     const std::optional<ByteView> data = records_.next();
     if (!data) return std::nullopt;
+
     if (offset_ == run_end_) {
         offset_ += *take_varint(runs_);
         run_end_ = offset_ + *take_varint(runs_);
@@ -60,6 +61,7 @@ std::optional<BatchRecord> BatchReader::next() {
 uint64_t find_record_time_max(const EntryHeader& batch, ByteView body) {
     int64_t greatest = 0;
     if ((batch.flags & kEntryHasMetadata) == 0 && !is_compacted(batch)) return batch.timestamp_ms;
+
     BatchReader reader(batch, body);
     while (const std::optional<BatchRecord> record = reader.next())
         greatest = std::max(greatest, record_time_ms(RecordMetadata::decode(record->metadata), reader.base_time_ms(),
@@ -75,6 +77,7 @@ uint64_t weight_of(const EntryHeader& batch) {
 std::string encode_compacted_batch(const EntryHeader& batch, std::span<const BatchRecord> records,
                                    int64_t base_time_ms) {
     CHECK(!records.empty());
+
     std::vector<ByteView> data, metadata;
     uint64_t payload_bytes = 0;
     bool has_metadata = false;
@@ -84,11 +87,14 @@ std::string encode_compacted_batch(const EntryHeader& batch, std::span<const Bat
         payload_bytes += record.data.size();
         has_metadata |= !record.metadata.empty();
     }
+
     const std::string runs = encode_runs(records);
     std::string encoded = std::string(kEntryHeaderBytes, '\0') + runs;
     encoded.resize(encoded.size() + body_bytes_for(data.size(), payload_bytes));
     encode_body(data, std::as_writable_bytes(std::span(encoded)).subspan(kEntryHeaderBytes + runs.size()));
     if (has_metadata) encoded += encode_metadata_block(base_time_ms, metadata);
+
+    // The producer fields describe the runs instead; see the top of this file.
     EntryHeader header = batch;
     header.flags = has_metadata ? kEntryIsCompacted | kEntryHasMetadata : kEntryIsCompacted;
     header.body_bytes = static_cast<uint32_t>(encoded.size() - kEntryHeaderBytes);
@@ -102,12 +108,15 @@ std::string encode_compacted_batch(const EntryHeader& batch, std::span<const Bat
 EntryError check_compacted_batch(const EntryHeader& header, ByteView body) {
     if (body.size() != header.body_bytes) return EntryError::truncated;
     if (checksum_with_header(header, body) != header.body_checksum) return EntryError::checksum_mismatch;
+
     const bool is_compacted_batch = header.kind == EntryKind::batch && header.codec == 0 &&
                                     (header.flags & ~kEntryHasMetadata) == kEntryIsCompacted && header.sequence == 0;
     const bool has_valid_position = (header.topic == kNoTopic) == (header.position == Position{});
     const bool has_valid_counts =
         count_present(header) != 0 && header.record_count <= kSpannedRecordsMax && header.producer <= body.size();
     if (!is_compacted_batch || !has_valid_position || !has_valid_counts) return EntryError::invalid_header;
+
+    // The runs must fit into the original batch, and must account for exactly the records that are present.
     uint64_t spanned = 0, present = 0;
     for (std::string_view runs = as_text(runs_of(header, body)); !runs.empty();) {
         const std::optional<uint64_t> missing = take_varint(runs), following = take_varint(runs);
@@ -116,6 +125,7 @@ EntryError check_compacted_batch(const EntryHeader& header, ByteView body) {
         spanned += *missing + *following;
         present += *following;
     }
+
     const ByteView contents = contents_of(header, body);
     const uint64_t total = records_bytes(count_present(header), contents);
     const bool has_valid_size =

@@ -16,6 +16,7 @@ static_assert(offsetof(EntryHeader, chain) == kChainedBytes);
 uint64_t records_bytes(uint32_t count, ByteView body) {
     uint64_t total = uint64_t{count} * 4;
     if (total > body.size()) return UINT64_MAX;
+
     for (uint32_t i = 0; i < count; ++i) {
         uint32_t length;
         std::memcpy(&length, body.data() + uint64_t{i} * 4, 4);
@@ -60,10 +61,12 @@ EntryError check_header_format(const EntryHeader& header) {
     const bool has_known_encoding = header.codec == 0 && (header.flags & ~kEntryHasMetadata) == 0;
     const bool has_stray_position = header.topic == kNoTopic && header.position != Position{};
     if (header.kind < EntryKind::batch || !has_known_encoding || has_stray_position) return EntryError::invalid_header;
+
     if (header.kind != EntryKind::batch) {
         if (header.flags != 0 || header.topic != kNoTopic) return EntryError::invalid_header;
         return header.record_count == 0 ? EntryError::none : EntryError::invalid_records;
     }
+
     if (header.record_count == 0 || uint64_t{header.record_count} * 4 > header.body_bytes)
         return EntryError::invalid_records;
     return EntryError::none;
@@ -81,7 +84,9 @@ EntryError check_body(const EntryHeader& header, ByteView body) {
     if (body.size() != header.body_bytes) return EntryError::truncated;
     if (checksum(body) != header.body_checksum) return EntryError::checksum_mismatch;
     if (header.kind != EntryKind::batch) return EntryError::none;
+
     const uint64_t total = records_bytes(header.record_count, body);
+    // The records must fill the body, unless a metadata block follows them.
     const bool has_valid_size = (header.flags & kEntryHasMetadata) != 0 ? total < body.size() : total == body.size();
     return header.record_count != 0 && has_valid_size ? EntryError::none : EntryError::invalid_records;
 }
@@ -90,6 +95,7 @@ const EntryHeader* EntryCursor::next() & {
     if (remaining() < kEntryHeaderBytes) return nullptr;
     std::memcpy(&header_, bytes_.data() + position_, kEntryHeaderBytes);
     if (remaining() < encoded_bytes(header_)) return nullptr;
+
     entry_ = bytes_.subspan(position_, encoded_bytes(header_));
     body_ = entry_.subspan(kEntryHeaderBytes);
     position_ += entry_.size();
@@ -124,6 +130,7 @@ RecordReader::RecordReader(const EntryHeader& header, ByteView body)
 
 std::optional<ByteView> RecordReader::next() {
     if (remaining_ == 0) return std::nullopt;
+
     uint32_t length;
     std::memcpy(&length, lengths_.data(), 4);
     lengths_ = lengths_.subspan(4);

@@ -29,6 +29,7 @@ public:
     /// Returns zero if there are no samples.
     Duration quantile(double fraction) const {
         if (count_ == 0) return {};
+
         const auto rank = std::min(static_cast<uint64_t>(fraction * static_cast<double>(count_)), count_ - 1);
         uint64_t seen = 0;
         for (size_t i = 0; i < buckets_.size(); ++i) {

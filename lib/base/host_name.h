@@ -14,6 +14,7 @@ inline std::string canonical_host(std::string_view host) {
     if (host.size() > 1 && host.ends_with('.')) host.remove_suffix(1);
     std::string result(host);
     for (char& c : result) c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
+
     in6_addr address{};
     if (result.find('\0') != result.npos || ::inet_pton(AF_INET6, result.c_str(), &address) != 1) return result;
     char text[INET6_ADDRSTRLEN];

@@ -50,6 +50,7 @@ bool is_json_literal(std::string_view value) {
     if (value == "true" || value == "false") return true;
     const std::string_view digits = value.starts_with('-') ? value.substr(1) : value;
     const bool has_leading_zero = digits.size() > 1 && digits.front() == '0';
+    // A parser that reads numbers as doubles keeps up to 15 digits exactly.
     if (digits.empty() || digits.size() > 15 || has_leading_zero) return false;
     return digits.find_first_not_of("0123456789") == std::string_view::npos;
 }
@@ -71,6 +72,7 @@ std::string take_until(std::string_view& rest, std::string_view delimiters) {
 /// Removes one quoted or unquoted value from `rest` and returns it unescaped.
 std::string take_value(std::string_view& rest, const LogSyntax& syntax) {
     if (!skip_prefix(rest, "\"")) return take_until(rest, syntax.value_end);
+
     std::string value;
     while (!rest.empty() && !skip_prefix(rest, "\"")) {
         if (rest.size() >= syntax.byte_escape.size() + 2 && skip_prefix(rest, syntax.byte_escape)) {
@@ -94,6 +96,7 @@ LogRecord parse_json_record(std::string_view rest) {
         std::string key = take_value(rest, kJsonSyntax);
         if (!skip_prefix(rest, ":")) return {};
         std::string value = take_value(rest, kJsonSyntax);
+
         // The event's own fields follow its name, and one of them may be called "level".
         if (!record.event.empty())
             record.fields.emplace_back(std::move(key), std::move(value));
@@ -118,10 +121,12 @@ void LogLine::append_field(std::string_view key, const Printable& value) {
 
 LogRecord LogRecord::parse(std::string_view line) {
     if (line.starts_with('{')) return parse_json_record(line);
+
     std::string time = take_until(line, " ");
     skip_prefix(line, " ");
     std::string level = take_until(line, " ");
     skip_prefix(line, " ");
+
     LogRecord record = parse_event(line);
     record.time = std::move(time);
     record.level = std::move(level);
@@ -160,6 +165,7 @@ std::string LogRecord::to_json() const {
         else
             append_quoted(json, value, kJsonSyntax);
     };
+
     add("time", time);
     add("level", level);
     add("event", event);

@@ -53,6 +53,7 @@ std::string member_remedy(int error_number, std::string_view last_resort) {
     if (is_disk_failure(error_number))
         return "run raftctl stop NAME, " + remedy + ", then run raftctl start NAME; if the disk cannot be repaired, " +
                std::string(last_resort);
+
     // A process keeps the limits with which it was started.
     const bool is_process_limit = error_number == EFBIG || error_number == EMFILE || error_number == EAGAIN;
     if (is_process_limit) return remedy + ", then run raftctl restart NAME";

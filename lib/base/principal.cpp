@@ -55,8 +55,10 @@ std::string_view without_group_prefix(std::string_view cursor) {
 
 bool is_allowed_by(const Grant& grant, Permission required, Subject subject) {
     if (required == Permission::any) return subject.is_some();
+    // Every grant for a topic allows describing it. Any other action needs a grant for exactly that action.
     if (required == Permission::describe ? grant.action == Permission::cursor : grant.action != required) return false;
     if (subject.is_some()) return true;
+
     const bool is_cursor = required == Permission::cursor;
     const std::string_view name = is_cursor ? without_group_prefix(subject.name()) : subject.name();
     // Cursors have no partitions. A literal never contains `*`, so covers() also compares two patterns correctly.
@@ -93,6 +95,7 @@ std::string text_of(const Permissions& permissions) {
     if (permissions.admin) return "admin";
     if (permissions.append) return permissions.read ? "append+read" : "append";
     if (permissions.read) return "read";
+
     std::string text;
     for (const Grant& grant : permissions.grants)
         text.append(text.empty() ? "" : "+").append(name_of(grant.action)).append(":").append(grant.pattern.text());
@@ -120,6 +123,7 @@ std::optional<Permissions> parse_permissions(std::string_view text) {
             permissions.grants.push_back(std::move(*grant));
         }
     } while (!text.empty());
+
     if (permissions.is_limited() && (permissions.read || permissions.append)) return std::nullopt;
     if (permissions.topics_max != 0 && std::ranges::count(permissions.grants, Permission::append, &Grant::action) == 0)
         return std::nullopt;
@@ -136,6 +140,7 @@ Error permission_error(const Principal& principal, Permission required, std::str
     const bool is_limited = principal.permissions.is_limited();
     if (!is_limited && (required == Permission::describe || required == Permission::cursor))
         required = Permission::read;
+
     const std::string action(name_of(required)), name(subject.name().substr(0, kTopicNameBytesMax + 1));
     std::string problem = "lacks the " + action + " permission";
     if (is_limited && name.empty() && !subject.is_some()) {
@@ -147,6 +152,7 @@ Error permission_error(const Principal& principal, Permission required, std::str
         problem += " for " + (name.empty() ? "any name" : name);
         hint = "use a name that a grant covers, or a credential with another --allow";
     }
+
     return error(Errc::denied,
                  "client " + principal.name + " " + problem + " (granted: " + text_of(principal.permissions) + ")",
                  std::move(hint));
@@ -179,17 +185,20 @@ std::optional<Principal> parse_principal(std::string_view uri) {
     uri.remove_prefix(kUriScheme.size());
     const auto cluster = parse_uuid(take_until(uri, '/'));
     if (!cluster) return std::nullopt;
+
     Principal principal{.cluster = *cluster};
     const std::string_view kind = take_until(uri, '/');
     if (kind == "member") {
         principal.member = NodeId{parse_positive<uint64_t>(uri)};
         return principal.member != NodeId{} ? std::optional(principal) : std::nullopt;
     }
+
     const size_t slash = uri.rfind('/');  // a pattern may contain slashes, but a name may not
     if (kind != "client" || slash == std::string_view::npos) return std::nullopt;
     const auto permissions = parse_permissions(uri.substr(0, slash));
     uri.remove_prefix(slash + 1);
     if (!permissions || !is_valid_client_name(uri)) return std::nullopt;
+
     principal.permissions = *permissions;
     principal.name = uri;
     return principal;

@@ -38,6 +38,7 @@ std::optional<RecordHeader> take_header(std::string_view& headers) {
 
 void RecordMetadata::encode(std::string& out) const {
     put_varint(out, to_zigzag(time_delta_ms));
+    // The lowest bit is `is_null`. The other bits are the size of the key plus 1, or 0 if there is no key.
     put_varint(out, (key ? key->size() + 1 : 0) * 2 + is_null);
     if (key) out += *key;
     out += headers;
@@ -53,11 +54,13 @@ std::optional<RecordMetadata> RecordMetadata::decode(ByteView item) {
     std::string_view rest = as_text(item);
     const std::optional<uint64_t> time = take_varint(rest), key_tag = take_varint(rest);
     if (!time || !key_tag) return std::nullopt;
+
     RecordMetadata metadata{from_zigzag(*time), *key_tag % 2 != 0};
     if (*key_tag >= 2) {
         metadata.key = take_prefix(rest, *key_tag / 2 - 1);
         if (!metadata.key) return std::nullopt;
     }
+
     for (metadata.headers = rest; !rest.empty(); ++metadata.header_count)
         if (!take_header(rest)) return std::nullopt;
     return metadata;
@@ -74,11 +77,14 @@ std::string encode_metadata_block(int64_t base_time_ms, std::span<const ByteView
 
 std::optional<MetadataReader> MetadataReader::open(const EntryHeader& header, ByteView body) {
     if ((header.flags & kEntryHasMetadata) == 0) return std::nullopt;
+
     MetadataReader reader;
     reader.items_ = as_text(body.subspan(records_bytes(header.record_count, body)));
     const auto base_time = take_prefix(reader.items_, sizeof reader.base_time_ms_);
     if (!base_time) return std::nullopt;
     std::memcpy(&reader.base_time_ms_, base_time->data(), base_time->size());
+
+    // Validate the entire block now, so that next() returns exactly one item for each record.
     MetadataReader check = reader;
     for (uint32_t i = 0; i < header.record_count; ++i)
         if (!check.next()) return std::nullopt;

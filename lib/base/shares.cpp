@@ -43,6 +43,7 @@ std::optional<Shares::Claim> Shares::try_claim(const ClientId& client, uint64_t 
 
 void Shares::set_limit(uint64_t limit) {
     if (limit == rule_.limit) return;
+
     rule_.limit = limit;
     count_max_ = count_max_of(rule_);
     counted_ = 0;
@@ -99,6 +100,7 @@ bool Shares::Claim::admits(uint64_t more) const {
     const Rule& rule = shares_->rule_;
     const uint64_t step = rule.is_buffer ? std::min(more, rule.limit / 2) : more;
     if (fits(step)) return true;
+
     const Accounts::value_type* leader = shares_->leader_;
     const bool has_majority = leader != nullptr && leader->second.held > shares_->used_ / 2;
     if (has_majority && leader != &*account_) shares_->delays_.add(rule.name, leader->first);
@@ -114,11 +116,13 @@ bool Shares::Claim::try_add(uint64_t more) {
 void Shares::Claim::set(uint64_t amount) {
     Shares& shares = *shares_;
     uint64_t& held = account_->second.held;
+
     shares.counted_ -= shares.count(held);
     held += amount - amount_;
     shares.counted_ += shares.count(held);
     shares.used_ += amount - amount_;
     amount_ = amount;
+
     if (shares.leader_ == nullptr || held > shares.leader_->second.held) shares.leader_ = &*account_;
     DCHECK(amount_ <= held && held <= shares.used_ && shares.counted_ <= shares.used_);
 }
@@ -143,9 +147,11 @@ bool Shares::Claim::fits(uint64_t more) const {
 
 void Shares::Claim::release() {
     if (shares_ == nullptr) return;
+
     set(0);
     --account_->second.claims;
     if (account_->second.claims != 0) return;
+
     if (shares_->leader_ == &*account_) shares_->leader_ = nullptr;
     shares_->accounts_.erase(account_);
 }

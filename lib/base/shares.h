@@ -241,9 +241,11 @@ private:
         std::deque<Item>& items = line->second;
         const bool is_dominant = items.size() >= kBacklogItemsMin && items.size() > size_ / 2;
         if (is_dominant && lines_.size() > 1) delays_.add(name_, line->first);
+
         Item item = std::move(items.front());
         items.pop_front();
         --size_;
+
         round.erase(place);
         if (!items.empty())
             round.push_back(line);

@@ -22,8 +22,10 @@ size_t utf8_sequence_length(std::string_view text) {
     const unsigned first = at(0), second = at(1);
     if (first < 0x80) return text.empty() ? 0 : 1;
     if (first < 0xc2 || first >= 0xf5) return 0;
+
     size_t count = 4;
     if (first < 0xf0) count = first < 0xe0 ? 2 : 3;
+
     // The range of the second byte excludes overlong encodings, surrogates and code points above U+10FFFF.
     unsigned low = 0x80, high = 0xbf;
     switch (first) {
@@ -34,6 +36,7 @@ size_t utf8_sequence_length(std::string_view text) {
         default: break;
     }
     if (second < low || second > high) return 0;
+
     for (size_t i = 2; i < count; ++i)
         if ((at(i) & 0xc0) != 0x80) return 0;
     return count;
@@ -43,6 +46,7 @@ size_t printable_length(std::string_view text) {
     const size_t count = utf8_sequence_length(text);
     if (count == 0) return 0;
     const auto first = static_cast<unsigned char>(text.front());
+    // The last case is the control characters U+0080 to U+009F.
     const bool is_control = (first < 0x20 && first != '\t') || first == 0x7f ||
                             (first == 0xc2 && static_cast<unsigned char>(text[1]) < 0xa0);
     return is_control ? 0 : count;

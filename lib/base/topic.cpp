@@ -22,12 +22,14 @@ Result<void> check_topic_name(std::string_view name) {
     if (name.size() > kTopicNameBytesMax)
         return invalid_topic_name("the name has " + std::to_string(name.size()) + " bytes, but the limit is " +
                                   std::to_string(kTopicNameBytesMax));
+
     if (const auto bad = std::ranges::find_if_not(name, is_topic_character); bad != name.end()) {
         char shown[16];
         std::snprintf(shown, sizeof shown, *bad >= ' ' && *bad <= '~' ? "`%c`" : "byte 0x%02x",
                       static_cast<unsigned char>(*bad));
         return invalid_topic_name(std::string(shown) + " is not allowed", "use only letters, digits and . _ - : /");
     }
+
     if (name.find_first_not_of('.') == std::string_view::npos) return invalid_topic_name("the name has only dots");
     if (base_name_of(name) == kAllTopic) return invalid_topic_name("`__all` is reserved for the entire log");
     return {};

@@ -36,6 +36,7 @@ public:
         if (!since_) since_ = now;
         bytes_ += bytes;
         if (now - *since_ < kInterval || bytes_ < slowest_transfer_bytes(now - *since_)) return false;
+
         since_ = now;
         bytes_ = 0;
         return true;

@@ -15,6 +15,7 @@ std::string to_hex(Uuid id) { return to_hex(id.high) + to_hex(id.low); }
 
 std::optional<Uuid> parse_uuid(std::string_view text) {
     if (text.size() != 32) return std::nullopt;
+
     uint64_t half[2] = {0, 0};
     for (size_t i = 0; i < 32; ++i) {
         const int digit = hex_digit_value(text[i]);

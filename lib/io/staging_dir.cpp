@@ -35,6 +35,7 @@ Result<void> create_staging_dir(Files& files, const std::string& dir, const std:
     int err = 0;
     const std::vector<std::string> entries = files.list(dir, err);
     if (err != ENOENT && (err != 0 || !entries.empty())) return error(Errc::conflict, dir + " already exists", hint);
+
     const std::string staging = staging_dir_path(dir);
     // Creating the directory is also the existence check. A separate check would race with other processes.
     err = files.create_dir(staging).error;
@@ -49,14 +50,18 @@ Result<void> create_staging_dir(Files& files, const std::string& dir, const std:
 Result<void> commit_staging_dir(Files& files, const std::string& dir, const std::vector<std::string>& dirs_to_sync,
                                 const std::string& hint) {
     const std::string staging = staging_dir_path(dir);
+
+    // Everything in the directory must be durable before the rename makes it visible under its final name.
     for (const std::string& path : dirs_to_sync)
         if (int err = files.sync_dir(path).error; err != 0) return file_error("sync", path, err);
     for (const std::string& path : {staging, parent_dir(staging)})
         if (int err = files.sync_dir(path).error; err != 0) return file_error("sync", path, err);
+
     const int rename_err = files.rename(staging, dir).error;  // can replace only an empty directory
     if (rename_err == ENOTEMPTY || rename_err == EEXIST || rename_err == ENOTDIR)
         return error(Errc::conflict, dir + " already exists", hint);
     if (rename_err != 0) return file_error("rename", staging, rename_err);
+
     if (int err = files.sync_dir(parent_dir(dir)).error; err != 0) return file_error("sync", parent_dir(dir), err);
     return {};
 }

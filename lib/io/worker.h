@@ -51,6 +51,7 @@ public:
             Then callback;
             uint64_t& count;
         };
+
         ++submitted_jobs_[static_cast<size_t>(work_queue)];
         uint64_t& count = finished_jobs_[static_cast<size_t>(work_queue)];
         enqueue(work_queue, std::make_unique<CallbackJob>(std::move(work), std::move(callback), count));

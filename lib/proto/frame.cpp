@@ -17,6 +17,7 @@ uint32_t frame_checksum(FrameHeader header, ByteView fixed) {
 FrameHeader make_header(FrameType type, uint32_t stream, ByteView fixed, uint64_t payload_bytes) {
     CHECK_GE(fixed.size(), 4u);
     CHECK_LE(payload_bytes, UINT32_MAX - kFrameHeaderBytes);
+
     FrameHeader header{};
     header.length = kFrameHeaderBytes + static_cast<uint32_t>(payload_bytes);
     header.type = static_cast<uint16_t>(type);
@@ -39,6 +40,7 @@ const char* text_of(FrameError frame_error) {
 FrameError check_header(const FrameHeader& header, uint32_t length_max) {
     if (header.length > length_max) return FrameError::too_long;
     if (header.length < kFrameHeaderBytes + 4) return FrameError::too_short;
+
     // Check the type before waiting for the payload, which may never arrive: the start of a TLS handshake
     // looks like a valid frame length.
     if (header.type == 0 || header.type > kFrameTypeMax) return FrameError::unknown_type;
@@ -76,6 +78,7 @@ Slice make_message_frame(FrameType type, uint32_t stream, ByteView message) {
     std::byte* payload = frame.data() + kFrameHeaderBytes;
     std::memcpy(payload, &size, 4);
     if (!message.empty()) std::memcpy(payload + 4, message.data(), message.size());
+
     FrameHeader header = make_header(type, stream, {payload, size}, size);
     std::memcpy(frame.data(), &header, sizeof header);
     return frame;

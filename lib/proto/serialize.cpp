@@ -79,6 +79,7 @@ std::string serialize(const Message& message) {
         escaped->CopyFrom(message);
         escape_strings(*escaped);
     }
+
     std::string bytes;
     google::protobuf::io::StringOutputStream stream(&bytes);
     google::protobuf::io::CodedOutputStream coded(&stream);

@@ -11,6 +11,7 @@ int DirectWriter::write(OpenFile& file, uint64_t offset, std::span<const iovec> 
     uint64_t end = offset;
     for (const iovec& part : parts) end += part.iov_len;
     if ((offset | end) % kDirectAlign != 0) return EINVAL;
+
     const MutableBytes buffer = buffer_.bytes();
     size_t buffered = 0;
     for (const iovec& part : parts) {
@@ -19,6 +20,8 @@ int DirectWriter::write(OpenFile& file, uint64_t offset, std::span<const iovec> 
             std::memcpy(buffer.data() + buffered, rest.data(), count);
             rest = rest.subspan(count);
             buffered += count;
+
+            // Write when the buffer is full or has the last byte.
             if (buffered < buffer.size() && offset + buffered < end) continue;
             if (const int error_number = file.write_direct(offset, buffer.first(buffered)); error_number != 0)
                 return error_number;

@@ -34,10 +34,12 @@ Result<void> check_leads_to(const std::string& path, int descriptor) {
     struct stat held {};
     struct stat found {};
     const bool exists = ::stat(path.c_str(), &found) == 0;
+    // If the path cannot be examined, for example after a disk failure, nothing shows that the directory has moved.
     if (!exists && errno != ENOENT && errno != ENOTDIR) return {};
     if (::fstat(descriptor, &held) != 0) return {};
     if (exists && has_same_inode(held, found)) return {};
 
+    // The descriptor tells what has happened to the directory.
     std::error_code ignored;
     const std::string now_at = std::filesystem::read_symlink("/proc/self/fd/" + std::to_string(descriptor), ignored);
     std::string fate = "moved or unmounted";
@@ -66,6 +68,7 @@ std::vector<pid_t> read_lock_holders(const std::string& file, ino_t inode) {
     for (std::string line; std::getline(locks, line);) {
         const size_t start = line.find(": FLOCK");  // a process that waits for the lock has `: -> FLOCK`
         if (start == std::string::npos) continue;
+
         std::istringstream fields(line.substr(start + 1));
         std::string kind, advisory, access, where;
         pid_t pid = 0;
@@ -85,8 +88,10 @@ bool holds_lock(pid_t pid, const std::string& path, ino_t inode) {
 pid_t find_visible_holder(const std::string& path, pid_t likely_holder) {
     struct stat status {};
     if (::stat(path.c_str(), &status) != 0) return 0;
+
     // Reading /proc/locks takes milliseconds. It also omits other PID namespaces, and a sandbox may hide it.
     if (likely_holder > 0 && holds_lock(likely_holder, path, status.st_ino)) return likely_holder;
+
     pid_t exiting = 0;
     for (const pid_t pid : read_lock_holders("/proc/locks", status.st_ino)) {
         if (holds_lock(pid, path, status.st_ino)) return pid;
@@ -144,6 +149,7 @@ posix::Location Directory::locate(std::string_view path) const {
 int Directory::hold_subdirectory(const std::string& name) const {
     if (name == ".") return descriptor_;
     std::lock_guard lock(mutex_);
+
     if (const auto held = subdirectories_.find(name); held != subdirectories_.end()) return held->second;
     const int descriptor = ::openat(descriptor_, name.c_str(), kHoldFlags, 0);
     if (descriptor >= 0) subdirectories_.emplace(name, descriptor);
@@ -154,6 +160,7 @@ int Directory::open_for_reading() const { return ::openat(descriptor_, ".", kRea
 
 Result<void> Directory::check_in_place() const {
     TRY_VOID(check_leads_to(path_, descriptor_));
+    // The checks can block, so they use a copy instead of holding the mutex.
     std::unique_lock lock(mutex_);
     const std::map<std::string, int> subdirectories = subdirectories_;
     lock.unlock();
@@ -177,10 +184,13 @@ Result<DirectoryLock> DirectoryLock::acquire(std::shared_ptr<const Directory> di
     const int descriptor = directory->open_for_reading();
     if (descriptor < 0) return directory_access_error(action, errno);
     DirectoryLock lock(std::move(directory), descriptor);
+
     for (int waited_ms = 0; ::flock(descriptor, LOCK_EX | LOCK_NB) != 0; waited_ms += kLockRetryMs) {
         if (errno != EWOULDBLOCK) return directory_access_error(action, errno);
         const pid_t holder = find_visible_holder(path, 0);
-        // An unknown holder may be find_holder(), which takes the lock for a moment.
+
+        // A live holder causes an error at once. Wait only for a holder that is exiting, or for an unknown one, which
+        // may be find_holder() taking the lock for a moment.
         int wait_ms = kUnknownHolderWaitMs;
         if (holder != 0) wait_ms = is_exiting(holder) ? kExitWaitMs : 0;
         if (waited_ms >= wait_ms)
@@ -188,6 +198,7 @@ Result<DirectoryLock> DirectoryLock::acquire(std::shared_ptr<const Directory> di
                 Errc::conflict,
                 "data directory " + path + " is in use" + (holder == 0 ? "" : " by process " + std::to_string(holder)),
                 "stop that process first");
+
         ::poll(nullptr, 0, kLockRetryMs);
     }
     return lock;
@@ -201,6 +212,7 @@ pid_t DirectoryLock::find_holder(const std::string& path, pid_t likely_holder) {
         ::close(descriptor);
         return is_refused;
     };
+
     if (!is_locked()) return 0;
     if (const pid_t holder = find_visible_holder(path, likely_holder); holder != 0) return holder;
     return is_locked() ? -1 : 0;  // the holder may have exited during the search
@@ -228,6 +240,7 @@ Result<void> lock_for_gateway(const Directory& directory) {
     const std::string action = "cannot lock " + directory.path();
     const int descriptor = directory.open_for_reading();
     if (descriptor < 0) return directory_access_error(action, errno);
+
     // A directory allows only shared record locks. Each gateway takes one before it looks for others, so at most one
     // finds itself alone. The other holder may be a gateway that is exiting.
     int error_number = 0;
@@ -237,6 +250,7 @@ Result<void> lock_for_gateway(const Directory& directory) {
         set_record_lock(descriptor, F_UNLCK);
         ::poll(nullptr, 0, kLockRetryMs);
     }
+
     ::close(descriptor);
     if (error_number != 0) return directory_access_error(action, error_number);
     return error(Errc::conflict, "another raftgate is already running for " + directory.path(), "raftctl stop");
@@ -254,9 +268,11 @@ std::optional<std::vector<std::string>> find_descriptors(pid_t pid, const std::s
     std::error_code failure;
     std::filesystem::directory_iterator entry("/proc/" + std::to_string(pid) + "/fd", failure);
     if (failure) return std::nullopt;
+
     std::vector<std::string> numbers;
     struct stat target {};
     if (::stat(path.c_str(), &target) != 0) return numbers;
+
     for (; entry != std::filesystem::directory_iterator(); entry.increment(failure)) {
         struct stat status {};
         if (::stat(entry->path().c_str(), &status) == 0 && has_same_inode(status, target))

@@ -59,6 +59,7 @@ DiskRequestPtr RealDisk::acquire_request(DiskRequest::Kind kind, Token token) {
 
 void RealDisk::release_request(DiskRequestPtr request) {
     if (free_requests_.size() >= kFreeRequestsMax) return;
+
     std::vector<Slice> parts = std::move(request->parts);
     parts.clear();
     *request = DiskRequest{};

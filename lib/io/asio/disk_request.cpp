@@ -19,6 +19,7 @@ void CompletionQueue::push(DiskRequestPtr request) {
         completed_.push_back(std::move(request));
         if (was_empty) ++wakeups_;
     }
+
     if (!was_empty) return;
     uint64_t one = 1;
     // This cannot block or fail, because the counter never approaches its limit.

@@ -36,6 +36,7 @@ FileRemover::~FileRemover() {
 }
 
 int FileRemover::remove(const posix::Location& file) {
+    // An open descriptor keeps the blocks allocated after the unlink, so that they can be freed in steps.
     UnlinkedFile unlinked;
     int ignored = 0;
     if (const int descriptor = is_log_active() && has_capacity() ? posix::open_file(file, O_WRONLY, ignored) : -1;
@@ -44,9 +45,12 @@ int FileRemover::remove(const posix::Location& file) {
         unlinked.bytes = posix::size_of(descriptor).bytes;
     }
     if (const int error_number = posix::unlink_file(file); error_number != 0) return error_number;
+
     // The files awaiting truncation may hold at most a quarter of the free space in total.
     if (unlinked.bytes <= kTruncateStepBytes || unlinked.bytes > stats_.free_space.bytes / (4 * kFilesMax)) return 0;
+    // Truncating would destroy the content of another hard link.
     if (!posix::is_unlinked(unlinked.file->descriptor)) return 0;
+
     // Without the sync, a power loss could bring the name back with a truncated file.
     if (posix::sync_dir(file.parent()) == 0) enqueue(unlinked);
     return 0;
@@ -75,12 +79,14 @@ void FileRemover::run() {
         work_available_.wait(lock, [this] { return stopping_ || !files_.empty(); });
         const std::chrono::nanoseconds pause(std::max(kShrinkPauseMinNs, kShrinkPauseFactor * elapsed_ns));
         if (work_available_.wait_for(lock, pause, [this] { return stopping_; })) return;
+
         UnlinkedFile& oldest = files_.front();  // push_back() keeps deque references valid
         lock.unlock();
         const int64_t start_ns = monotonic_ns();
         const bool more = truncate_step(oldest);
         elapsed_ns = more ? monotonic_ns() - start_ns : 0;
         if (!more) oldest.file.reset();
+
         lock.lock();
         if (!more) files_.pop_front();
     }

@@ -72,6 +72,7 @@ void FileThread::run() {
             request = std::move(queue_.front());
             queue_.pop_front();
         }
+
         execute(*request);
         request->file.reset();
         completions_.push(std::move(request));
@@ -94,6 +95,7 @@ void FileThread::execute(DiskRequest& request) {
         case DiskRequest::Kind::write:
         case DiskRequest::Kind::job: UNREACHABLE();
     }
+
     // Refresh after every file, because a fast log uses many segments per second and admission control
     // depends on this value.
     if (data_dir_ != nullptr) stats_.free_space.refresh(data_dir_->descriptor());
@@ -107,21 +109,27 @@ void FileThread::execute(DiskRequest& request) {
 bool FileThread::recycle(DiskRequest& request) {
     const posix::Location old_file = locate(data_dir_, request.old_path), new_file = locate(data_dir_, request.path);
     const posix::Location unfinished = locate(data_dir_, request.path + kUnfinishedSuffix), dir = new_file.parent();
+
     int error_number = 0;
     const int descriptor = posix::open_file(old_file, O_RDWR, error_number);
     if (descriptor >= 0) request.file = std::make_shared<OpenFile>(descriptor, request.path);
     if (error_number == 0 && !posix::has_size_and_single_link(descriptor, request.bytes)) error_number = EINVAL;
+
+    // The file has the unfinished name until its first bytes are zeroed and durable.
     if (error_number == 0) error_number = posix::try_rename(old_file, unfinished);
     if (error_number == 0) error_number = posix::sync_dir(dir);
     if (error_number == 0)
         error_number = posix::write_at(descriptor, 0, posix::zeros().first(request.zeroed_bytes)).error;
     if (error_number == 0) error_number = posix::sync_all(descriptor, request.path);
+
     if (error_number == 0) error_number = posix::try_rename(unfinished, new_file);
     if (error_number == 0) error_number = posix::sync_dir(dir);
     if (error_number == 0) {
         request.created_file = table_.add(request.file);
         return true;
     }
+
+    // It is not known which name the file has now, so remove all three.
     request.file.reset();
     leftover_path_ = request.path;
     request.error = remove_leftover();
@@ -146,11 +154,14 @@ void FileThread::create(DiskRequest& request) {
     // Recovery tolerates a partially created segment at the end of the log, but not in the middle.
     request.error = remove_leftover();
     if (request.error != 0) return;
+
     if (!request.old_path.empty() && recycle(request)) return;
+
     const posix::Location file = locate(data_dir_, request.path);
     int descriptor = posix::open_file(file, O_RDWR | O_CREAT | O_EXCL, request.error);
     if (descriptor < 0) return;
     request.file = std::make_shared<OpenFile>(descriptor, request.path);
+
     preallocate(request);
     if (request.error == 0) request.error = posix::sync_all(descriptor, request.path);
     if (request.error == 0) request.error = posix::sync_dir(file.parent());
@@ -158,6 +169,7 @@ void FileThread::create(DiskRequest& request) {
         request.created_file = table_.add(request.file);
         return;
     }
+
     leftover_path_ = request.path;
     remove_leftover();
 }
@@ -165,6 +177,7 @@ void FileThread::create(DiskRequest& request) {
 void FileThread::preallocate(DiskRequest& request) {
     const int descriptor = request.file->descriptor;
     int64_t due_ns = monotonic_ns();
+
     while (request.bytes_done < request.bytes && request.error == 0) {
         if (is_expedited_ || stopping_) break;
         const uint64_t piece = std::min<uint64_t>(request.bytes - request.bytes_done, kFillStepBytes);
@@ -173,6 +186,7 @@ void FileThread::preallocate(DiskRequest& request) {
         due_ns = next_due(due_ns, piece);
         if (request.bytes_done < request.bytes) wait_until(due_ns);
     }
+
     request.file->disable_direct_io();  // glibc may emulate fallocate with single-byte writes
     if (request.bytes_done >= request.bytes || request.error != 0) return;
     // Only allocate the rest. That makes later syncs slower, but all appends are waiting for this file.
@@ -189,8 +203,10 @@ int FileThread::write_zeros(DiskRequest& request, uint64_t bytes) {
     ByteView piece = posix::zeros().first(bytes);
     const int error_number = bytes % kDirectAlign == 0 ? request.file->write_direct(request.bytes_done, piece) : EINVAL;
     if (error_number != EINVAL) return error_number;
+
     request.file->disable_direct_io();
     if (int error = posix::write_at(descriptor, request.bytes_done, piece).error; error != 0) return error;
+
     // Write back each chunk before the next, so that a sync of the log never waits for a whole segment of
     // dirty zeros. Check the result here, because the final fsync() will not report the error again.
     const int sync_result =
@@ -207,6 +223,7 @@ int64_t FileThread::next_due(int64_t due_ns, uint64_t piece_bytes) {
         rate_window_start_ns_ = now;
         rate_window_start_bytes_ = written;
     }
+
     if (!stats_.writing && now - stats_.written_at_ns.load() > kDiskIdleNs) return now;
     const uint64_t rate = std::max(kFillRateMin, kFillFactor * bytes_per_second_);
     // Schedule from the due time rather than from now, to catch up after delays.

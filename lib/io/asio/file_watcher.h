@@ -51,10 +51,12 @@ public:
     std::optional<Error> poll(Instant now, const Load& load) {
         if (now < poll_at_) return std::nullopt;
         poll_at_ = now + kFilePollInterval;
+
         if (watcher_.poll_changed())
             failures_ = 0;
         else if (failures_ == 0)
             return std::nullopt;
+
         const Result<void> loaded = load();
         failures_ = loaded ? 0 : failures_ + 1;
         return failures_ == 2 ? std::optional(loaded.error()) : std::nullopt;

@@ -87,13 +87,16 @@ FileResult PosixFiles::write(FileId file, uint64_t offset, ByteView bytes) {
 FileResult PosixFiles::write_through(FileId file, uint64_t offset, ByteView bytes, CacheMode cache) {
     auto open_file = table_.find(file);
     if (!open_file) return {EBADF, 0};
+
     if (cache == CacheMode::bypass) {
         thread_local DirectWriter direct(posix::kHugePageBytes);
         const iovec part{const_cast<std::byte*>(bytes.data()), bytes.size()};
         const int error_number = direct.write(*open_file, offset, {&part, 1});
         open_file->disable_direct_io();
+        // EINVAL means that direct I/O is not possible here, so a buffered write follows.
         if (error_number != EINVAL) return {error_number, error_number == 0 ? bytes.size() : 0};
     }
+
     const FileResult result = posix::write_at(open_file->descriptor, offset, bytes);
     // Only start writeback. With other flags, the call would block and consume errors meant for the next
     // sync.
@@ -144,6 +147,7 @@ FileResult PosixFiles::drop_cache(FileId file) {
 FileResult PosixFiles::fill_zeros(FileId file, uint64_t from, uint64_t to) {
     auto open_file = table_.find(file);
     if (!open_file) return {EBADF, 0};
+
     FileResult total;
     for (uint64_t offset = from; offset < to && total.error == 0;) {
         uint64_t piece = std::min<uint64_t>(to - offset, posix::zeros().size());
@@ -165,6 +169,7 @@ std::vector<std::string> PosixFiles::list(std::string_view dir, int& error) {
         if (descriptor >= 0) ::close(descriptor);
         return names;
     }
+
     errno = 0;
     while (const dirent* entry = ::readdir(dir_stream)) {  // safe: the stream is not shared
         std::string_view name = entry->d_name;
@@ -172,6 +177,7 @@ std::vector<std::string> PosixFiles::list(std::string_view dir, int& error) {
     }
     error = errno;
     ::closedir(dir_stream);
+
     std::sort(names.begin(), names.end());
     return names;
 }

@@ -31,11 +31,13 @@ struct HealthProbe::Request {
         int failure = 0;
         socket = begin_connect(target, failure);
         if (socket < 0) return failure;
+
         is_request_written = false;
         if (!uses_tls) {
             unsent = text;
             return 0;
         }
+
         static SSL_CTX* const context = SSL_CTX_new(TLS_client_method());
         tls = SSL_new(context);
         if (tls == nullptr) return ENOMEM;
@@ -54,8 +56,10 @@ struct HealthProbe::Request {
             result = SSL_read(tls, buffer, sizeof buffer);
             if (result > 0) response.append(buffer, static_cast<size_t>(result));
         }
+
         const bool has_failed = SSL_get_error(tls, result) == SSL_ERROR_SSL;
         ERR_clear_error();
+
         while (true) {
             const int bytes = BIO_read(SSL_get_wbio(tls), buffer, sizeof buffer);
             if (bytes <= 0) break;
@@ -69,10 +73,12 @@ struct HealthProbe::Request {
         char buffer[kResponseBytesMax];
         const ssize_t received = ::recv(socket, buffer, sizeof buffer, MSG_DONTWAIT);
         if (received < 0 && errno != EAGAIN) return errno;
+
         if (received > 0 && tls != nullptr) BIO_write(SSL_get_rbio(tls), buffer, static_cast<int>(received));
         if (received > 0 && tls == nullptr) response.append(buffer, static_cast<size_t>(received));
         if (tls != nullptr && !run_tls()) return EPROTO;
         if (received == 0 || response.size() >= sizeof buffer || response.ends_with("\r\n\r\nok\n")) return 0;
+
         if (unsent.empty()) return EAGAIN;
         const ssize_t sent = ::send(socket, unsent.data(), unsent.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
         if (sent < 0) return errno;
@@ -113,6 +119,7 @@ std::vector<std::string> HealthProbe::headers(const std::string& name) const {
 std::optional<std::string> HealthProbe::poll() {
     Request& request = *request_;
     int failure = 0;
+
     if (request.socket < 0) {
         const Resolution resolution = last_resolution(request.address);
         if (resolution.addresses.empty() && resolution.completed_lookups == request.earlier_lookups)
@@ -120,14 +127,17 @@ std::optional<std::string> HealthProbe::poll() {
         if (resolution.addresses.empty()) return "cannot resolve " + request.address.host + ": " + resolution.error;
         failure = request.connect(resolution.addresses[request.attempt % resolution.addresses.size()]);
     }
+
     if (failure == 0) failure = request.transfer();
     if (failure == EAGAIN) return std::nullopt;
+
     const std::string response = std::move(request.response);
     request.disconnect();
     if (response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n")) {
         response_ = response;
         return std::string();
     }
+
     // The request is valid, so a gateway rejects it as bad input only if the port requires TLS.
     const bool needs_tls =
         response.starts_with("HTTP/1.1 400 ") && response.find(R"("code":"bad_input")") != std::string::npos;
@@ -136,8 +146,11 @@ std::optional<std::string> HealthProbe::poll() {
         return std::nullopt;
     }
     if (!response.empty()) return "unexpected response to GET /healthz";
+
+    // The host may have another address at which the gateway responds.
     ++request.attempt;
     if (request.attempt < last_resolution(request.address).addresses.size()) return std::nullopt;
+
     if (failure == 0) return "connection closed without a response";
     if (failure == EPROTO) return "TLS handshake failed";
     std::string reason = std::generic_category().message(failure);

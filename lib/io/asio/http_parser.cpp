@@ -81,11 +81,13 @@ bool HttpParser::parse_headers(HttpRequest& into) {
     const auto rest = [this] { return std::string_view(input_).substr(parsed_); };
     while (header_bytes_ == 0 && rest().starts_with("\r\n")) parsed_ += 2;
     if (header_bytes_ == 0 && rest() == "\r") return false;
+
     while (!parser_->is_header_done()) {
         if (unparsed_bytes() == 0) return false;
         const size_t consumed = parse();
         header_bytes_ += consumed;
         if (!check_lines(consumed)) parser_->code = http::error::bad_line_ending;
+
         const bool needs_more = parser_->code == http::error::need_more;
         const bool is_too_large =
             header_bytes_ + (needs_more ? unparsed_bytes() : 0) > header_bytes_max_ || lines_ > kHeaderLinesMax;
@@ -97,14 +99,18 @@ bool HttpParser::parse_headers(HttpRequest& into) {
             return true;
         }
     }
+
     const auto& message = parser_->get();
     into.method = message.method_string();
     is_head_request_ = message.method() == http::verb::head;
     if (is_head_request_) into.method = "GET";
     into.target = message.target();
     for (const auto& field : message) into.headers.emplace_back(to_lower(field.name_string()), field.value());
+
     is_http10_ = message.version() < 11;
     expects_continue_ = !is_http10_ && to_lower(into.header("expect")) == "100-continue";
+
+    // Reject a body whose end a proxy could find elsewhere, which would allow request smuggling.
     const bool has_transfer_encoding = message.count(http::field::transfer_encoding) != 0;
     const bool is_unambiguous = !has_transfer_encoding || (parser_->chunked() && !is_http10_ &&
                                                            to_lower(into.header("transfer-encoding")) == "chunked" &&
@@ -113,6 +119,7 @@ bool HttpParser::parse_headers(HttpRequest& into) {
         has_failed_ = true;
         into.parse_error = HttpParseError::malformed;
     }
+
     if (!parser_->chunked()) into.body_bytes = parser_->content_length().value_or(0);
     parser_->get().clear();
     return true;
@@ -128,16 +135,20 @@ bool HttpParser::parse_body(HttpBodyChunk& into, size_t bytes_max) {
         if (is_small_read) release_input();
         return used != 0;
     };
+
     while (!parser_->is_done() && !has_failed_) {
         if (unparsed_bytes() == 0 || used >= bytes_max) return shrink();
+
         // Beast asserts if it sees the last chunk twice with fewer than the five bytes of an empty body.
         const bool is_at_first_chunk = parser_->chunked() && !has_parsed_body_;
         if (is_at_first_chunk && unparsed_bytes() < 5 && input_[parsed_] == '0') return shrink();
+
         into.bytes.resize(bytes_max);
         auto& body = parser_->get().body();
         body.data = into.bytes.data() + used;
         body.size = bytes_max - used;
         const size_t consumed = parse();
+
         // Each call parses either body bytes or one chunk header. The last chunk header includes the
         // trailers.
         const bool is_data = std::exchange(used, bytes_max - body.size) != bytes_max - body.size;
@@ -145,11 +156,13 @@ bool HttpParser::parse_body(HttpBodyChunk& into, size_t bytes_max) {
         lines_ = 0;
         if (!is_data && (!check_lines(consumed) || lines_ > kHeaderLinesMax)) parser_->code = http::error::bad_chunk;
         parser_->get().clear();
+
         const bool needs_input = parser_->code == http::error::need_more || parser_->code == http::error::need_buffer;
         has_failed_ = (parser_->code && !needs_input) || (consumed == 0 && unparsed_bytes() > kChunkHeaderBytesMax &&
                                                           parser_->code == http::error::need_more);
         if (!has_failed_ && consumed == 0) return shrink();
     }
+
     shrink();
     into.is_last = parser_->is_done() && !has_failed_;
     if (has_failed_) into.parse_error = HttpParseError::malformed;

@@ -66,11 +66,13 @@ void HttpServer::Connection::on_input() {
         has_request_begun = parser.has_request_begun();
         return streams.wait_to_read(shared_from_this());
     }
+
     if (phase != Phase::active || !is_input_requested) return;
     HttpBodyChunk body{HttpId{id}, {}};
     if (!parser.parse_body(body, read_bytes)) return streams.wait_to_read(shared_from_this());
     is_input_requested = false;
     keep_alive &= body.parse_error == HttpParseError::none;
+
     body_wait = body_wait + (streams.now() - wait_started_at);
     body_received += body.bytes.size();
     // A body without a length may be a live stream, so it has no minimum rate.
@@ -78,17 +80,20 @@ void HttpServer::Connection::on_input() {
         body_wait = {};
         body_received = 0;
     }
+
     server.events_.emplace_back(std::move(body));
 }
 
 void HttpServer::Connection::dispatch_request(HttpRequest request) {
     if (!streams.activate(shared_from_this())) return;
+
     is_streaming = is_chunked = false;
     keep_alive &= request.parse_error == HttpParseError::none;
     has_content_length = request.body_bytes.has_value();
     body_wait = {};
     body_received = 0;
     is_head_request = parser.is_head_request();
+
     request.principal = principal();
     request.peer = peer;
     server.events_.emplace_back(HttpRequestEvent{HttpId{id}, std::move(request)});
@@ -112,9 +117,11 @@ void HttpServer::Connection::check_timeouts(Instant now) {
         request.parse_error = HttpParseError::timed_out;
         return dispatch_request(std::move(request));
     }
+
     // A pipelined request is waiting in the socket, so no read is pending that would detect a close.
     if (!is_input_requested && !is_waiting_readable && has_peer_closed(is_streaming))
         return streams.close_connection(shared_from_this());
+
     if (stall_time(now) <= options.body_timeout) return;
     is_input_requested = keep_alive = false;
     server.events_.emplace_back(HttpBodyChunk{HttpId{id}, {}, false, HttpParseError::timed_out});
@@ -162,6 +169,8 @@ void HttpServer::read_body(HttpId id, size_t bytes_max) {
     const auto conn = find(id);
     if (!conn || conn->is_input_requested) return;
     streams_.read(stream_of(id), bytes_max);
+
+    // A client that has sent `Expect: 100-continue` waits with its body until the application wants to read it.
     if (!conn->is_input_requested || !conn->parser.expects_continue() || conn->is_streaming) return;
     conn->parser.on_continue_sent();
     conn->output += kContinue;
@@ -177,10 +186,12 @@ bool HttpServer::has_peer_closed(HttpId id) { return streams_.has_peer_closed(st
 void HttpServer::respond(HttpId id, const HttpResponse& response, std::string body) {
     const auto conn = find(id);
     if (!conn || conn->is_streaming) return;
+
     HttpHeaders headers = conn->default_headers();
     if (response.status != 204) headers.emplace_back("Content-Length", std::to_string(body.size()));
     conn->output += format_response_head(response, headers);
     if (!conn->is_head_request && response.status != 204) conn->output += body;
+
     conn->last_write_at = streams_.now();
     streams_.finish(conn);
 }
@@ -188,18 +199,22 @@ void HttpServer::respond(HttpId id, const HttpResponse& response, std::string bo
 void HttpServer::begin_response(HttpId id, const HttpResponse& response) {
     const auto conn = find(id);
     if (!conn || conn->is_streaming) return;
+
     const bool is_sized = std::ranges::count(response.headers, "Content-Length", &HttpHeaders::value_type::first) != 0;
     conn->is_chunked = !is_sized && !conn->parser.is_http10();
     // An HTTP/1.0 response ends with its connection, so only a reset distinguishes an abort from the end.
     conn->socket.set_abortive(!is_sized && !conn->is_chunked);
+
     HttpHeaders headers = conn->default_headers();
     if (conn->is_chunked) headers.emplace_back("Transfer-Encoding", "chunked");
     conn->output += format_response_head(response, headers);
     conn->last_write_at = streams_.now();
+
     if (conn->is_head_request) {
         events_.emplace_back(HttpClosed{id});
         return streams_.finish(conn);
     }
+
     conn->is_streaming = true;
     streams_.flush(conn);
     if (conn->phase == Connection::Phase::active) streams_.wait_to_read(conn);
@@ -208,6 +223,7 @@ void HttpServer::begin_response(HttpId id, const HttpResponse& response) {
 void HttpServer::send_body(HttpId id, std::string_view bytes) {
     const auto conn = find(id);
     if (!conn || !conn->is_streaming || bytes.empty()) return;
+
     const bool was_flushed = conn->is_flushed();
     if (was_flushed) conn->last_write_at = streams_.now();
     if (conn->is_chunked)

@@ -33,6 +33,7 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
                                     .address = resolution.addresses.empty() ? "" : host_of(*shown),
                                     .lookup_error = resolution.error,
                                     .is_own_address = has_own});
+
         if (!delay_reason) {
             if (has_own && is_loopback_alias(address, *own))
                 LogLine(world.log, LogLevel::warn, "listen_loopback")("address", text)(
@@ -40,6 +41,8 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
                                    ", so other machines cannot connect")("hint", "raftctl doctor");
             return true;
         }
+
+        // Report each cause only once, instead of with every attempt.
         if (logged != *delay_reason) {
             logged = *delay_reason;
             LogLine(world.log, LogLevel::warn, "listen_waiting")("address", text)("message", *delay_reason)(
@@ -48,6 +51,7 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
                 "restart");
             notify_service_manager("STATUS=waiting to listen on " + text + ": " + *delay_reason);
         }
+
         const Instant retry_at = world.clock.now() + kListenRetryInterval;
         while (!buffer.is_stopping && world.clock.now() < retry_at) loop.turn(buffer, retry_at);
     }

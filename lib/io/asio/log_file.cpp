@@ -98,20 +98,25 @@ int LogFile::reopen() { return open(); }
 int LogFile::open_locked() {
     // Open a new file description for O_NONBLOCK, because other processes share the inherited one.
     constexpr int kFlags = O_WRONLY | O_APPEND | O_CLOEXEC | O_NOCTTY | O_NONBLOCK;
+
     if (options_.path.empty()) {
         struct stat info {};
         const bool shared = ::fstat(2, &info) == 0 && (S_ISFIFO(info.st_mode) || S_ISCHR(info.st_mode));
         if (int stderr_fd = shared ? ::open("/proc/self/fd/2", kFlags) : -1; stderr_fd >= 0) set_descriptor(stderr_fd);
         return 0;
     }
+
     const char* name = file_.name.c_str();
     int fd = ::openat(file_.directory, name, kFlags | O_CREAT | O_NOFOLLOW, 0600);
     // For a FIFO without a reader, O_RDWR succeeds and buffers the first lines until a reader arrives.
     if (fd < 0 && errno == ENXIO) fd = ::openat(file_.directory, name, O_RDWR | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK, 0);
     if (fd < 0) return errno;
     set_descriptor(fd);
+
     if (!options_.redirect_stderr) return 0;
-    // Otherwise standard output would pin the disk space of a removed log until the process exits.
+
+    // Redirect standard output as well if it goes to the same file. It would otherwise keep the disk space of a removed
+    // log in use until the process exits.
     if (is_same_file(1, 2)) ::dup2(fd, 1);
     ::dup2(fd, 2);
     return 0;
@@ -161,14 +166,17 @@ bool LogFile::report_dropped_lines() {
 
 /// Returns false if no part of the line could be written.
 bool LogFile::try_write_line(std::string_view time, LogLevel level, std::string_view line) {
+    // Finish a partially written line first, so that lines never mix.
     unwritten_.erase(0, write_nonblocking(unwritten_));
     if (!unwritten_.empty()) return false;
+
     int64_t wall_ms =
         std::chrono::duration_cast<std::chrono::milliseconds>(std::chrono::system_clock::now().time_since_epoch())
             .count();
     std::string text =
         format_line(options_.json, time.empty() ? format_timestamp(wall_ms) : std::string(time), level, line);
     if (is_regular_file_ && bytes_ > 0 && bytes_ + text.size() > options_.bytes_max) rotate();
+
     const size_t written = write_nonblocking(text);
     if (written == 0) return false;
     bytes_ += text.size();
@@ -183,12 +191,13 @@ size_t LogFile::write_nonblocking(std::string_view text) const {
         std::string_view part = text.substr(written);
         ssize_t count = ::send(descriptor_, part.data(), part.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
         if (count < 0 && errno == ENOTSOCK) {
-            // Another user's pipe cannot be reopened as non-blocking. If it is writable, a write of this size
-            // fits.
+            // Standard error may be blocking, because another user's pipe cannot be reopened as non-blocking. If it is
+            // writable, a write of PIPE_BUF bytes fits.
             if (descriptor_ <= 2 && !is_writable(descriptor_)) break;
             if (descriptor_ <= 2) part = part.substr(0, PIPE_BUF);
             count = ::write(descriptor_, part.data(), part.size());
         }
+
         if (count <= 0) break;
         written += static_cast<size_t>(count);
     }

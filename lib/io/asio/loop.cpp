@@ -81,6 +81,7 @@ struct Loop::Impl {
           signals(context),
           trims_heap(options.trims_heap) {
         ::signal(SIGPIPE, SIG_IGN);
+
         if (options.signals) {
             sigset_t handled;
             ::sigemptyset(&handled);
@@ -91,6 +92,7 @@ struct Loop::Impl {
             ::pthread_sigmask(SIG_UNBLOCK, &handled, nullptr);  // the parent process may have blocked them
             watch_signals();
         }
+
         wait_for_completions();
     }
     ~Impl() { completions.release(); }
@@ -170,6 +172,8 @@ boost::asio::io_context& Loop::context() { return impl_->context; }
 bool Loop::turn(Handler& handler, Instant until) {
     Impl& impl = *impl_;
     boost::asio::io_context& context = impl.context;
+
+    // Block only if there is nothing to deliver yet. Then collect everything else that is ready.
     Instant now = impl.clock.now();
     bool idle = !impl.has_queued_events() && impl.clock.deadline() > now;
     if (idle && until > now) {
@@ -179,6 +183,7 @@ bool Loop::turn(Handler& handler, Instant until) {
         else
             context.run_one_until(time_of(until));
     }
+
     for (int handlers = 0; handlers < kHandlersPerTurnMax; ++handlers)
         if (context.poll_one() == 0) break;
 
@@ -193,14 +198,17 @@ bool Loop::turn(Handler& handler, Instant until) {
         impl.dispatch(handler, budget, std::move(event));
     }
     impl.network.deliver(handler, budget);
+
     bool has_events = impl.counters.events != events_before;
     if (has_events) {
         ++impl.counters.turns;
         handler.end_turn(impl.clock.now());
         impl.disk.refresh_free_bytes(now);
     }
+
     impl.network.flush();
     if (!impl.is_waiting_for_completions) impl.wait_for_completions();
+
     if (impl.trims_heap) {
         if (impl.heap_trimmer.should_trim(now, Chunk::live_bytes() + impl.network.tls_bytes())) trim_heap();
         impl.clock.wake_at(impl.heap_trimmer.next_check_at());

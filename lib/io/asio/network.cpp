@@ -48,15 +48,18 @@ void RealNetwork::send(ConnId id, std::span<const Slice> parts) {
     Connection* conn = find(id);
     if (conn == nullptr || conn->send_error != 0) return;
     if (conn->state > Connection::State::open) return;
+
     if (conn->queue.empty()) conn->sent_at = now();
     for (const Slice& part : parts) conn->queue.push(part);
     if (queued_bytes(id) >= high_water(*conn)) conn->above_high_water = true;
+
     if (conn->queue.bytes() > options_.queued_bytes_max) {
         LogLine(log_, LogLevel::warn, "connection_dropped")("message", "the send queue is too long")(
             "bytes", conn->queue.bytes());
         disconnect(*conn, CloseReason::timed_out);
         return;
     }
+
     schedule_flush(*conn);
     update_queued_total(*conn);
     limit_queued_responses();
@@ -108,6 +111,7 @@ void RealNetwork::schedule_flush(Connection& conn) {
 void RealNetwork::mark_ready(Connection& conn) {
     if (conn.ready) return;
     conn.ready = true;
+
     if (conn.accepted && conn.state != Connection::State::open)
         return ready_strangers_.push(conn.stranger_line(), conn.id);
     switch (conn.kind) {
@@ -127,10 +131,12 @@ bool RealNetwork::has_events() const {
 void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
     const Instant started_at = now();
     deliver_notices(handler, total);
+
     // Reserve a quarter of the turn for clients, so that continuous peer traffic cannot starve them.
     TurnBudget peers{total.bytes / 4 * 3, total.events / 4 * 3};
     deliver_peer_frames(ready_control_peers_, handler, peers, total);
     deliver_peer_frames(ready_bulk_peers_, handler, peers, total);
+
     TurnBudget clients = total;
     clients.deadline = now() + kClientsTurnMax;
     while (!ready_clients_.empty() && !clients.is_exhausted())
@@ -159,15 +165,18 @@ void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
     for (size_t count = notices_.size(); count > 0 && !budget.is_exhausted(); --count) {
         Notice notice = std::move(notices_.front());
         notices_.pop_front();
+
         ConnId id = std::visit([](const auto& event_data) { return event_data.conn; }, notice);
         Connection* conn = find(id);
         bool closing = std::holds_alternative<Closed>(notice);
         const bool has_ended = conn == nullptr || conn->state == Connection::State::draining ||
                                conn->state == Connection::State::half_closed;
+
         // The node wants no notice after it has closed a connection. Distrusted is about one that it never had.
         if (has_ended && !std::holds_alternative<Distrusted>(notice)) continue;
         const bool needs_open = std::holds_alternative<Writable>(notice) || std::holds_alternative<Receiving>(notice);
         if (needs_open && conn->state != Connection::State::open) continue;
+
         if (closing) destroy(*conn);
         const bool has_ended_handshake = std::holds_alternative<Opened>(notice) && conn->tls != nullptr;
         budget.consume(0);
@@ -175,6 +184,7 @@ void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
         Event event{now(), {}};
         std::visit([&event](auto& event_data) { event.payload = std::move(event_data); }, notice);
         handler.handle(event);
+
         // Data that arrived right after the handshake can be delivered, now that the handler has assigned a client.
         if (has_ended_handshake) mark_ready(*conn);
     }
@@ -195,6 +205,7 @@ void RealNetwork::deliver_frames(ConnId id, Handler& handler, TurnBudget& budget
     Connection* conn = find(id);
     if (conn == nullptr) return;
     conn->ready = false;
+
     const TurnBudget before = budget;
     const bool has_more = receive(*conn, handler, budget);
     total.bytes -= std::min(total.bytes, before.bytes - budget.bytes);
@@ -208,18 +219,23 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
         discard_input(conn);
         return false;
     }
+
     if (conn.state == Connection::State::handshaking) {
         // Outgoing handshakes share the budget of frames, in which they count for their CPU time.
         budget.consume(kTurnBytesMax / kHandshakesPerTurn);
         continue_handshake(conn);
         return false;
     }
+
+    // Frames that are already buffered are delivered before more is read.
     if (!dispatch_frames(conn, handler, budget)) return conn.state == Connection::State::open && conn.can_read();
     if (!try_reserve_quota(conn)) return false;
+
     MutableBytes buffer = conn.reader.prepare();
     bool has_more = false;
     const ssize_t received =
         conn.tls == nullptr ? receive_raw(conn, buffer, has_more) : receive_decrypted(conn, buffer, has_more);
+
     if (conn.state != Connection::State::open) return false;
     if (received < 0 && errno != EAGAIN) {
         disconnect(conn, reason_of(conn.send_error != 0 ? conn.send_error : errno));
@@ -229,16 +245,20 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
         disconnect(conn, conn.send_error != 0 ? reason_of(conn.send_error) : CloseReason::remote);
         return false;
     }
+
     if (received > 0) {
         counters_.recv_bytes += static_cast<uint64_t>(received);
         conn.reader.commit(static_cast<uint32_t>(received));
         if (!dispatch_frames(conn, handler, budget)) return conn.state == Connection::State::open && conn.can_read();
         if (has_more) return true;
     }
+
     if (has_more) {  // TLS produced no plaintext yet, but more input is available
         budget.consume(buffer.size());
         return true;
     }
+
+    // Nothing more can be read for now.
     conn.reader.release_idle_memory();
     if (conn.is_client() && conn.reader.pending_bytes() > 0) track_partial_frame(conn);
     wait_readable(conn);
@@ -259,6 +279,8 @@ void RealNetwork::record_arrival(Connection& conn, uint64_t bytes) {
     if (!conn.arrival.add(bytes, now())) return;
     conn.stalled_checks = 0;
     notices_.push_back(Receiving{conn.id});
+
+    // The leader's messages arrive on a control link, which is therefore also watched by check_held_input().
     if (conn.kind != ConnClass::peer_control || conn.held_bytes) return;
     conn.held_bytes = 0;
     set_timer(conn, kSocketCheckInterval);
@@ -281,9 +303,11 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
     Event event{now(), {}};  // read the clock once per receive
     for (;;) {
         if (conn.state != Connection::State::open || !conn.can_read() || budget.is_exhausted()) return false;
+
         Slice payload;
         FrameReader::Status status = conn.reader.next(header, payload);
         if (status == FrameReader::Status::need_more) return true;
+
         if (status == FrameReader::Status::invalid) {
             const bool is_tls = conn.accepted && conn.tls == nullptr &&
                                 is_tls_record_start({reinterpret_cast<const std::byte*>(&header), sizeof header});
@@ -298,12 +322,14 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
             disconnect(conn, CloseReason::protocol);
             return false;
         }
+
         release_quota(conn);
         conn.arrival.reset();
         conn.stalled_checks = 0;
         budget.consume(header.length);
         ++counters_.events;
         ++counters_.frames;
+
         event.payload = Frame{conn.id, header.type, header.flags, header.stream, std::move(payload)};
         handler.handle(event);
         event.payload = Wakeup{};  // release the payload so that the reader can reuse its chunk
@@ -372,6 +398,7 @@ void RealNetwork::flush() {
         conn->needs_flush = false;
         if (conn->can_send() || conn->state == Connection::State::handshaking) flush_connection(*conn);
     }
+
     flush_list_.clear();
     limit_send_buffers();
     for (auto& listener : listeners_)
@@ -384,7 +411,9 @@ void RealNetwork::flush_connection(Connection& conn) {
         const bool uses_bbr = replace_bbr_if_overrunning(conn.socket.native_handle());
         conn.congestion_check_at = uses_bbr ? now() + kSocketCheckInterval : kNever;
     }
+
     if (conn.is_waiting_writable) return;
+
     std::array<iovec, kIovecsMax> impl;
     while (conn.tls == nullptr ? !conn.queue.empty() : encrypt_queued(conn)) {
         const std::span parts(impl.data(), gather(conn, impl));
@@ -392,6 +421,7 @@ void RealNetwork::flush_connection(Connection& conn) {
         for (const iovec& part : parts) requested += part.iov_len;
         const ssize_t sent = conn.socket.send(parts);
         ++counters_.send_calls;
+
         if (sent < 0 && errno != EAGAIN) {
             conn.send_error = errno;
             conn.queue.clear();
@@ -401,6 +431,7 @@ void RealNetwork::flush_connection(Connection& conn) {
                 disconnect(conn, reason_of(conn.send_error));
             return;  // the receive path reports the close after any pending input
         }
+
         uint64_t accepted_bytes = sent < 0 ? 0 : static_cast<uint64_t>(sent);
         counters_.send_bytes += accepted_bytes;
         if (conn.tls == nullptr)
@@ -413,7 +444,9 @@ void RealNetwork::flush_connection(Connection& conn) {
             break;
         }
     }
+
     update_queued_total(conn);
+    // The sender resumes only below half of the mark, so that it is not woken for every few bytes.
     if (conn.above_high_water && queued_bytes(conn.id) < high_water(conn) / 2) {
         conn.above_high_water = false;
         if (conn.state == Connection::State::open) {
@@ -421,6 +454,7 @@ void RealNetwork::flush_connection(Connection& conn) {
             resume_reading(conn);
         }
     }
+
     if (conn.state == Connection::State::draining && queued_bytes(conn.id) == 0) on_drained(conn);
 }
 

@@ -75,6 +75,7 @@ Connection& RealNetwork::add(ConnClass kind, bool accepted) {
     const uint32_t first_frame_max = accepted ? options_.first_frame_bytes_max : options_.frame_bytes_max;
     FrameReader::Options reader_options{options_.frame_bytes_max, is_peer(kind), first_frame_max};
     const ClientId client{kind == ConnClass::admin ? ClientId::Kind::urgent : ClientId::Kind::client};
+
     auto conn = std::make_unique<Connection>(context_, pool_, id, kind, reader_options, make_claims(client));
     conn->accepted = accepted;
     if (accepted) ++accepted_count(kind);
@@ -84,6 +85,7 @@ Connection& RealNetwork::add(ConnClass kind, bool accepted) {
 ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
     Connection& conn = add(kind, false);
     set_timer(conn, options_.connect_timeout);
+
     Address address;
     conn.connect_error = EADDRNOTAVAIL;
     if (!parse_address(text, address)) {
@@ -126,6 +128,7 @@ Instant RealNetwork::mirror_waits(WaitSet& set) {
     wait_set_ = &set;
     constexpr uint32_t kRead = EPOLLIN, kWrite = EPOLLOUT;
     Instant next_attempt_at = kNever;
+
     for (const auto& [id, conn] : connections_) {
         for (auto& attempt : conn->attempts) set.watch(attempt.native_handle(), kWrite);
         if (!conn->untried_addresses.empty())
@@ -134,6 +137,7 @@ Instant RealNetwork::mirror_waits(WaitSet& set) {
         set.watch(conn->socket.native_handle(),
                   (conn->is_waiting_readable ? kRead : 0) | (conn->is_waiting_writable ? kWrite : 0));
     }
+
     for (const auto& listener : listeners_) {
         const bool is_paused = listener->timer.expiry() > std::chrono::steady_clock::now();
         set.watch(listener->socket.native_handle(), is_paused ? 0 : kRead);
@@ -181,6 +185,7 @@ void RealNetwork::on_attempt_done(Connection& conn, int socket) {
     const auto attempt =
         std::ranges::find_if(conn.attempts, [=](auto& each) { return each.native_handle() == socket; });
     if (attempt == conn.attempts.end()) return;  // another attempt has won in the same turn
+
     conn.connect_error = connect_result(socket);
     if (conn.connect_error != 0) {
         close_descriptor(*attempt);
@@ -199,6 +204,7 @@ void RealNetwork::on_attempt_done(Connection& conn, int socket) {
 void RealNetwork::start_session(Connection& conn) {
     const int socket = conn.socket.native_handle();
     set_socket_options(socket, conn.kind, options_.peer_user_timeout);
+
     // Unix sockets are protected by file permissions instead of TLS.
     if (tls_ != nullptr && remote_address(socket).storage.ss_family != AF_UNIX) return start_handshake(conn);
     mark_open(conn);
@@ -209,6 +215,7 @@ void RealNetwork::mark_open(Connection& conn) {
     conn.timer.cancel();
     conn.state = Connection::State::open;
     conn.started_at = now();
+
     Opened notice{conn.id, conn.kind, conn.accepted, conn.address};
     if (conn.tls != nullptr) {
         notice.principal = conn.tls->peer();
@@ -223,9 +230,12 @@ int RealNetwork::listen(ConnClass kind, std::string_view text) {
     if (!parse_address(text, address)) return EINVAL;
     if (address.is_unix && options_.data_dir != nullptr && options_.data_dir->contains(address.host))
         address.host = options_.data_dir->locate(address.host).path_through_descriptor();
+
     int error = 0;
     int socket = listen_on(address, error);
     if (socket < 0) return error;
+
+    // The host may also have an address of the other family, which gets a listener of its own.
     const int other = bind_other_family(address, socket);
     error = add_listener(kind, socket, address.is_unix ? std::string(text) : text_of(local_address(socket)));
     if (error == 0 && address.is_unix) listeners_.back()->unix_path = address.host;
@@ -247,6 +257,7 @@ int RealNetwork::add_listener(ConnClass kind, int socket, std::string address) {
         ::close(socket);
         return error.value();
     }
+
     listener->address = std::move(address);
     listeners_.push_back(std::move(listener));
     wait_for_connections(*listeners_.back());
@@ -324,6 +335,7 @@ void RealNetwork::drop_unidentified(Connection& conn) {
 /// grace period ends.
 bool RealNetwork::should_throttle_accept(const Listener& listener) {
     if (listener.kind != ConnClass::client || accepted_clients_ < blocks_max()) return false;
+
     size_t count = 0;
     Connection* oldest = nullptr;
     for (const auto& [id, conn] : connections_) {
@@ -331,6 +343,7 @@ bool RealNetwork::should_throttle_accept(const Listener& listener) {
         ++count;
         if (oldest == nullptr || conn->id < oldest->id) oldest = conn.get();
     }
+
     if (count < blocks_max()) return false;
     if (oldest->started_at + kFirstFrameGrace > now()) return true;
     drop_unidentified(*oldest);
@@ -346,6 +359,7 @@ void RealNetwork::accept_connections(Listener& listener) {
             pause_accepting(listener, kPauseAtLimit, "too many clients have not completed the handshake");
             return;
         }
+
         SocketAddress remote;
         const int socket = listener.socket.accept(remote);
         if (socket < 0) {
@@ -353,10 +367,13 @@ void RealNetwork::accept_connections(Listener& listener) {
             pause_accepting(listener, kPauseAfterError, std::generic_category().message(errno));
             return;
         }
+
         if (has_capacity(listener.kind) || evict_connection(listener.kind)) {
             adopt(socket, remote, listener);
             continue;
         }
+
+        // There is no room. After a few refusals, pause instead of spending the turn on them.
         ::close(socket);
         ++refused;
         if (refused == kRefusalBatchMax) {
@@ -364,6 +381,7 @@ void RealNetwork::accept_connections(Listener& listener) {
             return;
         }
     }
+
     listener.backoff.reset();
 }
 
@@ -371,6 +389,7 @@ void RealNetwork::pause_accepting(Listener& listener, Backoff::Limits pause, con
     if (listener.backoff.failures() == 0)
         LogLine(log_, LogLevel::warn, "accept_paused")("address", listener.address)("message", reason)(
             "clients", accepted_clients_ + accepted_admins_);
+
     listener.waiting = true;
     listener.timer.expires_after(chrono_of(listener.backoff.fail(pause)));
     listener.timer.async_wait([&listener](boost::system::error_code cancelled) {
@@ -384,6 +403,7 @@ void RealNetwork::adopt(int socket, const SocketAddress& remote, const Listener&
         destroy(conn);
         return;
     }
+
     conn.address = listener.unix_path.empty() ? text_of(remote) : listener.address;
     if (conn.is_quota_limited()) conn.socket.charge_to(send_buffers_);
     if (listener.unix_path.empty()) conn.source = peer_name(remote);
@@ -397,10 +417,13 @@ void RealNetwork::set_timer(Connection& conn, Duration after) {
         Connection* connection = cancelled ? nullptr : find(id);
         // A timer that was set again after it expired still runs its old handler.
         if (connection == nullptr || connection->timer.expiry() > std::chrono::steady_clock::now()) return;
+
         if (connection->state == Connection::State::open && connection->held_bytes)
             return check_held_input(*connection);
         if (connection->state == Connection::State::connecting && connection->resolving)
             return connect_resolved(*connection, CloseReason::timed_out);
+
+        // The node learns of an accepted connection only after its handshake, so it gets no Closed event before that.
         const bool is_unreported = connection->accepted && connection->state == Connection::State::handshaking;
         if (connection->state == Connection::State::connecting ||
             (connection->state == Connection::State::handshaking && !is_unreported))
@@ -414,12 +437,14 @@ void RealNetwork::set_timer(Connection& conn, Duration after) {
 /// Closes the socket and queues one Closed event for a later turn. The ID stays valid until then.
 void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::string& detail) {
     if (conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed) return;
+
     conn.state = Connection::State::disconnected;
     conn.timer.cancel();
     close_socket(conn);
     conn.queue.clear();
     update_queued_total(conn);
     release_quota(conn);
+
     if (conn.tls != nullptr)
         notices_.push_back(Closed{conn.id, reason, conn.tls->failure_message(), conn.tls->expiry_reason()});
     else
@@ -430,10 +455,12 @@ void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::st
 void RealNetwork::close(ConnId id) {
     Connection* conn = find(id);
     if (conn == nullptr) return;
+
     if (conn->state != Connection::State::open || conn->send_error != 0) {
         if (conn->state != Connection::State::draining && conn->state != Connection::State::half_closed) destroy(*conn);
         return;
     }
+
     conn->state = Connection::State::draining;
     conn->paused = false;
     release_quota(*conn);
@@ -450,6 +477,7 @@ void RealNetwork::abort(ConnId id) {
 
 /// Shuts down the sending side once the queue is empty, and waits for the peer to close.
 void RealNetwork::on_drained(Connection& conn) {
+    // Only a limited number of connections may wait for their peers to close.
     size_t closing = static_cast<size_t>(std::ranges::count_if(
         connections_, [](const auto& each) { return each.second->state == Connection::State::half_closed; }));
     ::shutdown(conn.socket.native_handle(), SHUT_WR);
@@ -462,12 +490,14 @@ void RealNetwork::on_drained(Connection& conn) {
 
 void RealNetwork::destroy(Connection& conn) {
     if (conn.state == Connection::State::destroyed) return;
+
     conn.state = Connection::State::destroyed;
     conn.timer.cancel();
     close_socket(conn);
     if (conn.accepted) --accepted_count(conn.kind);
     update_queued_total(conn);
     release_quota(conn);
+
     auto node = connections_.extract(static_cast<uint64_t>(conn.id));
     destroyed_.push_back(std::move(node.mapped()));
 }

@@ -30,6 +30,7 @@ ConnectionClaims RealNetwork::make_claims(const ClientId& client) {
 void RealNetwork::assign(ConnId id, const ClientId& client) {
     Connection* conn = find(id);
     if (conn == nullptr) return;
+
     ConnectionClaims claims = make_claims(client);
     claims.large_frame.set(conn->claims.large_frame.amount());
     claims.partial_frame.set(conn->claims.partial_frame.amount());
@@ -55,6 +56,7 @@ void RealNetwork::update_queued_total(Connection& conn) {
 /// Drops connections until the queued responses fit into LoopOptions::client_bytes_max.
 void RealNetwork::limit_queued_responses() {
     if (responses_.used() <= options_.client_bytes_max) return;
+
     std::vector<Connection*> readers;
     std::vector<Backlog> backlogs;
     for (const auto& [id, conn] : connections_) {
@@ -62,6 +64,7 @@ void RealNetwork::limit_queued_responses() {
         readers.push_back(conn.get());
         backlogs.push_back(backlog_of(*conn, conn->claims.responses.amount(), now()));
     }
+
     for (const size_t victim : choose_slow_readers(backlogs, options_.client_bytes_max))
         drop_slow_reader(*readers[victim], backlogs[victim].bytes);
 }
@@ -69,6 +72,7 @@ void RealNetwork::limit_queued_responses() {
 /// Drops connections until the kernel's send buffers fit into LoopOptions::send_buffer_bytes_max.
 void RealNetwork::limit_send_buffers() {
     if (!send_buffers_.is_due()) return;
+
     std::vector<Connection*> readers;
     std::vector<Backlog> backlogs;
     for (const auto& [id, conn] : connections_) {
@@ -76,6 +80,7 @@ void RealNetwork::limit_send_buffers() {
         readers.push_back(conn.get());
         backlogs.push_back(backlog_of(*conn, conn->socket.send_buffer_bytes(), now()));
     }
+
     for (const size_t victim : send_buffers_.enforce(backlogs))
         drop_slow_reader(*readers[victim], backlogs[victim].bytes);
 }
@@ -95,6 +100,7 @@ bool RealNetwork::try_reserve_quota(Connection& conn) {
     const uint32_t bytes = conn.reader.frame_bytes();
     Shares::Claim& reserved = conn.claims.large_frame;
     if (bytes <= BlockPool::kBlockBytes || reserved.amount() != 0 || !conn.is_quota_limited()) return true;
+
     // A frame does not overtake those of its own client, or a stream of smaller frames could keep them waiting forever.
     const bool is_first =
         !quota_waiters_.any_of([&](const ClientId& client, ConnId) { return client == conn.client(); });
@@ -102,6 +108,7 @@ bool RealNetwork::try_reserve_quota(Connection& conn) {
         conn.stalled_checks = 0;
         return true;
     }
+
     conn.is_waiting_for_quota = true;
     quota_waiters_.push(conn.client(), conn.id);
     return false;
@@ -142,6 +149,7 @@ bool RealNetwork::is_blocking_frames(const Connection& conn) {
 void RealNetwork::track_partial_frame(Connection& conn) {
     conn.last_received_at = now();
     if (conn.claims.partial_frame.amount() != 0) return;
+
     conn.claims.partial_frame.set(1);
     conn.stalled_checks = 0;
     partial_senders_.push_back(conn.id);
@@ -165,6 +173,7 @@ void RealNetwork::forget_completed_frames() {
 void RealNetwork::drop_oldest_partial_frame() {
     forget_completed_frames();
     if (partial_senders_.size() <= partial_frames_.limit()) return;
+
     const auto rank = [this, at = now()](ConnId id) {
         const Connection& conn = *find(id);
         return std::pair(conn.claims.partial_frame.held_by_client(), at - conn.last_received_at);
@@ -183,6 +192,7 @@ void RealNetwork::drop_partial_frame(Connection& conn) {
 void RealNetwork::check_partial_frames() {
     forget_completed_frames();
     if (partial_senders_.empty()) return;
+
     for (const ConnId id : partial_senders_) {
         Connection& conn = *find(id);
         if (conn.paused || conn.is_waiting_for_quota) conn.stalled_checks = 0;  // not the client's fault
@@ -191,6 +201,7 @@ void RealNetwork::check_partial_frames() {
         const uint32_t checks_max = is_blocking_frames(conn) ? kPartialFrameChecks / 4 : kPartialFrameChecks;
         if (conn.stalled_checks > checks_max) drop_partial_frame(conn);
     }
+
     partial_frame_timer_.expires_after(
         std::chrono::nanoseconds(options_.partial_frame_timeout.ns / kPartialFrameChecks));
     partial_frame_timer_.async_wait([this](boost::system::error_code cancelled) {

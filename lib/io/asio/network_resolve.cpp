@@ -31,12 +31,15 @@ void interleave_families(std::vector<SocketAddress>& addresses) {
 void RealNetwork::resolve(Connection& conn, const Address& address) {
     conn.untried_addresses = numeric_addresses(address);
     if (!conn.untried_addresses.empty()) return try_next_address(conn);
+
     if (const int error_number = subscribe(); error_number != 0)
         return disconnect(conn, CloseReason::unreachable, std::strerror(error_number));
+
     const Resolution known = start_lookup(address);
     std::optional<uint64_t>& awaited = hosts_[address.host].awaited_after;
     if (!awaited) awaited = known.completed_lookups;
     conn.resolving = address;
+
     // Give up before the caller's own timeout does, so that the caller learns the cause.
     set_timer(conn, lookup_wait(!known.addresses.empty(), options_.connect_timeout * 2 / 3));
 }
@@ -45,6 +48,7 @@ void RealNetwork::resolve(Connection& conn, const Address& address) {
 /// posted to the io_context would not make Loop::wait_descriptor() readable.
 int RealNetwork::subscribe() {
     if (lookup_signal_.is_open()) return 0;
+
     const int descriptor = ::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
     if (descriptor < 0) return errno;
     boost::system::error_code error;
@@ -53,6 +57,7 @@ int RealNetwork::subscribe() {
         ::close(descriptor);
         return error.value();
     }
+
     subscribe_to_lookups(descriptor);
     wait_for_lookups();
     return 0;
@@ -74,6 +79,7 @@ void RealNetwork::handle_completed_lookups() {
         if (!state.awaited_after) continue;
         const Resolution result = last_resolution({false, host, "0"});
         if (result.completed_lookups == *state.awaited_after) continue;
+
         state.awaited_after.reset();
         log_lookup(host, result);
         for (const auto& [id, conn] : connections_)
@@ -90,6 +96,7 @@ void RealNetwork::connect_resolved(Connection& conn, CloseReason failure) {
     if (!result.error.empty()) log_lookup(address.host, result);
     if (result.addresses.empty())
         return disconnect(conn, failure, std::string(io::text_of(CloseReason::unresolved)) + ": " + result.error);
+
     conn.untried_addresses = std::move(result.addresses);
     interleave_families(conn.untried_addresses);
     set_timer(conn, options_.connect_timeout);

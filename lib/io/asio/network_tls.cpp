@@ -34,11 +34,13 @@ void RealNetwork::start_handshake(Connection& conn) {
     const bool client = conn.kind == ConnClass::client || conn.kind == ConnClass::admin;
     Role role = client ? Role::connects : Role::connects_as_member;
     if (conn.accepted) role = client ? Role::accepts_clients : Role::accepts_members;
+
     conn.tls = std::make_unique<TlsSession>(tls_, role, conn.host);
     if (role == Role::accepts_members) conn.tls->offer_replaced_keys(options_.replaced_tls);
     conn.state = Connection::State::handshaking;
     if (conn.accepted) conn.tls->pause_at_costly_hello();
     if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // outgoing ones use the connect timeout
+
     ciphertext_.resize(kReceiveBytes);
     schedule_flush(conn);
     wait_readable(conn);
@@ -48,6 +50,7 @@ void RealNetwork::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
     // Members judge a client's connection by the certificate that opened it, so a new one needs new connections.
     const bool has_new_certificate = tls_ != nullptr && !tls_->has_same_certificate(*tls);
     tls_ = std::move(tls);
+
     for (const auto& [id, conn] : connections_) {
         if (conn->tls == nullptr) continue;
         if (conn->is_client() && !conn->tls->is_trusted_by(*tls_))
@@ -78,7 +81,8 @@ void RealNetwork::continue_handshake(Connection& conn) {
         input = ByteView(ciphertext_).first(static_cast<size_t>(received));
     }
 
-    // If the work for callers that have given up were done, a long queue would never reach one that still waits.
+    // Skip the hello of a caller that has already given up. Otherwise a long queue of those would keep the server from
+    // ever reaching a caller that still waits.
     const bool is_hello = conn.accepted && conn.sent_at == Instant{} && (input.empty() || is_tls_record_start(input));
     if (is_hello && conn.socket.has_peer_closed(true)) return destroy(conn);
 
@@ -94,6 +98,7 @@ void RealNetwork::continue_handshake(Connection& conn) {
     if (conn.tls->failure() != TlsSession::Failure::none) return fail_handshake(conn);
     if (!conn.tls->is_established()) return wait_readable(conn);
     if (conn.tls->is_trusted_by(*tls_)) return mark_open(conn);
+
     // The keys were replaced during the handshake. The peer's next attempt gets the specific error.
     if (conn.accepted)
         destroy(conn);
@@ -112,6 +117,7 @@ void RealNetwork::fail_handshake(Connection& conn) {
         if (refusals.suppressed > 0) line("suppressed", refusals.suppressed);
         refusals = {now() + kRefusalLogInterval, 0};
     }
+
     conn.queue.clear();
     if (!conn.accepted) {
         flush_connection(conn);
@@ -122,10 +128,12 @@ void RealNetwork::fail_handshake(Connection& conn) {
     if (is_peer && conn.tls->failure() == TlsSession::Failure::certificate_rejected)
         notices_.push_back(Distrusted{conn.id, conn.address, conn.tls->requested_cluster()});
 
+    // A caller without TLS cannot read an alert, so it gets an unencrypted frame instead.
     if (conn.tls->failure() == TlsSession::Failure::no_tls && !options_.tls_mismatch_frame.empty()) {
         conn.tls.reset();
         conn.queue.push(options_.tls_mismatch_frame);
     }
+
     conn.state = Connection::State::draining;
     set_timer(conn, options_.linger);
 }
@@ -140,9 +148,11 @@ ssize_t RealNetwork::receive_decrypted(Connection& conn, MutableBytes into, bool
         conn.tls->feed(ByteView(ciphertext_).first(static_cast<size_t>(received)));
         plaintext_bytes = conn.tls->read(into);
     }
+
     has_more =
         plaintext_bytes == into.size() || !conn.is_socket_drained || conn.tls->failure() != TlsSession::Failure::none;
     if (plaintext_bytes > 0) return static_cast<ssize_t>(plaintext_bytes);
+
     if (conn.tls->failure() != TlsSession::Failure::none) disconnect(conn, reason_of(conn.tls->failure()));
     errno = EAGAIN;
     return -1;
@@ -159,6 +169,7 @@ bool RealNetwork::encrypt_queued(Connection& conn) {
         tls.write({static_cast<const std::byte*>(part[0].iov_base), bytes});
         conn.queue.consume(bytes);
     }
+
     if (conn.state == Connection::State::draining && conn.queue.empty()) tls.shutdown();
     return !tls.pending_output().empty();
 }

@@ -103,6 +103,8 @@ FileResult write_parts_at(int descriptor, uint64_t offset, std::span<iovec> part
             [&] { return ::pwritev(descriptor, parts.data(), count, static_cast<off_t>(offset + done)); });
         if (written < 0) return {errno, done};
         if (written == 0) return {ENOSPC, done};
+
+        // Skip what was written, which may end within a part.
         auto left = static_cast<size_t>(written);
         done += left;
         while (!parts.empty() && left >= parts.front().iov_len) {
@@ -189,6 +191,7 @@ int rename_file(const Location& from, const Location& to) {
         }
         if (is_file_system_failure(error)) return on_sync_failed("rename", to.path, error);
     }
+
     const int error = try_rename(from, to);
     return is_file_system_failure(error) ? on_sync_failed("rename", to.path, error) : error;
 }

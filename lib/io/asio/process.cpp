@@ -25,6 +25,7 @@ void sync_path_to(const std::string& directory) {
     std::filesystem::path path = std::filesystem::canonical(directory, failure);
     struct stat start {};
     if (failure || ::stat(path.c_str(), &start) != 0) return;
+
     for (struct stat each{}; ::stat(path.c_str(), &each) == 0 && each.st_dev == start.st_dev;
          path = path.parent_path()) {
         // A sandbox may show parents read-only, and syncing a read-only mount can fail.
@@ -44,12 +45,14 @@ PidFile::~PidFile() { posix::unlink_file(file_); }
 bool notify_service_manager(std::string_view state) {
     const char* socket_name = std::getenv("NOTIFY_SOCKET");
     if (socket_name == nullptr) return false;
+
     // Block only for READY, which the manager waits for. A stalled manager must not block a running member.
     const int flags = MSG_NOSIGNAL | (state.starts_with("READY=1") ? 0 : MSG_DONTWAIT);
     if (socket_name == kNotifyThroughStdin) {
         ::send(STDIN_FILENO, state.data(), state.size(), flags);
         return true;
     }
+
     if (*socket_name != '/' && *socket_name != '@') return false;
     sockaddr_un address{};
     address.sun_family = AF_UNIX;
@@ -57,6 +60,7 @@ bool notify_service_manager(std::string_view state) {
     if (length >= sizeof address.sun_path) return false;
     std::memcpy(address.sun_path, socket_name, length);
     if (*socket_name == '@') address.sun_path[0] = '\0';  // abstract namespace
+
     int socket = ::socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (socket < 0) return true;
     auto bytes = static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + length);
@@ -80,8 +84,10 @@ bool HeapTrimmer::should_trim(Instant now, uint64_t used) {
         low_since_ = kNever;
         return false;
     }
+
     if (low_since_ == kNever) low_since_ = now;
     if (now < next_check_at()) return false;
+
     peak_ = used;
     low_since_ = kNever;
     return true;
@@ -93,8 +99,10 @@ Result<void> raise_descriptor_limit() {
     constexpr rlim_t kDescriptorsMin = 64;
     rlimit limit{};
     if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return {};
+
     limit.rlim_cur = limit.rlim_max;
     ::setrlimit(RLIMIT_NOFILE, &limit);
+
     if (limit.rlim_max >= kDescriptorsMin) return {};
     return error(Errc::failed,
                  "the limit on open files is " + std::to_string(limit.rlim_max) + ", but at least " +
@@ -113,6 +121,7 @@ void write_file_best_effort(const posix::Location& location, std::string_view by
     int ignored = 0;
     const int file = posix::open_file(location, O_WRONLY | O_CREAT | O_TRUNC, ignored);
     if (file < 0) return;
+
     while (!bytes.empty()) {
         ssize_t written = ::write(file, bytes.data(), bytes.size());
         if (written <= 0) break;

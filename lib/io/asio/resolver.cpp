@@ -51,11 +51,13 @@ HostRecord query_system(const std::string& host, int flags) {
     addrinfo hints{};
     hints.ai_socktype = SOCK_STREAM;
     hints.ai_flags = AI_NUMERICSERV | flags;
+
     addrinfo* list = nullptr;
     if (const int code = ::getaddrinfo(host.c_str(), "0", &hints, &list); code != 0) {
         result.error = code == EAI_SYSTEM ? std::generic_category().message(errno) : ::gai_strerror(code);
         return result;
     }
+
     for (const addrinfo* each = list; each != nullptr; each = each->ai_next)
         result.addresses.emplace_back(reinterpret_cast<const char*>(each->ai_addr), each->ai_addrlen);
     ::freeaddrinfo(list);
@@ -71,6 +73,7 @@ void notify_completion(HostTable& table) {
 /// Starts a lookup unless one is in flight. The caller must hold the table's mutex.
 void launch_lookup(HostTable& table, const std::string& host) {
     if (!table.lookups.start(host, steady_now())) return;
+
     try {
         start_thread("raftd-lookup", [&table, host] {
             HostRecord result = query_system(host, 0);
@@ -93,6 +96,7 @@ Resolution with_host_table(const Address& address, const Action& action) {
         std::unique_lock lock(table.mutex);
         record = action(table, lock);
     }
+
     Resolution result{{}, std::move(record.error), record.completed_lookups};
     const auto port = static_cast<uint16_t>(std::strtoul(address.service.c_str(), nullptr, 10));
     for (const std::string& bytes : record.addresses) {
@@ -124,6 +128,7 @@ Resolution resolve_blocking(const Address& address, Duration timeout) {
         const auto current = [&] { return table.lookups.find(address.host, steady_now()); };
         const HostRecord before = current();
         launch_lookup(table, address.host);
+
         const Instant until = current().started_at + lookup_wait(!before.addresses.empty(), timeout);
         table.completed.wait_for(lock, std::chrono::nanoseconds((until - steady_now()).ns),
                                  [&] { return current().completed_lookups != before.completed_lookups; });

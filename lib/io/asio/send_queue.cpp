@@ -9,17 +9,21 @@ namespace raftd::io::asio {
 void SendQueue::push(const Slice& part) {
     if (part.empty()) return;
     bytes_ += part.size();
+
     if (part.size() >= kCopyThresholdBytes) {
         can_extend_last_ = false;
         if (parts_.empty() || !parts_.back().try_extend(part)) parts_.push_back(part);
         return;
     }
+
+    // A small part is copied, and shares one buffer with the small parts directly before it.
     if (block_.empty() || used_ + part.size() > block_.size()) {
         if (!block_.empty()) pool_->release(std::move(block_));
         block_ = pool_->acquire();
         used_ = 0;
         can_extend_last_ = false;
     }
+
     std::memcpy(block_.data() + used_, part.data(), part.size());
     Slice copy = block_.subslice(used_, part.size());
     used_ += part.size();
@@ -39,6 +43,7 @@ size_t SendQueue::gather(std::span<iovec> into) const {
 void SendQueue::consume(uint64_t bytes) {
     CHECK_LE(bytes, bytes_);
     bytes_ -= bytes;
+
     while (bytes > 0) {
         Slice& front = parts_.front();
         if (bytes < front.size()) {

@@ -44,6 +44,7 @@ void ServerConnection::decrypt(std::string_view ciphertext) {
 std::string_view ServerConnection::pending_output() {
     const std::string_view plaintext = std::string_view(output).substr(output_offset);
     if (!tls) return plaintext;
+
     if (tls->pending_output().empty() && tls->is_established() && !plaintext.empty()) {
         const std::string_view chunk = plaintext.substr(0, kTlsRecordBytes);
         tls->write(as_bytes(chunk));
@@ -54,6 +55,8 @@ std::string_view ServerConnection::pending_output() {
 
 void ServerConnection::compact_output() {
     if (tls) tls->release_empty_buffers();
+
+    // Waiting until half of the buffer is sent keeps the cost of moving the rest proportional to the bytes sent.
     if (output_offset * 2 < output.size()) return;
     output.erase(0, std::exchange(output_offset, 0));
     if (output.size() * 2 < output.capacity() && output.capacity() > kKeptOutputBytes) output.shrink_to_fit();

@@ -88,6 +88,8 @@ int listen_unix(const std::string& path, int& error) {
     }
     int socket = new_socket(AF_UNIX, error);
     if (socket < 0) return -1;
+
+    // The umask gives the socket file the mode 0600 from the start.
     mode_t old_umask = ::umask(0177);
     int bound = ::bind(socket, address.get(), address.bytes);
     if (bound != 0 && errno == EADDRINUSE) {
@@ -96,6 +98,7 @@ int listen_unix(const std::string& path, int& error) {
     }
     int error_number = errno;
     ::umask(old_umask);
+
     if (bound != 0) return close_with_error(socket, error_number, error);
     if (::listen(socket, kBacklog) != 0) return close_with_error(socket, errno, error);
     return socket;
@@ -146,6 +149,7 @@ bool parse_address(std::string_view text, Address& address) {
         address = {true, std::string(text.substr(kUnix.size())), {}};
         return !address.host.empty();
     }
+
     size_t colon = text.rfind(':');
     if (colon == std::string_view::npos || colon == 0 || colon + 1 == text.size()) return false;
     std::string_view host = text.substr(0, colon), service = text.substr(colon + 1);
@@ -153,12 +157,14 @@ bool parse_address(std::string_view text, Address& address) {
         host = host.substr(1, host.size() - 2);
     else if (host.find(':') != std::string_view::npos)
         return false;  // without brackets, the port of an IPv6 address is ambiguous
+
     unsigned port = 0;
     for (char c : service) {
         if (c < '0' || c > '9') return false;
         port = port * 10 + static_cast<unsigned>(c - '0');
         if (port > 65535) return false;
     }
+
     address = {false, std::string(host), std::string(service)};
     return !host.empty();
 }
@@ -169,7 +175,9 @@ std::vector<SocketAddress> numeric_addresses(const Address& address) {
     hints.ai_socktype = SOCK_STREAM;
     hints.ai_flags = AI_NUMERICSERV | AI_NUMERICHOST;
     addrinfo* list = nullptr;
+
     if (::getaddrinfo(address.host.c_str(), address.service.c_str(), &hints, &list) != 0) return addresses;
+
     for (const addrinfo* each = list; each != nullptr; each = each->ai_next) {
         SocketAddress resolved;
         std::memcpy(&resolved.storage, each->ai_addr, each->ai_addrlen);
@@ -213,6 +221,7 @@ std::string peer_name(const SocketAddress& address) {
     char text[INET6_ADDRSTRLEN];
     if (address.storage.ss_family == AF_INET)
         return ::inet_ntop(AF_INET, &reinterpret_cast<const sockaddr_in*>(address.get())->sin_addr, text, sizeof text);
+
     in6_addr host = reinterpret_cast<const sockaddr_in6*>(address.get())->sin6_addr;
     if (IN6_IS_ADDR_V4MAPPED(&host)) return ::inet_ntop(AF_INET, host.s6_addr + 12, text, sizeof text);
     if (IN6_IS_ADDR_LOOPBACK(&host)) return "::1";
@@ -227,6 +236,7 @@ std::string text_of(const SocketAddress& original) {
         const auto* local = reinterpret_cast<const sockaddr_un*>(&address.storage);
         return address.bytes <= sizeof(sa_family_t) ? "unix:" : std::string("unix:") + local->sun_path;
     }
+
     char host[NI_MAXHOST], service[NI_MAXSERV];
     if (::getnameinfo(address.get(), address.bytes, host, sizeof host, service, sizeof service,
                       NI_NUMERICHOST | NI_NUMERICSERV) != 0)
@@ -246,6 +256,8 @@ int start_listening(int socket) { return ::listen(socket, kBacklog) == 0 ? 0 : e
 
 SocketAddress address_to_bind(const SocketAddress& address) {
     if (address.storage.ss_family != AF_INET6 || !IN6_IS_ADDR_UNSPECIFIED(&ipv6_host(address))) return unmap(address);
+
+    // The address is ::, which needs IPv6. Binding to any port shows whether the machine has it.
     SocketAddress any_port = address;
     set_port(any_port, 0);
     int error = 0;
@@ -261,6 +273,7 @@ int bind_to(const Address& address, int& error) {
     error = EADDRNOTAVAIL;
     Resolution resolution = last_resolution(address);
     if (resolution.addresses.empty()) resolution = resolve_blocking(address, kBlockingLookupWait);
+
     for (const SocketAddress& candidate : resolution.addresses) {
         const int socket = bind_socket(candidate, error);
         if (socket >= 0) return socket;
@@ -302,6 +315,7 @@ int connect_result(int socket) {
     socklen_t bytes = sizeof error;
     if (::getsockopt(socket, SOL_SOCKET, SO_ERROR, &error, &bytes) != 0) return errno;
     if (error != 0) return error;
+
     // A TCP socket connects to itself if its ephemeral port equals the target port. In that case there is no
     // listener.
     SocketAddress local = local_address(socket), remote = remote_address(socket);
@@ -316,13 +330,16 @@ SocketAddress remote_address(int socket) { return query_address(socket, ::getpee
 void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout) {
     bool peer = kind == ConnClass::peer_control || kind == ConnClass::peer_bulk;
     set_option(socket, IPPROTO_TCP, TCP_NODELAY, 1);
+    // Probe an idle link to a member after 3 s and then every second, and other connections after 30 s and every 10 s.
     set_option(socket, SOL_SOCKET, SO_KEEPALIVE, 1);
     set_option(socket, IPPROTO_TCP, TCP_KEEPIDLE, peer ? 3 : 30);
     set_option(socket, IPPROTO_TCP, TCP_KEEPINTVL, peer ? 1 : 10);
     set_option(socket, IPPROTO_TCP, TCP_KEEPCNT, 3);
+
     // The kernel keeps sending for a paused process, and it hides a slow reader's progress from a running one. This
     // limits only unsent data, not data in flight, so a high-latency link can still be saturated.
     set_option(socket, IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytesMax);
+
     if (peer) set_option(socket, IPPROTO_TCP, TCP_USER_TIMEOUT, static_cast<int>(peer_user_timeout.ms()));
     // The kernel grows the send buffer of a TCP socket with the link's delay, but not that of a Unix socket.
     if (local_address(socket).storage.ss_family == AF_UNIX) set_option(socket, SOL_SOCKET, SO_SNDBUF, 1 << 20);

@@ -124,6 +124,7 @@ Result<std::string> StreamServer::bind(const std::string& address) {
     auto bound = bind(
         address, [this, index = listener_count_](int fd) { return std::make_shared<PlainStream>(*this, fd, index); });
     if (!bound) return bound;
+
     ++listener_count_;
     for (size_t i = first_new; i < acceptors_.size(); ++i) acceptors_[i]->is_for_streams = true;
     return bound;
@@ -133,6 +134,7 @@ Result<std::string> StreamServer::bind(const std::string& text, Factory factory)
     Address address;
     if (!parse_address(text, address) || address.is_unix)
         return error(Errc::bad_input, "invalid address `" + text + "`: expected HOST:PORT");
+
     int error_number = 0;
     const int socket = bind_to(address, error_number);
     if (socket < 0) return listen_error(text, error_number);
@@ -167,11 +169,13 @@ Result<void> StreamServer::start_accepting() {
 Result<void> StreamServer::stop_accepting() {
     for (const auto& acceptor : std::vector(acceptors_)) {
         if (!acceptor->is_for_streams || !acceptor->is_accepting) continue;
+
         acceptor->is_accepting = false;
         const std::string address = text_of(local_address(acceptor->socket.native_handle()));
         boost::system::error_code ignored;
         acceptor->socket.close(ignored);
         std::erase(acceptors_, acceptor);
+
         TRY_VOID(bind(address, acceptor->factory));
         acceptors_.back()->is_for_streams = true;
     }
@@ -185,6 +189,7 @@ void StreamServer::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
             close_connection(conn);
             continue;
         }
+
         conn->keep_alive = false;
         // Keep a new connection open: its client may be about to send a request that it would not retry.
         if (conn->phase == Phase::idle && !conn->has_request_begun && conn->id != 0) close_connection(conn);
@@ -233,10 +238,12 @@ void StreamServer::read(StreamId id, size_t bytes_max) {
 void StreamServer::write(StreamId id, std::string bytes) {
     const Ptr conn = find_active(id);
     if (!conn) return;
+
     if (!conn->is_flushed()) {
         conn->output += bytes;
         return;
     }
+
     conn->output = std::move(bytes);
     conn->output_offset = 0;
     conn->last_write_at = now();
@@ -265,6 +272,7 @@ void StreamServer::close(StreamId id) {
     if (!conn) return;
     conn->is_input_requested = false;
     finish(conn);
+    // No caller would be charged for output that stays queued, so only a small rest may still be sent.
     if (conn->queued_bytes() > kSmallWriteBytes) close_connection(conn);
 }
 
@@ -292,17 +300,20 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
             if (lacks_resources) return schedule_sweep();
             break;
         }
+
         if (connections_.size() >= options_.connections_max && !evict_connection()) {
             ::close(fd);
             on_drop_({"connection_limit", peer_name(address)});
             continue;
         }
+
         set_socket_options(fd, ConnClass::client, Duration{});
         const Ptr conn = acceptor->factory(fd);
         conn->socket.charge_to(send_buffers_);
         if (tls_) conn->tls = std::make_unique<TlsSession>(tls_, TlsSession::Role::accepts_http_clients);
         if (tls_ && certificate_) conn->tls->set_certificate(*certificate_);
         if (tls_ && acceptor->is_for_streams) conn->tls->set_revocation_check(is_revoked_);
+
         conn->wait_started_at = now();
         conn->peer = peer_name(address);
         set_owner(*conn, false, conn->peer);
@@ -310,6 +321,7 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
         wait_to_read(conn);
         limit_tls_memory(*conn);
     }
+
     if (accepts_this_turn_ < kAcceptsPerTurn) wait_to_accept(acceptor);
     schedule_sweep();
 }
@@ -332,11 +344,13 @@ bool StreamServer::evict_connection() {
     const auto unauthenticated =
         std::ranges::count_if(connections_, [](const Ptr& conn) { return !conn->is_authenticated(); });
     const bool is_reserve_full = unauthenticated >= options_.connections_max / 8;
+
     const Instant at = now();
     const auto order = [&](const Ptr& conn) {
         return std::tuple(eviction_rank(*conn, at, is_reserve_full), -int64_t{conn->owner->second.connections},
                           conn->is_authenticated() ? conn->wait_started_at : Instant{});
     };
+
     const auto victim = std::ranges::min_element(connections_, {}, order);
     if (victim == connections_.end() || std::get<0>(order(*victim)) == EvictionRank::never) return false;
     drop(*victim, "evicted");
@@ -347,11 +361,13 @@ bool StreamServer::evict_connection() {
 /// Buffers count only before authentication, so that callers with normal certificates never reach the limit.
 void StreamServer::limit_tls_memory(ServerConnection& changed) {
     if (changed.phase == Phase::closed) return;
+
     tls_bytes_ -= changed.tls_bytes;
     changed.tls_bytes = changed.tls ? changed.tls->state_bytes() : 0;
     if (changed.tls && !changed.is_authenticated())
         changed.tls_bytes += changed.tls->buffer_bytes() + changed.input_bytes();
     tls_bytes_ += changed.tls_bytes;
+
     const uint64_t budget = std::max(options_.connections_max * kTlsBytesPerConnection, kTlsBudgetBytesMin);
     while (tls_bytes_ > budget) {
         const Ptr victim = choose_tls_victim(budget / 8);
@@ -365,6 +381,7 @@ void StreamServer::limit_tls_memory(ServerConnection& changed) {
 /// Size does not count before authentication, because a new client's handshake could then always be the victim.
 StreamServer::Ptr StreamServer::choose_tls_victim(uint64_t reserve_bytes) const {
     CHECK(!connections_.empty());
+
     uint64_t unauthenticated_bytes = 0;
     std::map<const Owner*, int64_t> excess;
     const auto is_large = [](const Ptr& conn) {
@@ -375,6 +392,7 @@ StreamServer::Ptr StreamServer::choose_tls_victim(uint64_t reserve_bytes) const 
         if (is_large(conn))
             excess[&conn->owner->second] += static_cast<int64_t>(conn->tls_bytes - kTlsBytesPerConnection);
     }
+
     const bool is_reserve_full = unauthenticated_bytes > reserve_bytes;
     const Instant at = now();
     return std::ranges::min(connections_, {}, [&](const Ptr& conn) {
@@ -408,6 +426,7 @@ bool StreamServer::activate(const Ptr& conn) {
         close_connection(conn);
         return false;
     }
+
     conn->phase = Phase::active;
     conn->has_request_begun = false;
     by_id_.emplace(conn->id = ++last_id_, conn);
@@ -439,12 +458,14 @@ void StreamServer::close_connection(const Ptr& conn) {
 
 void StreamServer::release(const Ptr& conn) {
     if (conn->phase == Phase::closed) return;
+
     remove_owner(*conn);
     tls_bytes_ -= conn->tls_bytes;
     const bool was_active = conn->phase == Phase::active;
     conn->phase = Phase::closed;
     if (was_active) conn->on_aborted();
     conn->is_input_requested = false;
+
     boost::system::error_code ignored;
     conn->socket.close(ignored);
     by_id_.erase(conn->id);
@@ -456,8 +477,10 @@ void StreamServer::release(const Ptr& conn) {
 void StreamServer::wait_to_read(const Ptr& conn) {
     const bool is_peer_finished = conn->tls && conn->tls->failure() == TlsSession::Failure::peer_closed;
     if (is_peer_finished && conn->phase != Phase::lingering) return close_connection(conn);
+
     if (reads_this_turn_ >= kReadsPerTurn) return defer(conn);
     if (conn->is_waiting_readable) return;
+
     conn->is_waiting_readable = true;
     conn->socket.wait(StreamSocket::wait_read, [this, conn](const boost::system::error_code& error) {
         conn->is_waiting_readable = false;
@@ -477,13 +500,16 @@ void StreamServer::defer(const Ptr& conn) {
 
 void StreamServer::start_turn() {
     limit_send_buffers();
+
     ++turn_;
     unauthenticated_busy_ = {};
     reads_this_turn_ = 0;
     const bool has_paused_accepting = accepts_this_turn_ >= kAcceptsPerTurn;
     accepts_this_turn_ = 0;
+
     if (has_paused_accepting)
         for (const auto& acceptor : acceptors_) wait_to_accept(acceptor);
+
     // The owner that has waited longest goes first, so that a few addresses cannot take all of the shared time.
     std::erase_if(deferred_, [](const Ptr& conn) { return conn->phase == Phase::closed; });
     std::ranges::stable_sort(deferred_, {}, [](const Ptr& conn) { return conn->owner->second.turn; });
@@ -501,12 +527,14 @@ void StreamServer::start_turn() {
 void StreamServer::serve(const Ptr& conn) {
     const bool is_authenticated = conn->is_authenticated();
     if (!is_authenticated && unauthenticated_busy_ >= kUnauthenticatedTimePerTurn) return defer(conn);
+
     Owner& owner = conn->owner->second;
     if (owner.turn != turn_) {
         owner.turn = turn_;
         owner.busy = {};
     }
     if (owner.busy >= kOwnerTimePerTurn) return defer(conn);
+
     const Instant started_at = now();
     const bool is_shared = owner.connections > 1;  // otherwise, closing the connection destroys `owner`
     const bool is_handshake = conn->tls && !conn->tls->is_established();
@@ -517,6 +545,7 @@ void StreamServer::serve(const Ptr& conn) {
         conn->on_input();
     else
         wait_to_read(conn);
+
     const Duration spent = std::max(now() - started_at, kReadTimeMin);
     if (is_shared || conn->phase != Phase::closed) owner.busy = owner.busy + spent;
     if (!is_authenticated) unauthenticated_busy_ = unauthenticated_busy_ + spent;
@@ -528,18 +557,22 @@ void StreamServer::receive(const Ptr& conn) {
     // While a response is in progress, only watch for the connection to close.
     const bool is_peeking =
         (conn->phase == Phase::active && !conn->is_input_requested) || conn->phase == Phase::flushing;
+
     std::byte bytes[64 << 10];
     const size_t bytes_max = conn->phase == Phase::idle ? kSmallReadBytes : std::min(conn->read_bytes, sizeof bytes);
     const ssize_t count = conn->socket.receive({bytes, is_peeking ? 1 : bytes_max}, is_peeking ? MSG_PEEK : 0);
+
     if (count < 0 && errno == EAGAIN) return wait_to_read(conn);
     if (count <= 0) {
-        // A client that half-closes may still want a complete response. A stream would never end, so close
-        // it.
+        // The end of the input closes the connection, because a streamed response might never end. The exception is a
+        // finished response, which a client that has only half-closed may still want.
         if (count == 0 && conn->phase == Phase::flushing) return;
         return close_connection(conn);
     }
+
     if (is_peeking) return;  // a pipelined request has to wait
     if (conn->phase == Phase::lingering) return wait_to_read(conn);
+
     const std::string_view received = as_text(ByteView(bytes, static_cast<size_t>(count)));
     if (!conn->tls)
         conn->feed(received);
@@ -553,20 +586,24 @@ bool StreamServer::decrypt(const Ptr& conn, std::string_view ciphertext) {
     TlsSession& session = *conn->tls;
     if (!session.is_established()) conn->last_write_at = now();  // the handshake produces output
     conn->decrypt(ciphertext);
+
     const TlsSession::Failure failure = session.failure();
     if (failure == TlsSession::Failure::none) {
         if (!session.pending_output().empty()) flush(conn);
         return conn->phase != Phase::closed;
     }
+
     if (failure == TlsSession::Failure::peer_closed) {  // data may precede the close_notify
         conn->keep_alive = false;
         return true;
     }
+
     on_drop_({"tls_error", conn->peer, session.failure_message()});
     if (conn->phase != Phase::idle) {
         close_connection(conn);
         return false;
     }
+
     if (failure == TlsSession::Failure::no_tls) conn->output = conn->tls_required_message();
     if (!conn->output.empty()) conn->tls.reset();  // otherwise, the client gets the TLS alert
     conn->keep_alive = false;
@@ -584,10 +621,12 @@ void StreamServer::flush(const Ptr& conn) {
             conn->compact_output();
             return wait_to_write(conn);
         }
+
         if (count < 0) return close_connection(conn);
         conn->consume_output(static_cast<size_t>(count));
         conn->last_write_at = now();
     }
+
     conn->compact_output();
     on_output_drained(conn);
 }
@@ -609,15 +648,19 @@ void StreamServer::finish(const Ptr& conn) {
 void StreamServer::on_output_drained(const Ptr& conn) {
     if (conn->phase == Phase::active) conn->on_drained();
     if (conn->phase != Phase::flushing) return;
+
     by_id_.erase(conn->id);
     conn->wait_started_at = now();
     conn->socket.set_abortive(false);
+
     if (conn->keep_alive && is_listening()) {
         conn->phase = Phase::idle;
         return conn->on_drained();
     }
+
     if (conn->tls) conn->tls->shutdown();
     if (!conn->is_flushed()) return flush(conn);
+
     // Closing with unread input would reset the connection, and the client could lose the response.
     conn->phase = Phase::lingering;
     ::shutdown(conn->socket.native_handle(), SHUT_WR);
@@ -633,6 +676,7 @@ void StreamServer::schedule_sweep() {
     timer_->timer.async_wait([this, timer = std::weak_ptr(timer_)](const boost::system::error_code& error) {
         if (error || timer.expired()) return;
         timer_->is_scheduled = false;
+
         const Instant at = now();
         for (const Ptr& conn : std::vector<Ptr>(connections_)) check_timeouts(conn, at);
         for (const auto& acceptor : acceptors_)
@@ -647,13 +691,16 @@ void StreamServer::check_timeouts(const Ptr& conn, Instant at) {
             !conn->is_flushed() || (conn->phase == Phase::lingering && conn->socket.has_backlog());
         if (has_unread_output) return drop(conn, "not_reading");
     }
+
     if (conn->tls && conn->tls->is_peer_expired()) return close_connection(conn);
+
     if (conn->phase == Phase::idle && conn->is_deferred) at = conn->deferred_at;  // the client waits for the server
     const Duration waited = at - conn->wait_started_at;
     if (conn->phase == Phase::idle && conn->tls && !conn->tls->is_established()) {
         if (waited > options_.handshake_timeout) drop(conn, "handshake_timeout");
         return;
     }
+
     if (conn->phase == Phase::idle && !conn->has_request_begun && waited > options_.idle_timeout)
         return close_connection(conn);
     if (conn->phase == Phase::lingering && waited > options_.linger) return close_connection(conn);

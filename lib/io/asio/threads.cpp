@@ -75,6 +75,7 @@ std::thread start_thread(const char* name, std::function<void()> body) {
     sigset_t all, old_mask;
     sigfillset(&all);
     ::pthread_sigmask(SIG_SETMASK, &all, &old_mask);
+
     const auto restore = [](sigset_t* mask) { ::pthread_sigmask(SIG_SETMASK, mask, nullptr); };
     const std::unique_ptr<sigset_t, decltype(restore)> guard(&old_mask, restore);  // std::thread may throw
     try {
@@ -114,9 +115,11 @@ void DiskThread::run() {
         if (::sem_wait(&work_available_) != 0) continue;  // EINTR
         {
             std::lock_guard lock(mutex_);
+            // Only the destructor posts the semaphore while the queue is empty.
             if (queue_.empty()) return;
             batch.swap(queue_);
         }
+
         for (DiskRequestPtr& request : batch) {
             stats_.writing = true;
             execute(*request);
@@ -134,6 +137,7 @@ void DiskThread::execute(DiskRequest& request) {
         request.error = EBADF;
         return;
     }
+
     std::array<iovec, 64> inline_parts;
     std::vector<iovec> heap_parts;
     std::span<iovec> parts(inline_parts);
@@ -144,11 +148,13 @@ void DiskThread::execute(DiskRequest& request) {
     size_t count = 0;
     for (const Slice& part : request.parts)
         if (!part.empty()) parts[count++] = {part.data(), part.size()};
+
     const FileResult written = write(*request.file, request.offset, parts.first(count));
     request.error = written.error;
     request.bytes_done = written.bytes;
     stats_.written_at_ns = monotonic_ns();
     stats_.write_bytes += written.bytes;
+
     if (request.error == 0) {
         int64_t start_ns = monotonic_ns();
         request.error = posix::sync_data(request.file->descriptor, request.file->path);
@@ -157,6 +163,8 @@ void DiskThread::execute(DiskRequest& request) {
         ++stats_.syncs;
         stats_.sync_ns += static_cast<uint64_t>(end_ns - start_ns);
         maybe_refresh_free_space(stats_, request.file->descriptor, end_ns);
+
+        // Data in a file that was unlinked is lost when the process exits, so the write must not count as durable.
         if (posix::is_unlinked(request.file->descriptor)) request.error = ENOENT;
     }
 }
@@ -164,16 +172,19 @@ void DiskThread::execute(DiskRequest& request) {
 FileResult DiskThread::write(OpenFile& file, uint64_t offset, std::span<iovec> parts) {
     uint64_t bytes = 0;
     for (const iovec& part : parts) bytes += part.iov_len;
+
     const bool is_small = bytes <= kDirectWriteBytesMax, is_first_write = offset + bytes > file.unwritten.from;
     if (is_first_write) file.unwritten.from = offset + bytes;
     const int error_number = is_small ? direct_writer_.write(file, offset, parts) : EINVAL;
     if (error_number == 0 && is_first_write) zero_fill_ahead(file);
+
     // After EIO, fall back to a buffered write, so that a failing disk is fatal at the sync for any write
     // size.
     if (error_number != EINVAL && error_number != EIO) {
         ++stats_.write_calls;
         return {error_number, error_number == 0 ? bytes : 0};
     }
+
     file.disable_direct_io();
     uint64_t calls = 0;
     const FileResult written = posix::write_parts_at(file.descriptor, offset, parts, calls);
@@ -224,6 +235,7 @@ void PoolThread::run() {
             work_available_.wait(lock);
             continue;
         }
+
         lock.unlock();
         request->job->run(files_);
         completions_.push(std::move(request));

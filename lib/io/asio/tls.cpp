@@ -83,6 +83,7 @@ public:
                 if (record_header_bytes_ == 0) record_left_ = record_header_ & 0xffff;
                 continue;
             }
+
             --record_left_;
             if (is_handshake_ && !accepts_message_byte(byte)) return false;
         }
@@ -122,6 +123,7 @@ int read_pipe(BIO* bio, char* into, int capacity) {
         BIO_set_retry_read(bio);
         return -1;
     }
+
     std::memcpy(into, pipe.view().data(), count);
     pipe.consume(count);
     return static_cast<int>(count);
@@ -137,6 +139,7 @@ BIO* make_bio(Pipe& pipe) {
         BIO_meth_set_ctrl(method, control_pipe);
         return method;
     }();
+
     BIO* bio = BIO_new(kMethod);
     CHECK(bio != nullptr);
     BIO_set_data(bio, &pipe);
@@ -199,6 +202,7 @@ TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::stri
     impl_ = std::make_unique<Impl>();
     Impl& impl = *impl_;
     impl.keys = std::move(keys);
+
     const auto& key_data = impl.keys->impl();
     impl.peer.cluster = key_data.principal.cluster;
     impl.peer.access = key_data.access ? &*key_data.access : nullptr;
@@ -206,6 +210,7 @@ TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role, std::stri
     if (connects) impl.peer.host = std::move(host);
     const bool is_client_port = role == Role::accepts_clients || role == Role::accepts_http_clients;
     impl.peer.is_member = !is_client_port;
+
     SSL_CTX* context = is_client_port ? key_data.clients.get() : key_data.members.get();
     impl.ssl.reset(impl.call(SSL_new, context));
     CHECK(impl.ssl != nullptr);
@@ -242,10 +247,12 @@ void TlsSession::feed(ByteView ciphertext) {
     if (ciphertext.empty()) return;
     const bool is_first_input = !impl_->has_received;
     impl_->has_received = true;
+
     if (is_first_input && !is_tls_record_start(ciphertext))
         return impl_->set_failure(Failure::no_tls, "does not use TLS");
     if (!impl_->is_established && !impl_->hello_size.accepts(ciphertext))
         return impl_->set_failure(Failure::protocol, "the TLS hello message exceeds 8 KiB");
+
     impl_->in.append(ciphertext);
     if (!impl_->is_established && impl_->failure == Failure::none) impl_->continue_handshake();
 }
@@ -269,12 +276,14 @@ void TlsSession::Impl::handle_ssl_error(int result) {
     if (error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE || error == SSL_ERROR_WANT_CLIENT_HELLO_CB)
         return;
     if (error == SSL_ERROR_ZERO_RETURN) return set_failure(Failure::peer_closed, "connection closed by peer");
+
     const unsigned long first = ERR_peek_error();
     const int reason = ERR_GET_REASON(first), alert = reason - SSL_AD_REASON_OFFSET;
     const char* text = ERR_reason_error_string(first);
     const std::string description = text == nullptr ? "TLS failed" : text;
     if (peer.is_expired) expiry = Reason::peer_certificate_expired;
     if (alert == SSL_AD_CERTIFICATE_EXPIRED) expiry = Reason::certificate_expired;
+
     if (!peer.rejection.empty()) return set_failure(Failure::peer_untrusted, peer.rejection);
     if (reason == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE)
         return set_failure(Failure::peer_untrusted, "presented no certificate");
@@ -293,8 +302,11 @@ size_t TlsSession::read(MutableBytes into) {
             impl_->empty_record_debt -= std::min<uint64_t>(impl_->empty_record_debt, count);
             continue;
         }
+
         impl_->handle_ssl_error(result);
         if (impl_->failure != Failure::none || impl_->in.view().empty()) break;
+
+        // OpenSSL has returned no data although input remains, so it has processed a record without data.
         impl_->empty_record_debt += kBytesPerEmptyRecord;
         if (impl_->empty_record_debt > kEmptyRecordsFree * kBytesPerEmptyRecord)
             impl_->set_failure(Failure::protocol, "sent too many TLS key updates");
@@ -330,12 +342,15 @@ bool TlsSession::is_established() const { return impl_->is_established; }
 bool TlsSession::is_trusted_by(const TlsKeys& keys) const {
     // The handshake has checked the rest. The keys of a replaced cluster never change.
     if (impl_->peer.uses_replaced_keys || keys.has_same_trust(*impl_->keys)) return !is_peer_expired();
+
     X509* certificate = impl_->is_established ? SSL_get0_peer_certificate(impl_->ssl.get()) : nullptr;
     if (certificate == nullptr) return true;
+
     const auto& key_data = keys.impl();
     SSL_CTX* context = impl_->peer.is_member ? key_data.members.get() : key_data.clients.get();
     const ChainCheck chain = make_chain_check(context, certificate, SSL_get_peer_cert_chain(impl_->ssl.get()));
     if (X509_verify_cert(chain.get()) != 1) return false;
+
     TlsPeer current = impl_->peer;
     current.access = key_data.access ? &*key_data.access : nullptr;
     return identify_peer(certificate, current).empty() && current.principal == impl_->peer.principal;

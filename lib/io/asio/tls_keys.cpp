@@ -55,10 +55,12 @@ Error load_error(const std::string& path) {
 Result<std::vector<Certificate>> read_certificates(const std::string& path) {
     std::unique_ptr<FILE, int (*)(FILE*)> file(std::fopen(path.c_str(), "re"), std::fclose);
     if (file == nullptr) return os_error(errno == ENOENT ? Errc::not_found : Errc::denied, path, errno, kTlsInitHint);
+
     ERR_clear_error();
     std::vector<Certificate> certificates;
     while (X509* next = PEM_read_X509(file.get(), nullptr, nullptr, nullptr)) certificates.emplace_back(next);
     if (certificates.empty()) return bad_file_error(path, "no certificate: " + last_ssl_error());
+    // Reading ends with this error at the end of the file. Any other error means that a certificate is invalid.
     if (ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) return load_error(path);
     return certificates;
 }
@@ -87,10 +89,12 @@ AltNames read_names(X509* certificate) {
     std::unique_ptr<GENERAL_NAMES, void (*)(GENERAL_NAMES*)> names(
         static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)),
         GENERAL_NAMES_free);
+
     for (int i = 0; i < sk_GENERAL_NAME_num(names.get()); ++i) {
         int type = 0;
         const void* value = GENERAL_NAME_get0_value(sk_GENERAL_NAME_value(names.get(), i), &type);
         if (type != GEN_URI && type != GEN_DNS && type != GEN_IPADD) continue;
+
         const auto* bytes = static_cast<const ASN1_STRING*>(value);
         std::string text(reinterpret_cast<const char*>(ASN1_STRING_get0_data(bytes)),
                          static_cast<size_t>(ASN1_STRING_length(bytes)));
@@ -125,10 +129,12 @@ std::string describe_hosts(const std::vector<std::string>& hosts) {
 std::string to_client_name(const std::string& host) {
     constexpr size_t kNameBytesMax = 64;
     if (host.size() <= kNameBytesMax) return host;
+
     unsigned char digest[SHA256_DIGEST_LENGTH];
     SHA256(reinterpret_cast<const unsigned char*>(host.data()), host.size(), digest);
     Uuid prefix;
     for (size_t i = 0; i < 8; ++i) prefix = {prefix.high << 8 | digest[i], prefix.low << 8 | digest[i + 8]};
+
     const std::string hash = "-" + to_hex(prefix);
     return host.substr(0, kNameBytesMax - hash.size()) + hash;
 }
@@ -139,10 +145,12 @@ std::string identify_by_hosts(const std::vector<std::string>& hosts, TlsPeer& pe
     if (peer.host && !is_issued_for(peer.principal, *peer.host))
         return "its certificate is for " + describe_hosts(hosts) + ", not for " + *peer.host;
     if (peer.host && !peer.access->has_members()) return {};  // a client knows a member only by its address
+
     const std::optional<Principal> listed = peer.access->identify(hosts, peer.is_member);
     if (!listed)
         return "its certificate is for " + describe_hosts(hosts) + ", which is not listed in " +
                (peer.is_member ? "`members`" : "`members`, `gateways` or `clients`");
+
     peer.principal = *listed;
     peer.principal.name = to_client_name(listed->name);
     return {};
@@ -160,12 +168,15 @@ std::string check_peer_identity(const TlsPeer& expected, const std::optional<Pri
 int verify_callback(int preverify_ok, X509_STORE_CTX* chain) {
     auto* ssl = static_cast<SSL*>(X509_STORE_CTX_get_ex_data(chain, SSL_get_ex_data_X509_STORE_CTX_idx()));
     auto& peer = *static_cast<TlsPeer*>(SSL_get_app_data(ssl));
+
     if (preverify_ok == 0) {
         peer.rejection = std::string("its certificate is not trusted: ") +
                          X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain));
         peer.is_expired = X509_STORE_CTX_get_error(chain) == X509_V_ERR_CERT_HAS_EXPIRED;
         return 0;
     }
+
+    // OpenSSL calls this function for each certificate of the chain. Only the peer's own, at depth 0, has an identity.
     X509* certificate = X509_STORE_CTX_get_current_cert(chain);
     peer.validity.merge(validity_of(certificate));
     if (X509_STORE_CTX_get_error_depth(chain) != 0) return 1;
@@ -174,6 +185,7 @@ int verify_callback(int preverify_ok, X509_STORE_CTX* chain) {
         X509_STORE_CTX_set_error(chain, X509_V_ERR_CERT_REJECTED);  // the alert tells the peer that it was denied
         return 0;
     }
+
     if (!peer.is_member && !peer.principal.is_gateway) peer.principal.key_id = key_id_of(certificate);
     if (!peer.is_revoked || !peer.is_revoked(peer.principal.key_id)) return 1;
     peer.rejection = "its certificate was revoked";
@@ -255,6 +267,7 @@ Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Cer
     SslContext context(SSL_CTX_new(TLS_method()));
     SSL_CTX* raw = context.get();
     if (raw == nullptr || !set_key_exchanges(raw)) return error(Errc::failed, "TLS: " + last_ssl_error());
+
     SSL_CTX_set_min_proto_version(raw, TLS1_3_VERSION);
     SSL_CTX_set_options(raw, SSL_OP_NO_TICKET);
     SSL_CTX_set_num_tickets(raw, 0);
@@ -265,10 +278,12 @@ Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Cer
     SSL_CTX_set_verify(raw, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback);
     SSL_CTX_set_client_hello_cb(raw, client_hello_callback, nullptr);
     SSL_CTX_set_default_passwd_cb(raw, [](char*, int, int, void*) { return 0; });  // never prompt
+
     ERR_clear_error();
     if (SSL_CTX_use_certificate_chain_file(raw, files.certificate.c_str()) != 1) return load_error(files.certificate);
     if (SSL_CTX_use_PrivateKey_file(raw, files.key.c_str(), SSL_FILETYPE_PEM) != 1) return load_error(files.key);
     if (SSL_CTX_check_private_key(raw) != 1) return bad_file_error(files.key, "the key does not match the certificate");
+
     // Some issuers put only their intermediate CA into ca.crt.
     X509_STORE_set_flags(SSL_CTX_get_cert_store(raw), X509_V_FLAG_PARTIAL_CHAIN);
     for (const Certificate& authority : authorities) X509_STORE_add_cert(SSL_CTX_get_cert_store(raw), authority.get());
@@ -303,6 +318,7 @@ Result<SslContext> load_context(const TlsFiles& files, const std::string& ca_pat
     constexpr size_t kAdvertisedMax = 16;  // a longer list could exceed the peer's kCertificateBytesMax
     TRY(authorities, read_certificates(ca_path));
     TRY(context, make_ssl_context(files, authorities));
+
     Validity longest{0, 0};  // during a rotation, a bundle also has a CA that is about to expire
     for (const Certificate& authority : authorities) {
         if (const Validity next = validity_of(authority.get()); next.expiry_s > longest.expiry_s) longest = next;
@@ -314,6 +330,7 @@ Result<SslContext> load_context(const TlsFiles& files, const std::string& ca_pat
     }
     digests += '/';
     validity.merge(longest);
+
     const ChainCheck own = check_own_chain(context.get());
     X509_verify_cert(own.get());  // builds as much of the chain as possible, even if it is invalid
     STACK_OF(X509)* chain = X509_STORE_CTX_get0_chain(own.get());
@@ -328,9 +345,11 @@ Result<Principal> identify_self(const TlsFiles& files, X509* certificate) {
         if (const auto principal = principal_of(names)) return *principal;
         return bad_file_error(files.certificate, "the certificate does not identify a member or client");
     }
+
     if (names.hosts.empty())
         return error(Errc::bad_input, files.certificate + ": the certificate has no host name",
                      "request a certificate with a DNS name among its subject alternative names");
+
     if (!files.access->has_members())
         return Principal{{}, NodeId{}, Permissions::all(), names.hosts.front(), false, names.hosts};
     if (const auto member = files.access->identify(names.hosts, true)) return *member;
@@ -370,6 +389,7 @@ std::vector<unsigned char> canonical_key_of(const X509* certificate) {
         OPENSSL_free(point);
         return bytes;
     }
+
     const ASN1_BIT_STRING* bits = X509_get0_pubkey_bitstr(certificate);
     const unsigned char* data = ASN1_STRING_get0_data(bits);
     return {data, data + ASN1_STRING_length(bits)};
@@ -394,9 +414,11 @@ void name_cluster(SSL* ssl, ClusterId cluster) {
 std::string identify_peer(X509* certificate, TlsPeer& peer) {
     const AltNames names = read_names(certificate);
     if (peer.access != nullptr) return identify_by_hosts(names.hosts, peer);
+
     const auto principal = principal_of(names);
     if (std::string rejection = check_peer_identity(peer, principal); !rejection.empty()) return rejection;
     peer.principal = *principal;
+    // Among the certificates of clients, only a gateway's has a host name and no limit on its permissions.
     peer.principal.is_gateway = principal->member == NodeId{} && names.has_host && !principal->permissions.is_limited();
     return {};
 }
@@ -441,16 +463,19 @@ Result<std::shared_ptr<const ServerCertificate>> ServerCertificate::load(const s
     loaded->impl_->context.reset(SSL_CTX_new(TLS_method()));
     SSL_CTX* context = loaded->impl_->context.get();
     if (context == nullptr) return error(Errc::failed, "TLS: " + last_ssl_error());
+
     SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // never prompt
     ERR_clear_error();
     if (SSL_CTX_use_certificate_chain_file(context, chain.c_str()) != 1)
         return error(Errc::bad_input, "cannot load the certificate " + chain + ": " + last_ssl_error(),
                      "provide a readable PEM file with the server's certificate, followed by intermediate "
                      "certificates");
+
     if (SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) != 1 ||
         SSL_CTX_check_private_key(context) != 1)
         return error(Errc::bad_input, "cannot load the private key " + key + ": " + last_ssl_error(),
                      "provide a readable, unencrypted PEM key that matches " + chain);
+
     return std::shared_ptr<const ServerCertificate>(std::move(loaded));
 }
 
@@ -469,11 +494,13 @@ bool TlsKeys::has_same_trust(const TlsKeys& other) const {
 }
 
 Result<void> TlsKeys::check_trusted(bool checks_expiry) const {
+    // A member both accepts connections and opens them, so its certificate must be valid for both purposes.
     for (const char* purpose : {"ssl_server", "ssl_client"}) {
         const ChainCheck chain = check_own_chain(impl_->members.get());
         X509_STORE_CTX_set_default(chain.get(), purpose);
         if (!checks_expiry) X509_STORE_CTX_set_flags(chain.get(), X509_V_FLAG_NO_CHECK_TIME);
         if (X509_verify_cert(chain.get()) == 1) continue;
+
         const int verify_error = X509_STORE_CTX_get_error(chain.get());
         return error(
             Errc::bad_input,
@@ -487,6 +514,7 @@ Result<void> TlsKeys::check_trusted(bool checks_expiry) const {
 
 Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
     if (files.access) TRY_VOID(check_unambiguous(files));
+
     auto impl = std::make_unique<Impl>();
     const auto load_contexts = [&]() -> Result<void> {
         TRY_VOID(read_certificates(files.certificate));  // distinguishes a missing file from an invalid one
@@ -497,11 +525,13 @@ Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
         impl->clients = std::move(clients);
         return {};
     };
+
     if (const Result<void> loaded = load_contexts(); !loaded) {
         Error failure = loaded.error();
         if (files.access) failure.hint = kExternalFilesHint;
         return failure;
     }
+
     TRY(principal, identify_self(files, SSL_CTX_get0_certificate(impl->members.get())));
     impl->principal = std::move(principal);
     impl->path = files.certificate;
@@ -512,12 +542,14 @@ Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
 // A client need not have the CA of its own certificate, so a check counts only if the previous certificate passes it.
 Result<std::shared_ptr<const TlsKeys>> TlsKeys::reload_client(const TlsFiles& files, const TlsKeys& previous) {
     TRY(keys, load(files));
+
     SSL_CTX* const before = previous.impl_->members.get();
     SSL_CTX* const after = keys->impl_->members.get();
     const bool loses_validity = is_current(before) && !is_current(after);
     const auto loses_trust = [&] {
         return accepts_client(before, before) && !accepts_client(after, after) && !accepts_client(before, after);
     };
+
     if (loses_validity || loses_trust())
         return error(Errc::bad_input, files.certificate + ": the members would not trust this certificate");
     return keys;
@@ -530,6 +562,7 @@ Result<std::shared_ptr<const TlsKeys>> TlsKeys::load_member(const std::string& d
         return error(Errc::bad_input,
                      dir + " has no tls.crt, but [tls] has lists that apply only to certificates from another CA",
                      std::string(kExternalFilesHint) + "; or remove `members`, `gateways` and `clients`");
+
     if (files.access) {
         TRY_VOID(check_unambiguous(files));
         if (!access.has_members())
@@ -537,6 +570,7 @@ Result<std::shared_ptr<const TlsKeys>> TlsKeys::load_member(const std::string& d
                          "list the members' host names in raftd.toml, as in members = \"*.raftd.example.org\"");
         files.access = access;
     }
+
     TRY(keys, load(files));
     TRY_VOID(keys->check_trusted(checks_expiry));
     return keys;

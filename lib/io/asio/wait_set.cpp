@@ -28,11 +28,13 @@ std::unique_ptr<WaitSet> WaitSet::create() {
 void WaitSet::watch(int descriptor, uint32_t events) {
     const auto known = watched_.find(descriptor);
     if (events == (known == watched_.end() ? 0 : known->second)) return;
+
     if (events == 0) {
         ::epoll_ctl(epoll_, EPOLL_CTL_DEL, descriptor, nullptr);
         watched_.erase(known);
         return;
     }
+
     epoll_event event{.events = events, .data = {}};
     // If the kernel is out of memory, the next turn tries again.
     if (::epoll_ctl(epoll_, known == watched_.end() ? EPOLL_CTL_ADD : EPOLL_CTL_MOD, descriptor, &event) == 0)
@@ -42,6 +44,7 @@ void WaitSet::watch(int descriptor, uint32_t events) {
 void WaitSet::set_timer(Instant at) {
     if (timer_at_ == at) return;
     timer_at_ = at;
+
     const int64_t ns = at == kNever ? 0 : std::max<int64_t>(at.ns, 1);  // 0 disarms the timer
     const itimerspec setting{.it_interval = {}, .it_value = {ns / 1'000'000'000, ns % 1'000'000'000}};
     const int result = ::timerfd_settime(timer_, TFD_TIMER_ABSTIME, &setting, nullptr);
