@@ -43,6 +43,8 @@ Result<bool> ArgumentParser::parse(int argc, char** argv) {
     bool wants_version = false, wants_help = false;
     add_flag("-V,--version", wants_version, "print the version");
     add_flag("-h,--help", wants_help, "print this help");
+
+    // CLI11 expects a vector of arguments in reverse order.
     std::vector<std::string> reversed;
     for (int i = argc - 1; i > 0; --i) {
         std::string word = argv[i];
@@ -52,6 +54,7 @@ Result<bool> ArgumentParser::parse(int argc, char** argv) {
         }
         reversed.push_back(std::move(word));
     }
+
     const std::string& program = app_->get_name();
     try {
         app_->parse(reversed);
@@ -60,6 +63,7 @@ Result<bool> ArgumentParser::parse(int argc, char** argv) {
     } catch (const CLI::ParseError& e) {
         return error(Errc::bad_input, e.what(), program + " --help");
     }
+
     if (wants_help)
         std::printf("%s\n%s\n%s", app_->get_description().c_str(), flags_help_.str().c_str(), footer_.c_str());
     else if (wants_version)
@@ -68,6 +72,7 @@ Result<bool> ArgumentParser::parse(int argc, char** argv) {
         return error(Errc::bad_input, "unknown argument " + unknown[0].substr(0, unknown[0].find('=')),
                      program + " --help");
     if (!wants_help && !wants_version) return true;
+
     if (std::fflush(stdout) != 0 || std::ferror(stdout) != 0)
         return os_error(Errc::io, "cannot write to standard output", errno);
     return false;

@@ -53,6 +53,7 @@ public:
         auto differs = [&](const char* key, bool changed) {
             return changed || (is_new_member && !block.contains(key));
         };
+
         if (before.id != desired.id) set(block, "id", id);
         if (before.name != desired.name) set(block, "name", toml_quote(desired.name));
         if (before.peer != desired.peer) set(block, "peer", toml_quote(desired.peer));
@@ -121,6 +122,7 @@ private:
             previous_line += std::string(key) + " = " + value + end;
             return;
         }
+
         const toml::source_region& region = node->source();
         std::string& line = lines_[line_of(region)];
         const size_t begin = column_to_offset(line, region.begin.column);
@@ -161,9 +163,11 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
     std::vector<Problem> problems;
     ClusterSpec before = parse_cluster_spec(text, layout::kClusterFile, problems);
     if (!problems.empty()) return problems_to_error(problems);
+
     toml::table root = toml::parse(text);  // cannot throw: the text was parsed above
     TomlEditor editor(text, root);
     if (before.config_index != spec.config_index) editor.set_config_index(spec.config_index);
+
     std::set<const MemberSpec*> written;
     const toml::array& blocks = *root["member"].as_array();
     for (size_t i = 0; i < before.members.size(); ++i) {
@@ -175,8 +179,12 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
             editor.set_member(block, before.members[i], *desired);
         written.insert(desired);
     }
+
     for (const MemberSpec& member : spec.members)
         if (!written.contains(&member)) editor.add_member(member);
+
+    // The editor works on lines, and can misjudge an unusual layout. Its result therefore counts only if it parses to
+    // the desired membership.
     std::string edited = editor.text();
     const ClusterSpec after = parse_cluster_spec(edited, layout::kClusterFile, problems);
     if (problems.empty() && after.config_index == spec.config_index &&
@@ -190,9 +198,11 @@ Result<std::string> edit_node_toml(const std::string& text, const StringSetting&
     std::vector<Problem> problems;
     parse_node_settings(text, layout::kSettingsFile, problems);
     if (!problems.empty()) return problems_to_error(problems);
+
     const toml::table root = toml::parse(text);  // cannot throw: the text was parsed above
     TomlEditor editor(text, root);
     editor.set_string(setting);
+
     std::string edited = editor.text();
     parse_node_settings(edited, layout::kSettingsFile, problems);
     if (!problems.empty()) return problems_to_error(problems);

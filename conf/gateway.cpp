@@ -33,6 +33,7 @@ std::vector<std::string> read_list(const toml::table& root, TableReader& reader,
     const toml::array* array = root[key].as_array();
     if (array != nullptr)
         for (const toml::node& node : *array) values.push_back(node.value_or(std::string()));
+
     if (root.contains(key) && (array == nullptr || !std::ranges::all_of(values, is_valid)))
         reader.report_error(key,
                             fmt::format("expected a list like [{}], without paths or wildcards", toml_quote(example)));
@@ -49,6 +50,7 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
             reader.report_error(
                 key, fmt::format("expected a size in quotes, from \"{}\" to \"1TiB\"", format_bytes(minimum)));
     };
+
     read_bytes("memory_bytes_max", kMemoryBytesMin, settings.memory_bytes_max);
     read_bytes("caller_buffer_bytes_max", 1u << 20, settings.caller_buffer_bytes_max);
 
@@ -61,6 +63,7 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
     if (const uint64_t needed = connection_bytes + std::max(connection_bytes, kOtherBytesMin); needed > memory)
         reader.report_error("connections_max",
                             fmt::format("requires memory_bytes_max to be at least {}", format_bytes(needed)));
+
     settings.caller_connections_max =
         reader.read_number("caller_connections_max", 1, kGatewayCountMax, settings.connections_max * 3 / 4);
     settings.caller_streams_max = reader.read_number("caller_streams_max", 1, kGatewayCountMax,
@@ -85,11 +88,13 @@ void read_listener(const toml::table& table, ProblemReport& report, KafkaListene
     const std::string prefix = "kafka." + listener.name + ".";
     report.add_unknown_keys(table, prefix, {"listen", "advertise"});
     TableReader reader(table, prefix, report);
+
     if (listener.name != kDefaultListener)
         listener.listen = reader.read_address("listen", true);
     else if (table.contains("listen"))
         reader.report_error("listen", "the default listener gets this address from `kafka` in cluster.toml or --kafka");
     if (listener.name != kDefaultListener && table["listen"] == "") reader.report_error("listen", "must not be empty");
+
     const std::string advertise = reader.read_string("advertise", false);
     if (!table["advertise"].is_string()) return;
     if (const Result<HostPort> address = parse_advertised_address(advertise))
@@ -101,6 +106,7 @@ void read_listener(const toml::table& table, ProblemReport& report, KafkaListene
 void read_listeners(const toml::node& node, ProblemReport& report, GatewaySettings& settings) {
     constexpr const char* kExpected = "expected a table like [kafka.external] with the keys listen and advertise";
     if (!node.is_table()) return report.add_at(node.source(), "kafka", kExpected);
+
     for (const auto& [name, value] : *node.as_table()) {
         const std::string key = "kafka." + std::string(name.str());
         if (!value.is_table())
@@ -110,6 +116,7 @@ void read_listeners(const toml::node& node, ProblemReport& report, GatewaySettin
         else
             read_listener(*value.as_table(), report, settings.listener(name.str()));
     }
+
     if (settings.kafka.size() > kKafkaListenersMax)
         report.add_at(node.source(), "kafka", fmt::format("a gateway can have {} listeners", kKafkaListenersMax));
 }
@@ -124,6 +131,7 @@ KafkaListenerSettings& GatewaySettings::listener(std::string_view name) {
 
 std::optional<HostPort> parse_listen_address(const std::string& text) {
     if (!text.ends_with(":0")) return parse_host_port(text);
+    // parse_host_port() rejects port 0, so the host is parsed with another port.
     std::optional<HostPort> address = parse_host_port(text.substr(0, text.size() - 1) + "1");
     if (address) address->port = 0;
     return address;
@@ -140,9 +148,11 @@ Result<HostPort> parse_advertised_address(const std::string& text) {
 
 std::string reachable_host(const std::string& listen, const GatewaySettings& settings, const MemberSpec* member) {
     const std::string host = parse_listen_address(listen).value_or(HostPort()).host;
+    // Only an address to which others can connect passes this check. The port is arbitrary.
     if (check_member_address("", format_host_port({host, 1}))) return host;
     if (member != nullptr) return parse_host_port(member->client).value_or(HostPort()).host;
     if (settings.hosts.empty()) return {};
+
     const std::string& name = settings.hosts.front();  // may have a port or brackets
     return parse_host_port(name).value_or(parse_host_port(name + ":1").value_or(HostPort{name, 0})).host;
 }
@@ -152,21 +162,25 @@ Result<void> resolve_listeners(GatewaySettings& settings, const MemberSpec* memb
         return error(Errc::bad_input,
                      "broker_id is only for standalone gateways; a member's gateway has the member's ID",
                      "remove broker_id");
+
     std::erase_if(settings.kafka, [&](const KafkaListenerSettings& listener) {
         return member != nullptr && listener.name == kDefaultListener && listener.listen.empty();
     });
     if (settings.kafka.size() > kKafkaListenersMax)
         return error(Errc::bad_input, fmt::format("a gateway can have {} Kafka listeners", kKafkaListenersMax));
+
     for (KafkaListenerSettings& listener : settings.kafka) {
         const auto fail = [&](std::string_view problem, std::string hint = {}) {
             return error(Errc::bad_input, fmt::format("Kafka listener `{}`: {}", listener.name, problem), hint);
         };
+
         const std::string& listen = listener.listen;
         if (!is_listener_name(listener.name)) return fail(kListenerNameRule);
         if (listen.empty()) return fail("no address to listen on", "add --kafka " + listener.name + "=HOST:PORT");
         const bool is_shared = std::ranges::count(settings.kafka, listen, &KafkaListenerSettings::listen) > 1 ||
                                (member != nullptr && listen == member->http);
         if (is_shared && !listen.ends_with(":0")) return fail("another listener also uses " + listen);
+
         if (listener.advertised.host.empty()) listener.advertised.host = reachable_host(listen, settings, member);
         if (listener.advertised.host.empty())
             return fail("clients must be told an address at which they can reach " + listen,
@@ -206,6 +220,7 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         std::vector<std::string_view> known{"format", "kafka"};
         for (const GatewayKey& key : gateway_keys()) known.push_back(key.name);
         report.add_unknown_keys(*root, "", known);
+
         TableReader reader(*root, "", report);
         settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
         settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");
@@ -214,15 +229,18 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         settings.signing_secret_file = reader.read_string("signing_secret_file", false);
         for (std::string* file : {&settings.certificate, &settings.key, &settings.signing_secret_file})
             if (!file->empty()) *file = resolve_relative_to_file(path, *file);
+
         settings.kafka_partitions = reader.read_number("kafka_partitions", 1, kTopicsPerCommandMax, 1);
         if (const toml::node* flag = root->get("kafka_auto_create_topics")) {
             if (!flag->is_boolean()) reader.report_error("kafka_auto_create_topics", "expected true or false");
             settings.kafka_auto_create_topics = flag->value_or(true);
         }
+
         settings.broker_id = reader.read_number("broker_id", kStandaloneBrokerIdMin, INT32_MAX, 0);
         if (const toml::node* listeners = root->get("kafka")) read_listeners(*listeners, report, settings);
         read_limits(*root, reader, settings);
     }
+
     report.sort();
     return settings;
 }
@@ -246,6 +264,7 @@ std::string find_signing_secret(std::string_view key_file) {
 Result<std::string> read_signing_secret(const std::string& path) {
     constexpr size_t kSecretBytesMin = 32;
     TRY(text, read_text_file(path));
+
     std::string secret = find_signing_secret(text);
     // The first line of a PEM file is public.
     if (secret.empty() && !text.starts_with("-----")) secret = text.substr(0, text.find_first_of("\r\n"));

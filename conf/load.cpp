@@ -38,8 +38,10 @@ Result<std::string> read_text_file(const std::string& path) {
         std::filesystem::is_other(path, ignored) && std::filesystem::canonical(path, ignored) != "/dev/null";
     if (is_special && !may_wait)
         return error(Errc::io, fmt::format("cannot read {}: the file is a pipe, socket or device", path));
+
     const int fd = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | (may_wait ? 0 : O_NONBLOCK));
     if (fd < 0) return read_error(path, errno);
+
     std::string content;
     std::array<char, 64 << 10> buffer;
     int err = 0;
@@ -50,6 +52,7 @@ Result<std::string> read_text_file(const std::string& path) {
         if (count < 0 && errno != EINTR) err = errno;
     }
     ::close(fd);
+
     if (err != 0) return read_error(path, err);
     if (content.size() > kTextBytesMax)
         return error(Errc::bad_input, fmt::format("cannot read {}: the file is larger than 16 MiB", path));
@@ -61,6 +64,7 @@ Error problems_to_error(const std::vector<Problem>& problems) {
     std::string message = first.location + ": " + first.message, hint = first.hint;
     const size_t more = problems.size() - 1;
     if (more != 0) message += fmt::format(" (and {} more)", more);
+
     const std::string file = first.location.substr(0, first.location.find(':'));
     if (hint.empty())
         hint = more == 0 ? "correct it in " + file : fmt::format("raftctl config check {} lists all errors", file);
@@ -88,12 +92,14 @@ std::string render_node_toml(const NodeSettings& settings) {
         "# Settings of one member of a raftd cluster. Commented lines show the defaults.\n"
         "# `raftctl config check` reports all errors, and `raftctl config show` prints all values.\n"
         "format = 1\n";
+
     std::string_view section;
     for (const Setting& setting : settings_table()) {
         if (setting.section != section) {
             section = setting.section;
             text += "\n[" + std::string(section) + "]\n";
         }
+
         std::string value = format_setting_value(setting, settings);
         bool is_default = !setting.is_required && value == format_setting_default(setting);
         std::string line = (is_default ? "# " : "") + std::string(setting.key) + " = " + value;
@@ -112,6 +118,7 @@ std::string render_cluster_toml(const ClusterSpec& spec) {
     text += "name = " + toml_quote(spec.name) + "\n";
     text += "id = " + toml_quote(to_hex(spec.id)) + "\n";
     if (has_config_index(spec)) text += "config_index = " + std::to_string(spec.config_index) + "\n";
+
     for (const MemberSpec& member : spec.members) {
         text += "\n[[member]]\n";
         if (member.id != NodeId{}) text += "id = " + std::to_string(raw(member.id)) + "\n";

@@ -22,6 +22,7 @@ const char* find_unusable_kind(const std::string& host) {
     } else if (inet_aton(host.c_str(), &v4) == 0) {  // like the resolver, accepts short forms such as `0`
         return nullptr;
     }
+
     const uint32_t number = ntohl(v4.s_addr);
     if (number == INADDR_ANY) return "a wildcard address";
     if (number == INADDR_BROADCAST) return "the broadcast address";

@@ -29,11 +29,13 @@ std::string explain_syntax_error(std::string_view text, const toml::parse_error&
     const toml::source_position& position = e.source().begin;
     // lint: allow message-text. This is a message of toml++, which has no error codes.
     const bool is_redefinition = e.description().find("redefine") != std::string_view::npos;
+
     for (uint32_t line = 1; line < position.line; ++line)
         text.remove_prefix(std::min(text.find('\n') + 1, text.size()));
     const std::string_view line = text.substr(0, text.find('\n'));
     if (is_redefinition && line.starts_with("[["))
         return "an earlier table with this name uses single brackets; use [[ ]] for both";
+
     const size_t equals = line.find('=');
     if (is_redefinition || equals == line.npos) return {};
     std::string_view value = line.substr(equals + 1, line.find('#', equals) - equals - 1);
@@ -51,6 +53,7 @@ public:
     void operator()(DurationField field) const {
         std::optional<std::string> text = require_string();
         if (!text) return;
+
         std::optional<Duration> value = parse_duration(*text);
         if (!value)
             return report_error(
@@ -60,6 +63,7 @@ public:
     void operator()(BytesField field) const {
         std::optional<std::string> text = require_string();
         if (!text) return;
+
         std::optional<uint64_t> value = parse_bytes(*text);
         if (!value)
             return report_error(
@@ -80,6 +84,7 @@ public:
     void operator()(StringField field) const {
         std::optional<std::string> text = require_string();
         if (!text) return;
+
         if (!is_allowed_choice(*text))
             return report_error(fmt::format("{} must be {}", toml_quote(*text), describe_range(setting_)));
         if (setting_.is_required && text->empty()) return report_error("must not be empty");
@@ -154,6 +159,7 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
     }
     top.insert(top.end(), sections.begin(), sections.end());
     report.add_unknown_keys(root, "", top);
+
     for (std::string_view section : sections) {
         const toml::node* node = root.get(section);
         if (node == nullptr) continue;
@@ -162,6 +168,7 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
                           fmt::format("must be a table, written as [{}]", section));
             continue;
         }
+
         std::vector<std::string_view> known;
         for (const Setting& setting : settings_table())
             if (setting.section == section) known.push_back(setting.key);
@@ -181,6 +188,7 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
         if (node == nullptr) node = root[section][other].node();
         if (node != nullptr) report.add_at(node->source(), std::string(section) + "." + std::string(key), message);
     };
+
     const RaftSettings& raft = settings.raft;
     if (raft.election_timeout < raft.heartbeat_interval * 3)
         report_conflict(
@@ -195,6 +203,7 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
         report_conflict("log", "disk_free_min", "disk_free_reserve", "is less than log.disk_free_reserve");
     if (settings.log.buffer_bytes < settings.log.record_bytes_max * 2)
         report_conflict("log", "buffer_bytes", "record_bytes_max", "must be at least twice log.record_bytes_max");
+
     const auto check_list = [&](std::string_view key, AccessList::Role role, const std::string& text) {
         if (const auto added = AccessList().add(role, text); !added)
             report_conflict("tls", key, key, added.error().message);
@@ -204,6 +213,7 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
     check_list("members", AccessList::Role::member, settings.tls.members);
     check_list("gateways", AccessList::Role::gateway, settings.tls.gateways);
     check_list("clients", AccessList::Role::client, settings.tls.clients);
+
     if (!settings.name.empty() && !is_valid_name(settings.name))
         report.add_at(root["name"].node()->source(), "name", describe_invalid_name(settings.name));
 }
@@ -220,6 +230,7 @@ MemberSpec read_member(TableReader& reader) {
     member.name = read_name(reader);
     member.peer = reader.read_address("peer", true);
     member.client = reader.read_address("client", false);
+
     if (auto peer = parse_host_port(member.peer); member.client.empty() && peer) {
         member.client = default_client_address(*peer);
         if (member.client.empty())
@@ -227,12 +238,14 @@ MemberSpec read_member(TableReader& reader) {
                 "client",
                 fmt::format("missing, and the default (the peer port plus {}) is out of range", kClientPortOffset));
     }
+
     std::string role = reader.read_string("role", false);
     if (!role.empty() && role != "voter" && role != "learner")
         reader.report_error("role", toml_quote(role) + " must be \"voter\" or \"learner\"");
     member.learner = role == "learner";
     member.priority = static_cast<uint8_t>(reader.read_number("priority", 0, 255, 0));
     member.data = reader.read_string("data", false);
+
     member.http = reader.read_address("http", false, kListenerOff);
     member.kafka = reader.read_address("kafka", false, kListenerOff);
     if (has_kafka_listener(member) && !has_gateway(member))
@@ -269,6 +282,7 @@ MemberSpec read_unique_member(const toml::table& table, UniquenessChecker& uniqu
                             {"id", "name", "peer", "client", "http", "kafka", "role", "priority", "data"});
     TableReader reader(table, "member.", report);
     MemberSpec member = read_member(reader);
+
     std::string owner_suffix = " of " + member.name;
     if (table.contains("id"))
         uniqueness.check(reader, "id", "id", std::to_string(raw(member.id)), "the id" + owner_suffix);
@@ -304,6 +318,7 @@ void read_members(const toml::table& root, const Blocks& ignored, ClusterSpec& s
     if (array == nullptr || array->empty())
         return report.add_at_end("the file has no [[member]] section",
                                  "raftctl init DIR creates a cluster and its cluster.toml");
+
     UniquenessChecker uniqueness;
     for (const toml::node& node : *array) {
         if (ignored.contains(&node)) continue;
@@ -312,6 +327,7 @@ void read_members(const toml::table& root, const Blocks& ignored, ClusterSpec& s
         else
             report.add_at(node.source(), "member", "must be a table, written as [[member]]");
     }
+
     if (count_voters(spec.members) == 0)
         report.add_at_end("the cluster has no voters", "set role = \"voter\" for at least one member");
     check_member_limits(spec.members, report);
@@ -322,9 +338,11 @@ void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
     if (cluster == nullptr)
         return report.add_at_end("the file has no [cluster] section",
                                  "raftctl init DIR creates a cluster and its cluster.toml");
+
     report.add_unknown_keys(*cluster, "cluster.", {"name", "id", "config_index"});
     TableReader reader(*cluster, "cluster.", report);
     spec.name = read_name(reader);
+
     std::string id = reader.read_string("id", true);
     std::optional<Uuid> parsed = parse_uuid(id);
     if (!parsed && !id.empty())
@@ -370,6 +388,7 @@ std::vector<Block> list_blocks(const toml::table& root, const std::string& path)
         if (const toml::array* array = entry.second.as_array())
             for (const toml::node& node : *array) add(node);
     }
+
     std::ranges::sort(blocks, {}, [](const Block& block) {
         return std::tuple(block.id == 0, !block.has_directory, block.id, block.table->source().begin.line);
     });
@@ -392,9 +411,11 @@ bool is_unclaimed_directory(const std::string& dir, const std::vector<MemberSpec
 bool is_in_cluster(const Block& block, const std::vector<MemberSpec>& valid, const std::string& path) {
     const std::string data = (*block.table)["data"].value_or(std::string());
     if (is_unclaimed_directory(data, valid, path)) return true;
+
     // A new member with its own directory may have the name of a removed member, whose directory was kept.
     const bool looks_new = block.id == 0 && !data.empty();
     if (!looks_new && is_unclaimed_directory(block.name, valid, path)) return true;
+
     const NodeId id{static_cast<uint64_t>(block.id)};
     if (block.id <= 0 || std::ranges::count(valid, id, &MemberSpec::id) != 0) return false;
     // The cluster assigns IDs in increasing order.
@@ -413,6 +434,8 @@ Blocks find_invalid_drafts(const toml::table& root, std::string_view text, const
         ProblemReport report(text, path, problems);
         if (block.header != "member")
             report.add_at(block.table->source(), block.header, "unknown table; did you mean [[member]]?");
+
+        // The block is checked against a copy, so that an invalid block does not claim a name or an address.
         UniquenessChecker with_block = uniqueness;
         valid.push_back(read_unique_member(*block.table, with_block, report));
         check_member_limits(valid, report);
@@ -423,6 +446,7 @@ Blocks find_invalid_drafts(const toml::table& root, std::string_view text, const
         valid.pop_back();
         invalid.emplace_back(block, problems.front());
     }
+
     Blocks drafts;
     for (auto& [block, problem] : invalid) {
         if (is_in_cluster(block, valid, path)) continue;
@@ -437,6 +461,7 @@ Blocks find_invalid_drafts(const toml::table& root, std::string_view text, const
 /// Reads a cluster.toml as if it did not have the blocks in `ignored`.
 ClusterSpec read_cluster_spec(const toml::table& root, const Blocks& ignored, ProblemReport& report) {
     const auto is_ignored = [&](const toml::node& node) { return ignored.contains(&node); };
+    // A top-level key whose tables are all ignored must not be reported as unknown.
     std::vector<std::string_view> known = {"format", "cluster", "member"};
     for (const auto& [key, node] : root) {
         const toml::array* array = node.as_array();
@@ -444,6 +469,7 @@ ClusterSpec read_cluster_spec(const toml::table& root, const Blocks& ignored, Pr
         if (has_elements ? std::all_of(array->begin(), array->end(), is_ignored) : is_ignored(node))
             known.push_back(key.str());
     }
+
     ClusterSpec spec;
     check_format(root, report);
     report.add_unknown_keys(root, "", known);
@@ -486,6 +512,7 @@ std::optional<toml::table> parse_toml(std::string_view text, const std::string& 
         report.add_at_top(fmt::format("the keys of this file contain more than {} dots", kKeyDotsMax));
         return std::nullopt;
     }
+
     try {
         return toml::parse(text, path);
     } catch (const toml::parse_error& e) {
@@ -509,16 +536,19 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
                                  std::vector<std::string>* explicit_keys) {
     NodeSettings settings;
     ProblemReport report(text, path, problems);
+
     // raftctl parses the files of other users' processes. A file with every setting and its comment has 5 KiB.
     constexpr size_t kSettingsBytesMax = 64 << 10;
     if (text.size() > kSettingsBytesMax) {
         report.add_at_top("the file is larger than 64 KiB");
         return settings;
     }
+
     std::optional<toml::table> root = parse_toml(text, path, report);
     if (!root) return settings;
     check_format(*root, report);
     check_unknown_keys(*root, report);
+
     for (const Setting& setting : settings_table()) {
         const toml::node* node = find_node(*root, setting);
         if (node == nullptr) {
@@ -529,14 +559,18 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
         if (explicit_keys != nullptr) explicit_keys->push_back(setting_path(setting));
         std::visit(SettingReader(setting, *node, settings, report), setting.field);
     }
+
     settings.raft.has_batch_bytes_max = static_cast<bool>((*root)["raft"]["batch_bytes_max"]);
+    // An invalid setting keeps its default, which could cause misleading conflicts.
     if (problems.empty()) check_consistency(*root, settings, report);
+
     for (std::string* dir : {&settings.data_dir, &settings.tls.dir})
         if (!dir->empty()) *dir = resolve_relative_to_file(path, *dir);
     // The member locks its data directory, and `raftctl run` locks the member's directory.
     if (settings.data_dir == resolve_relative_to_file(path, "."))
         report.add_at((*root)["data_dir"].node()->source(), "data_dir", "must not be the directory of this file",
                       "move the member's data into a subdirectory, and set data_dir to its name");
+
     report.sort();
     return settings;
 }
@@ -552,6 +586,8 @@ Result<ClusterSpec> load_cluster_spec(const std::string& path, std::vector<Probl
     std::vector<Problem> problems, unused;
     ClusterSpec spec = parse_cluster_spec(text, path, problems);
     if (problems.empty()) return spec;
+
+    // The file is invalid. Read it again without the invalid blocks of members that are not known to be in the cluster.
     problems.clear();
     ProblemReport report(text, path, problems);
     if (const std::optional<toml::table> root = parse_toml(text, path, report)) {
@@ -568,6 +604,7 @@ Result<void> check_cluster_section(const std::string& path) {
     ProblemReport report(text, path, problems);
     const std::optional<toml::table> root = parse_toml(text, path, report);
     if (!root) return {};
+
     ClusterSpec spec;
     check_format(*root, report);
     read_cluster(*root, spec, report);

@@ -201,6 +201,7 @@ std::vector<std::string> find_warnings(const NodeSettings& settings) {
             warnings.push_back(fmt::format("{} is {}: {}; use at least \"{}\"", name, format_bytes(value), reason,
                                            format_bytes(minimum)));
     };
+
     warn_if_below(log.disk_free_reserve, "log.disk_free_reserve", 2 * log.segment_bytes,
                   "recovering from a full disk can require space for two segments (log.segment_bytes)");
     warn_if_below(log.disk_free_min, "log.disk_free_min",
@@ -227,12 +228,14 @@ std::string render_settings_page() {
         "`\"512\"`, `\"64KiB\"` or `\"1MiB\"`.\n\n"
         "`raftd.toml` is limited to 64 KiB, and the keys of a settings file to 4,096 dots in total. A named pipe or a "
         "device\ncannot serve as a settings file.\n";
+
     std::string_view section = "-";
     for (const Setting& setting : kTable) {
         if (setting.section != section) {
             section = setting.section;
             page += section.empty() ? "\n## Top-level settings\n\n" : fmt::format("\n## `[{}]`\n\n", section);
         }
+
         std::string range = describe_range(setting);
         if (!range.empty()) range = " (" + range + ")";
         const std::string value =

@@ -48,6 +48,7 @@ public:
         for (size_t i = 0; i < order.size(); ++i) order[i] = i;
         std::stable_sort(order.begin(), order.end(),
                          [&](size_t a, size_t b) { return problem_lines_[a] < problem_lines_[b]; });
+
         std::vector<Problem> sorted;
         for (size_t i : order) sorted.push_back(std::move(problems_[i]));
         problems_ = std::move(sorted);
@@ -106,6 +107,7 @@ public:
             if (!fallback) report_error(key, "missing");
             return fallback.value_or(0);
         }
+
         std::optional<int64_t> value = node->value_exact<int64_t>();
         if (!value || *value < static_cast<int64_t>(min) || static_cast<uint64_t>(*value) > max) {
             report_error(key, fmt::format("expected an integer from {} to {}{}", min, max,

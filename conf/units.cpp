@@ -32,6 +32,7 @@ std::optional<uint64_t> parse_with_unit(std::string_view text, std::span<const U
     uint64_t count = 0;
     auto [end, ec] = std::from_chars(text.data(), text.data() + text.size(), count);
     if (ec != std::errc{}) return std::nullopt;
+
     std::string_view unit = text.substr(static_cast<size_t>(end - text.data()));
     for (const Unit& known : units)
         if (unit == known.name) {
@@ -53,6 +54,7 @@ size_t edit_distance(std::string_view a, std::string_view b) {
     std::vector<std::vector<size_t>> cost(a.size() + 1, std::vector<size_t>(b.size() + 1));
     for (size_t i = 0; i <= a.size(); ++i) cost[i][0] = i;
     std::iota(cost[0].begin(), cost[0].end(), size_t{0});
+
     for (size_t i = 1; i <= a.size(); ++i)
         for (size_t j = 1; j <= b.size(); ++j) {
             size_t replace = cost[i - 1][j - 1] + (a[i - 1] == b[j - 1] ? 0 : 1);
@@ -103,6 +105,7 @@ static bool is_ipv6(std::string_view host) {
 std::optional<HostPort> parse_host_port(std::string_view text) {
     size_t colon = text.rfind(':');
     if (colon == std::string_view::npos) return std::nullopt;
+
     std::string_view host = text.substr(0, colon), port_text = text.substr(colon + 1);
     bool bracketed = host.size() > 2 && host.front() == '[' && host.back() == ']';
     if (bracketed) host = host.substr(1, host.size() - 2);
@@ -110,6 +113,7 @@ std::optional<HostPort> parse_host_port(std::string_view text) {
     if (host.size() > kHostBytesMax || host.find_first_of("\"'/\\[]@,") != std::string_view::npos ||
         std::ranges::any_of(host, [](char c) { return static_cast<unsigned char>(c) <= ' ' || c == 0x7f; }))
         return std::nullopt;
+
     if (port_text.size() > kPortDigitsMax) return std::nullopt;
     uint16_t port = 0;
     auto [end, ec] = std::from_chars(port_text.data(), port_text.data() + port_text.size(), port);
@@ -139,6 +143,7 @@ std::optional<std::string_view> closest_match(std::string_view word, std::span<c
     for (std::string_view candidate : candidates) {
         // Another number is another thing: whoever removes n4 does not mean n1.
         if (candidate != word && without_digits(candidate) == without_digits(word)) continue;
+
         size_t distance = edit_distance(word, candidate);
         // Prefer a prefix match: "stat" suggests "status", although "start" has a smaller edit distance.
         if (word.size() >= 3 && candidate.starts_with(word)) distance = 0;
@@ -173,8 +178,10 @@ bool is_loopback(std::string_view address) {
     std::string_view written = address.substr(0, address.rfind(':'));
     if (written.starts_with('[') && written.ends_with(']')) written = written.substr(1, written.size() - 2);
     const std::string host = canonical_host(written);
+
     if (host == "localhost" || host == "::1") return true;
     if (host.starts_with("::ffff:127.")) return is_ipv6(host);
+
     if (written.ends_with('.')) return false;  // the resolver would look up such a host as a name
     if (!host.starts_with("127.")) return false;
     // Rejects host names such as 127.example.org.
