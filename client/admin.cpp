@@ -24,6 +24,7 @@ Result<void> Admin::connect(Duration wait) { return impl_->connect(wait); }
 bool Admin::connect_leader(Duration wait) {
     const auto scope = impl_->use_check.enter();
     impl_->session.require_connection(true, true);
+
     const ConnectionPool& pool = impl_->session.pool();
     auto is_leader_ready = [&pool] {
         return std::ranges::any_of(pool.links(), [&pool](const ConnectionPool::Link& link) {
@@ -31,6 +32,7 @@ bool Admin::connect_leader(Duration wait) {
         });
     };
     impl_->pump_until(wait, [&] { return is_leader_ready() || pool.leader() == NodeId{}; });
+
     impl_->session.require_connection(false);
     return is_leader_ready();
 }
@@ -66,6 +68,7 @@ std::vector<Reply> Admin::call_each(const pb::Request& request) {
         Reply* reply;
         Instant started_at;
     };
+
     Session& session = impl_->session;
     const SessionOptions& options = session.options();
     std::vector<Reply> replies(options.endpoints.size());
@@ -73,16 +76,19 @@ std::vector<Reply> Admin::call_each(const pb::Request& request) {
     const auto deadline_of = [&](const PendingCall& entry) {
         return std::max(entry.started_at, entry.call->progress_at()) + options.timeout;
     };
+    // Keep a bounded number of connections open. The oldest pending call determines how long to wait.
     for (size_t next = 0; next < replies.size() || !pending.empty();) {
         for (; next < replies.size() && pending.size() < kConcurrentCallsMax; ++next) {
             pending.push_back({&session.open_member_call(options.endpoints[next]), &replies[next], now()});
             pending.back().call->send(request);
         }
+
         const bool is_canceled = impl_->is_canceled();
         const Duration remaining = is_canceled ? Duration{} : deadline_of(pending.front()) - now();
         impl_->pump_until(std::min(remaining, kCancelPollInterval), [&] {
             return std::ranges::any_of(pending, [](const PendingCall& entry) { return entry.call->has_reply(); });
         });
+
         std::erase_if(pending, [&](const PendingCall& entry) {
             if (!is_canceled && !entry.call->has_reply() && now() < deadline_of(entry)) return false;
             *entry.reply = entry.call->take_reply();

@@ -62,8 +62,11 @@ Result<Client> open_client(SessionOptions options) {
             return error(Errc::bad_input, "invalid endpoint `" + endpoint + "`: expected HOST:PORT or unix:PATH");
     if (options.window_batches == 0 || options.window_bytes == 0)
         return error(Errc::bad_input, "window_batches and window_bytes must be greater than 0");
+
     auto runner = std::make_unique<AsioRunner>(io::asio::LoopOptions());
     if (!options.tls_dir.empty()) TRY_VOID(runner->use_credentials(options.tls_dir));
+
+    // Clients that have the same options must still differ in their first endpoint and their backoff jitter.
     options.seed ^= static_cast<uint64_t>(runner->clock().now().ns);
     return make_client(std::move(runner), std::move(options));
 }

@@ -34,6 +34,7 @@ EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<c
         payload_bytes += record.size();
         batch.record_bytes_max = std::max<uint64_t>(batch.record_bytes_max, record.size());
     }
+
     const uint64_t records_end = kHeaderBytes + body_bytes_for(records.size(), payload_bytes);
     batch.has_metadata = !std::ranges::all_of(metadata, &ByteView::empty);
     batch.has_producer_times = base_time_ms.has_value();
@@ -41,6 +42,7 @@ EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<c
         batch.has_metadata ? encode_metadata_block(base_time_ms.value_or(kNoProducerTime), metadata) : std::string();
     const uint64_t total_bytes = records_end + block.size();
     if (records.empty() || total_bytes > UINT32_MAX) return batch;
+
     batch.count = static_cast<uint32_t>(records.size());
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
     encode_body(records, batch.frame.writable().first(records_end).subspan(kHeaderBytes));
@@ -56,6 +58,7 @@ EncodedBatch EncodedBatch::encode_packed(std::span<const uint32_t> lengths, Byte
     const uint64_t total_bytes =
         kHeaderBytes + body_bytes_for(lengths.size(), payload.size()) + base_time.size() + items.size();
     if (lengths.empty() || total_bytes > UINT32_MAX) return batch;
+
     batch.count = static_cast<uint32_t>(lengths.size());
     batch.record_bytes_max = std::ranges::max(lengths);
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
@@ -70,6 +73,8 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
     batch.topic = parts.front().topic;
     batch.topic_id = parts.front().topic_id;
     batch.has_metadata = parts.front().has_metadata;
+
+    // The result has the base time only once, although each part with metadata has its own.
     const ByteView base_time = base_time_of(batch);
     uint64_t total_bytes = kHeaderBytes + base_time.size();
     for (const EncodedBatch& part : parts) {
@@ -78,6 +83,9 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
         batch.record_bytes_max = std::max(batch.record_bytes_max, part.record_bytes_max);
     }
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));
+
+    // A body consists of all lengths, then all payloads, and then the metadata. Each section of a part is therefore
+    // copied to the same section of the result.
     std::byte* lengths = batch.frame.data() + kHeaderBytes;
     std::byte* payload = lengths + body_bytes_for(batch.count, 0);
     for (const EncodedBatch& part : parts) {
@@ -87,11 +95,13 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
         lengths = copy_bytes(body.first(lengths_bytes), lengths);
         payload = copy_bytes(body.subspan(lengths_bytes), payload);
     }
+
     std::byte* items = copy_bytes(base_time, payload);
     for (const EncodedBatch& part : batch.has_metadata ? parts : parts.first(0)) {
         const ByteView body = part.frame.view().subspan(kHeaderBytes);
         items = copy_bytes(body.subspan(records_bytes(part.count, body) + base_time.size()), items);
     }
+
     write_draft(batch);
     return batch;
 }
@@ -104,8 +114,10 @@ uint64_t EncodedBatch::body_checksum() const {
 }
 
 void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& params) const {
+    // A reference from the network means that an earlier attempt may still be sent, so its header must not change.
     const bool is_resend = frame.chunk()->is_shared();
     Slice prefix = is_resend ? Slice::copy_of(frame.view().first(kHeaderBytes)) : frame;
+
     proto::AppendRequest append;
     std::memcpy(&append, frame.data() + proto::kFrameHeaderBytes, sizeof append);
     append.flags = params.flags;
@@ -115,6 +127,7 @@ void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& p
     append.draft.producer = params.producer;
     append.draft.producer_epoch = params.epoch;
     append.draft.sequence = params.sequence;
+
     const proto::FrameHeader header = proto::make_header(
         proto::FrameType::append, params.stream, proto::fixed_bytes(append), frame.size() - proto::kFrameHeaderBytes);
     std::memcpy(prefix.data(), &header, sizeof header);

@@ -37,12 +37,14 @@ inline Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
 inline std::string extract_checkpoint_part(const Checkpoint& checkpoint, uint64_t offset, ByteView command_bytes) {
     pb::Command command;
     if (!command.ParseFromArray(command_bytes.data(), static_cast<int>(command_bytes.size()))) return {};
+
     const pb::CheckpointChunk& part = command.request().put_checkpoint();
     const uint64_t end = part.offset() + part.data().size();
     const bool is_of_checkpoint = part.upto() == raw(checkpoint.upto) && part.size() == checkpoint.size &&
                                   part.sha256() == as_text(ByteView(checkpoint.sha256));
     const bool contains_offset = part.offset() <= offset && offset < end;
     if (!is_of_checkpoint || !contains_offset || end > checkpoint.size) return {};
+
     return part.data().substr(offset - part.offset());
 }
 

@@ -37,9 +37,11 @@ AppendResult make_append_result(const AppendReceipt& source) {
         result.first_position = unless_zero(source.first_position);
         return result;
     }
+
     result.error = *source.error;
     if (source.outcome != Outcome::refused || source.refusal == client::Refusal::other) return result;
     result.error->reason = reason_of_refusal(source.refusal);
+
     if (source.refusal != client::Refusal::condition) return result;
     if (source.has_topic_condition)
         result.next_position = source.next_position;
@@ -54,12 +56,14 @@ void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
     batch.topic = options.topic.name();
     batch.expected_topic_id = options.topic.id();
     if (options.topic.is_topic() && batch.topic.empty()) batch.problem = "invalid topic name: the name is empty";
+
     if (!options.expected) return;
     const std::optional<Position> number = options.expected->number();
     if (!number) {
         batch.problem = "the condition of an append must be a number";
         return;
     }
+
     const Position expected = *number == Position{} ? Position{UINT64_MAX} : *number;
     if (options.expected->kind() == Location::Kind::position)
         batch.expected_position = expected;
@@ -90,9 +94,13 @@ Result<Resolution> resolve_batch(Client::Impl& impl, Ticket ticket, const BatchI
         return impl.session.appender().find_in_doubt(raw(ticket));
     }();
     if (in_doubt == nullptr) return impl.resolve_by_sequence(std::to_string(id.producer), id.sequence);
+
+    // A named producer reuses the sequence number of a batch that was not committed. The checksum tells whether the
+    // batch that has the number now is this one.
     TRY(response, impl.call_leader(client::query_producer_request({}, id.producer, id.sequence)));
     const bool has_other_body = response.batch && response.batch->body_checksum != in_doubt->body_checksum;
     if (in_doubt->is_committed == false || has_other_body) return Resolution{ResolutionStatus::aborted};
+
     const Resolution resolution = client::resolve_sequence(response, id.sequence);
     if (response.batch) return resolution;
     if (in_doubt->is_committed == true) return Resolution{ResolutionStatus::committed};
@@ -107,6 +115,7 @@ Result<client::SessionOptions> client::make_session_options(const ClientOptions&
     // An empty string usually comes from a missing setting. It must not silently disable TLS or fencing.
     if (options.tls_dir == "") return error(Errc::bad_input, "tls_dir must not be an empty string");
     if (options.producer == "") return error(Errc::bad_input, "producer must not be an empty string");
+
     SessionOptions session;
     session.endpoints = options.endpoints;
     session.starts_at_random_endpoint = true;
@@ -136,7 +145,9 @@ Client::Impl::~Impl() {
 }
 
 void Client::Impl::pump() {
+    // After a pause, responses may be waiting in the sockets. They must be read before end_turn() checks the timeouts.
     if (now() > pumped_at + seconds(1)) runner->turn(session, Instant{});
+
     pumped_at = now();
     session.end_turn(pumped_at);
     while (runner->turn(session, Instant{})) {
@@ -149,6 +160,7 @@ Result<void> Client::Impl::connect(Duration wait) {
     const client::ConnectionPool& pool = session.pool();
     pump_until(wait, [&] { return pool.has_ready() || pool.fatal_error(); });
     session.require_connection(false);
+
     if (pool.has_ready()) return {};
     if (auto cause = pool.fatal_error()) return *cause;
     return pool.make_connect_error(Errc::unreachable);
@@ -180,6 +192,7 @@ void client::Internals::add_record(Batch& batch, std::string_view data, std::str
 uint64_t client::Internals::body_bytes_with(const Batch& batch, ByteView record, std::string_view item) {
     const uint64_t bytes = body_bytes_for(batch.size() + 1, batch.payload_.size() + record.size());
     if (batch.metadata_.empty() && item.empty()) return bytes;
+
     std::string length;
     put_varint(length, item.size());
     const uint64_t earlier_items_bytes = std::max(batch.metadata_.size(), batch.size());
@@ -202,6 +215,8 @@ AppendResult Client::append(const Batch& records, const AppendOptions& options) 
     client::EncodedBatch batch = encode_append(records, options);
     std::optional<AppendReceipt> result;
     uint64_t ticket = 0;
+
+    // Outcomes arrive in the order of submission. Those of earlier batches from submit() are kept for poll().
     auto collect = [&] {
         AppendReceipt finished;
         while (!result && impl_->session.take_result(finished)) {
@@ -212,6 +227,7 @@ AppendResult Client::append(const Batch& records, const AppendOptions& options) 
         }
         return result.has_value();
     };
+
     // A full window eventually drains, because every earlier batch finishes or times out.
     const client::Appender& appender = impl_->session.appender();
     ticket = impl_->session.submit(batch);
@@ -219,6 +235,7 @@ AppendResult Client::append(const Batch& records, const AppendOptions& options) 
         impl_->pump_until(seconds(1), [&, before = appender.size()] { return collect() || appender.size() < before; });
         ticket = impl_->session.submit(batch);
     }
+
     while (!result) impl_->pump_until(seconds(1), collect);
     return make_append_result(*result);
 }
@@ -257,13 +274,16 @@ Result<ProducerInfo> Client::open_producer() {
     client::Session& session = impl_->session;
     const client::Producer& producer = session.appender().producer();
     session.require_producer();
+
     using State = client::Producer::State;
     auto is_settled = [&] { return producer.state() != State::unopened && producer.state() != State::opening; };
     impl_->wait_for_leader(is_settled);
     if (producer.is_open()) return producer.info();
     if (is_settled()) return *producer.terminal_error();
+
     if (auto fatal = session.pool().fatal_error()) return *fatal;
     if (!session.pool().has_ready()) return session.pool().make_connect_error(Errc::unreachable);
+
     // Report any error as temporary: the producer is still being opened, and opening it twice is harmless.
     const auto& last_error = producer.last_error();
     return last_error ? wrap_error(*last_error, Errc::unavailable, last_error->message, last_error->hint)
@@ -275,6 +295,8 @@ Result<Resolution> Client::resolve(const AppendResult& unknown) {
         return error(Errc::bad_input,
                      "an append can be resolved only if its outcome is unknown and it was sent by a producer");
     TRY(resolution, resolve_batch(*impl_, unknown.ticket, *unknown.id));
+
+    // The cluster knows only the entire batch, in which the records of other appends may come first.
     if (resolution.first_lsn) resolution.first_lsn = *resolution.first_lsn + unknown.id->offset;
     if (resolution.first_position) resolution.first_position = *resolution.first_position + unknown.id->offset;
     return resolution;
@@ -284,6 +306,8 @@ Result<SequenceStatus> Client::Impl::resolve_by_sequence(std::string_view produc
     const std::string name(producer);
     const uint64_t id = parse_producer_id(producer);
     TRY(response, call_leader(client::query_producer_request(id == 0 ? name : "", id, sequence)));
+
+    // A number is taken as an ID, but it may have been meant as a name. In that case, tell the user the ID.
     if (response.producer.id == 0 && id != 0) {
         TRY(named, call_leader(client::query_producer_request(name, 0, 0)));
         if (named.producer.id != 0)
@@ -295,8 +319,11 @@ Result<SequenceStatus> Client::Impl::resolve_by_sequence(std::string_view produc
     } else if (response.producer.id == 0 && response.producer.records == 0 && !response.producer.is_uncertain) {
         return error(Errc::not_found, "no producer named " + name + " has ever appended a record");
     }
+
     SequenceStatus resolution = client::resolve_sequence(response, sequence);
-    // Another process may be using a named producer, and a query must not fence that process.
+    // The sender of a pending batch can still commit it, unless the producer is reopened, which makes the result final.
+    // That is done only for an anonymous producer. Another process may be using a named one, and a query must not fence
+    // that process.
     if (resolution.status != ResolutionStatus::pending || !resolution.producer.name.empty()) return resolution;
     TRY(opened, call_leader(client::open_producer_request({}, resolution.producer.id, 0)));
     if (sequence > opened.producer.last_sequence) {
@@ -304,6 +331,8 @@ Result<SequenceStatus> Client::Impl::resolve_by_sequence(std::string_view produc
         resolution.status = ResolutionStatus::aborted;
         return resolution;
     }
+
+    // The batch was committed between the query and the reopening.
     TRY(final_response, call_leader(client::query_producer_request({}, resolution.producer.id, sequence)));
     return client::resolve_sequence(final_response, sequence);
 }

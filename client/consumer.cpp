@@ -35,8 +35,10 @@ public:
         for (;;) {
             Result<void> result = resume();
             if (result || has_handler_failed_) return result;
+
             if (result.error().reason == Reason::trimmed) result = skip_trimmed(result.error());
             if (result) continue;
+
             if (is_stopping_ || !can_wait_for(result.error())) return result;
             if (result.error().reason != Reason::no_topic) warn(result.error());
             pause();
@@ -50,6 +52,7 @@ private:
     Result<void> resume() {
         if (next_ == Position{}) TRY_VOID(find_start());
         TRY_VOID(save());  // the cursor may be new, or behind after an outage or a skip
+
         Result<void> processed;
         try {
             processed = process_records();
@@ -57,6 +60,7 @@ private:
             if (const Result<void> saved = save(); !saved) warn(saved.error());
             throw;
         }
+
         if (has_save_failed_) return processed;  // a second attempt would double the timeout
         const Result<void> saved = save();
         if (!saved && has_handler_failed_) warn(saved.error());
@@ -69,6 +73,7 @@ private:
             TRY(topic, client::find_topic(client_, options_.topic));
             scope_ = topic.scope();
         }
+
         const Result<Cursor> cursor = impl_.read_cursor(scope_, name_);
         if (cursor) {
             accepted_loss_ = saved_loss_ = cursor->accepted_loss;
@@ -76,6 +81,8 @@ private:
             next_ = saved_ = cursor->position;
             return {};
         }
+
+        // A missing cursor is not an error. The first save() creates it.
         if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
         TRY(start, client::find_new_cursor_start(
                        client_, scope_, name_,
@@ -89,11 +96,13 @@ private:
             TRY(cursor, impl_.read_cursor(scope_, name_));
             as_of_ = cursor.as_of;
         }
+
         Tail tail = client_.tail(client::in_scope(next_, scope_), {.follow = options_.follow,
                                                                    .topic = scope_,
                                                                    .accepted_loss = accepted_loss_,
                                                                    .as_of = as_of_,
                                                                    .allow_gaps = options_.allow_gaps});
+
         uint64_t unsaved = 0;  // records since the last attempt to save
         while (!tail.has_ended() && !should_stop()) {
             const Result<std::optional<Record>> record = tail.next(kStopPollInterval);
@@ -103,9 +112,13 @@ private:
                 if (!handled) return handled;
                 ++unsaved;
             }
+
             next_ = tail.next_position().value_or(next_);
             reported_loss_ = tail.accepted_loss();
             if (!record) return record.error();
+
+            // Save after enough records or time, and also on catching up, so that an idle consumer has no unsaved
+            // progress.
             const bool is_due = unsaved >= kUnsavedRecordsMax || impl_.now() - saved_at_ >= kUnsavedTimeMax;
             if (!is_due && (unsaved == 0 || !tail.is_caught_up())) continue;
             unsaved = 0;
@@ -122,6 +135,7 @@ private:
         has_save_failed_ = !result && result.error().reason != Reason::trimmed;
         saved_at_ = impl_.now();
         if (result) return {};
+
         Error failure = result.error();
         failure.message = "cannot advance cursor " + name_ + " to " + describe(next_) + ": " + failure.message;
         if (failure.reason == Reason::cursor_moved)
@@ -138,6 +152,7 @@ private:
             } else {
                 if (result.error().code == Errc::unknown) unconfirmed_.insert(next_);
                 if (result.error().reason != Reason::cursor_moved || unconfirmed_.empty()) return result;
+
                 // An earlier attempt that got no response may have moved the cursor.
                 const Result<Cursor> cursor = impl_.read_cursor(scope_, name_);
                 if (!cursor && cursor.error().code != Errc::not_found) return cursor.error();
@@ -152,9 +167,11 @@ private:
     /// Accepts the loss that the tail of a pattern has reported. Moving ahead would skip the records of other topics.
     Result<void> accept_loss(Error cause) {
         if (reported_loss_ <= accepted_loss_) return cause;
+
         cause.message = "cannot continue at " + describe(next_) + " for cursor " + name_ + ": " + cause.message;
         cause.hint = options_.skip_trimmed ? "" : "set skip_trimmed to continue with the remaining records";
         if (!options_.skip_trimmed) return cause;
+
         warn(cause);
         accepted_loss_ = reported_loss_;
         return {};
@@ -165,6 +182,7 @@ private:
         if (scope_.is_pattern()) return accept_loss(std::move(cause));
         TRY(first, client_.locate(Location::first(), scope_));
         if (first <= next_) return cause;
+
         Error gap =
             error(Errc::not_found, Reason::trimmed,
                   "cannot read " + describe(next_) + " for cursor " + name_ +
@@ -174,6 +192,7 @@ private:
             gap.hint = "set skip_trimmed to continue at " + describe(first);
             return gap;
         }
+
         if (saved_ != Position{}) warn(gap);
         next_ = first;
         return {};

@@ -53,6 +53,7 @@ Result<pb::RetentionInfo> client::await_erasure(Client& client, pb::EraseRequest
         *info.mutable_erasure() = erasure_of(*response);
         const pb::Erasure& erasure = info.erasure();
 
+        // The timeout starts again whenever the erasure makes progress.
         if (progress != erasure.progress()) deadline = impl.now() + timeout;
         progress = erasure.progress();
         const bool is_futile = erasure.wait_ms() > static_cast<uint64_t>(timeout.ms());

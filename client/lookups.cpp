@@ -24,6 +24,9 @@ Result<TopicInfo> find_topic(Client& client, const Scope& scope) {
 Result<Start> find_start(Client& client, const Location& location, const Scope& scope) {
     TRY_VOID(check_location(location, scope));
     if (location.number() && !scope.is_pattern()) return Start{*location.number()};
+
+    // The leader reports the extent of the scope. Some locations follow from it, and the locator reads to find the
+    // others.
     Scope found = scope;
     Locator::Extent extent;
     if (scope.is_topic()) {
@@ -36,6 +39,7 @@ Result<Start> find_start(Client& client, const Location& location, const Scope& 
         TRY(log, Internals::of(client)->call_retention(request));
         extent = {Position{log->first_lsn()}, Position{log->last_lsn() + 1}};
     }
+
     Client::Impl& impl = *Internals::of(client);
     const auto use = impl.use_check.enter();
     Locator locator(impl.session, found, location, extent, {});
@@ -60,6 +64,7 @@ Result<FoundRecord> find_record(Client& client, const Scope& scope, Position pos
         tail = client.tail(location, {.topic = scope, .allow_gaps = true});
         record = tail.next();
     }
+
     if (record) return FoundRecord{position, *record ? (*record)->lsn : Lsn{}};
     if (record.error().reason == Reason::beyond_end) return FoundRecord{position};
     if (record.error().reason != Reason::trimmed) return record.error();
@@ -76,6 +81,7 @@ Result<std::string> find_topic_of_cursor(Client& client, std::string_view name) 
 Result<Position> find_new_cursor_start(Client& client, const Scope& scope, const std::string& name, std::string hint) {
     if (scope.is_topic()) return Position{1};
     if (scope.is_pattern()) return client.locate(Lsn{1}, scope);
+
     TRY(owner, find_topic_of_cursor(client, name));
     if (owner.empty()) return client.locate(Location::first());
     return error(

@@ -23,6 +23,7 @@ void add_partition_names(pb::Request& request, std::string_view topic, uint64_t 
 std::vector<TopicInfo> collect_partitions(const std::vector<TopicInfo>& topics, size_t index) {
     std::vector<TopicInfo> partitions{topics[index]};
     if (!check_partitioned_name(topics[index].name)) return partitions;
+
     while (partitions.size() < kTopicsPerCommandMax) {
         const std::string name = partition_name(topics[index].name, partitions.size());
         const auto found = std::ranges::lower_bound(topics, name, {}, &TopicInfo::name);

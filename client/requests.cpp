@@ -26,6 +26,7 @@ Error unexpected_response_error() {
 Result<RetentionInfo> change_rule(Client::Impl& impl, pb::RuleChange::Op op, std::string_view pattern,
                                   const RetentionRule& rule = {}) {
     if (op != pb::RuleChange::RESUME) TRY_VOID(Pattern::parse(pattern));
+
     pb::Request request;
     request.mutable_change_rule()->set_op(op);
     request.mutable_change_rule()->set_pattern(std::string(pattern));
@@ -34,6 +35,7 @@ Result<RetentionInfo> change_rule(Client::Impl& impl, pb::RuleChange::Op op, std
     if (rule.compact)
         request.mutable_change_rule()->set_tombstone_ms(
             rule.tombstone_age ? static_cast<uint64_t>(rule.tombstone_age->count()) : kDefaultTombstoneMs);
+
     TRY(state, impl.call_retention(request));
     return client::decode_retention(*state);
 }
@@ -86,6 +88,7 @@ Result<Scope> resolve_scope(Client& client, const Scope& scope) {
 /// Returns the topics in the order of `names`, and caches their IDs for appends and tails.
 Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const std::string> names, bool may_create) {
     if (names.empty()) return std::vector<TopicInfo>();
+
     pb::Request request;
     for (const std::string& name : names) {
         TRY_VOID(check_topic_name(name));
@@ -94,8 +97,10 @@ Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const s
         else
             request.mutable_get_topics()->add_names(name);
     }
+
     TRY(response, impl.call_leader(request.SerializeAsString()));
     std::vector<TopicInfo> topics = decode_topics(response.message->topics());
+
     const auto scope = impl.use_check.enter();
     for (size_t i = 0; i < names.size(); ++i) {
         if (i == topics.size() || topics[i].name != names[i])
@@ -119,10 +124,13 @@ Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t len
     Tail commands = client::Internals::open_tail(client, {.commands_from = Index{checkpoint.id}});
     for (uint64_t offset = 0; offset < length;) {
         const auto command = commands.next();
+
         if (!command || !*command) {
             if (const auto& cause = client::Internals::of(commands).stream->failure()) return *cause;
             return error(Errc::damaged, "the log ends before the last part of the checkpoint");
         }
+
+        // Other commands lie between the parts. They yield no data and are skipped.
         const std::string data = client::extract_checkpoint_part(checkpoint, offset, as_bytes((*command)->data));
         if (!data.empty()) TRY_VOID(write(as_bytes(data)));
         offset += data.size();
@@ -153,9 +161,12 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request, bool accep
     client::LeaderCall& call = session.leader_call();
     call.start(std::move(request), accept_any);
     wait_for_leader([&] { return call.has_response(); });
+
     std::optional<LeaderResponse> response = call.take_response();
     if (response && response->error && !accept_any) return *response->error;
     if (response) return std::move(*response);
+
+    // No response has arrived. That an attempt may have taken effect matters more than any error of the connections.
     const Error cause = call.give_up();
     if (cause.code == Errc::unknown) return cause;
     if (auto fatal = session.pool().fatal_error()) return *fatal;
@@ -176,6 +187,7 @@ Result<Cursor> Client::Impl::read_cursor(const Scope& scope, std::string_view na
     request.mutable_cursors()->set_topic(raw(scope.id()));
     request.mutable_cursors()->set_name(std::string(name));
     TRY(state, call_retention(request));
+
     if (state->cursors().empty())
         return error(Errc::not_found, "cursor " + std::string(name) + " does not exist", "raftctl cursor list");
     const Cursor cursor = decode_cursor(state->cursors(0));
@@ -199,6 +211,7 @@ Result<std::vector<Cursor>> Client::cursors(const Scope& topic) {
     pb::Request request;
     request.mutable_cursors()->set_topic(raw(scope.id()));
     request.mutable_cursors()->set_page("");
+
     std::vector<Cursor> cursors;
     do {
         TRY(state, impl_->call_retention(request));
@@ -220,16 +233,19 @@ Result<void> Client::set_cursor(std::string_view name, Location next, const Curs
         return error(Errc::bad_input, "accepted_loss and as_of apply only to a pattern");
     if (options.hold_bytes_max && (!sets_hold || *options.hold_bytes_max == 0))
         return error(Errc::bad_input, "hold_bytes_max must be positive and requires hold");
+
     // If the topic is replaced between these two calls, the leader rejects the change.
     TRY(scope, resolve_scope(*this, options.topic));
     const bool is_first_hold = sets_hold && next == Location::first();
     TRY(start, is_first_hold ? client::find_hold_start(*this) : client::find_start(*this, next, options.topic));
     start.accepted_loss = std::max(start.accepted_loss, options.accepted_loss);
     start.as_of = std::max(start.as_of, options.as_of);
+
     pb::CursorChange change = make_cursor_change(pb::CursorChange::SET, scope, name, start);
     change.set_keeps_hold(scope.is_log() && !options.hold.has_value());
     change.set_hold(sets_hold);
     change.set_hold_bytes_max(options.hold_bytes_max.value_or(0));
+
     if (options.must_not_exist) return change_cursor(*impl_, std::move(change), Position{});
     return change_cursor(*impl_, std::move(change), options.expected ? options.expected->number() : std::nullopt);
 }
@@ -298,10 +314,12 @@ Result<std::vector<TopicInfo>> client::find_partitions(Client& client, const std
 Result<std::vector<TopicInfo>> client::delete_topics(Client& client, std::vector<TopicInfo> topics) {
     Client::Impl& impl = *Internals::of(client);
     if (topics.empty()) return topics;
+
     pb::Request request;
     for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(raw(topic.id));
     TRY(response, impl.call_leader(request.SerializeAsString()));
     const auto scope = impl.use_check.enter();
+
     // The response omits the topics that an earlier attempt or another client has deleted.
     const pb::Topics& deleted = response.message->topics();
     std::map<TopicId, Lsn> ends;
@@ -323,9 +341,11 @@ Result<void> Client::delete_topics(const std::vector<std::string>& names) {
 
 Result<TrimResult> Client::trim(Location before, const Scope& topic) {
     if (topic.is_pattern()) return error(Errc::bad_input, "a trim applies to one topic, not to a pattern");
+
     // If the topic is replaced between these two calls, the leader rejects the trim.
     TRY(scope, resolve_scope(*this, topic));
     TRY(position, locate(before, topic));
+
     pb::Request request;
     if (before.time_ms()) request.set_located_time_ms(*before.time_ms());
     if (topic.is_topic()) {
@@ -334,6 +354,7 @@ Result<TrimResult> Client::trim(Location before, const Scope& topic) {
     } else {
         request.mutable_trim()->set_before(raw(as_lsn(position)));
     }
+
     TRY(state, impl_->call_retention(request));
     return TrimResult{Lsn{state->first_lsn()},
                       client::unless_zero(Lsn{state->held_at()}),
@@ -354,11 +375,13 @@ Result<RetentionInfo> Client::set_retention(const RetentionPolicy& policy) {
     const bool has_invalid_age = policy.age && policy.age->count() <= 0;
     if (policy.bytes == 0u || policy.records == 0u || has_invalid_age)
         return error(Errc::bad_input, "a retention limit must be positive", "leave a limit unset to remove it");
+
     pb::Request request;
     pb::RetentionChange& change = *request.mutable_change_retention();
     change.set_bytes(policy.bytes.value_or(0));
     change.set_age_ms(policy.age ? static_cast<uint64_t>(policy.age->count()) : 0);
     change.set_records(policy.records.value_or(0));
+
     TRY(state, impl_->call_retention(request));
     return client::decode_retention(*state);
 }
@@ -371,6 +394,7 @@ Result<RetentionInfo> Client::set_retention_rule(std::string_view pattern, std::
         return error(Errc::bad_input, "the age of a rule must be positive", "leave the age unset to keep forever");
     if (options.bytes == 0u)
         return error(Errc::bad_input, "the size limit of a rule must be positive", "leave it unset for no limit");
+
     return change_rule(*impl_, pb::RuleChange::SET, pattern,
                        {.pattern = {},
                         .age = age,
@@ -392,23 +416,29 @@ Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::ar
                                           const std::function<Result<void>(MutableBytes)>& read) {
     if (!read) return error(Errc::bad_input, "put_checkpoint() needs a function that reads the data");
     TRY_VOID(impl_->connect(impl_->timeout()));
+
     pb::Request request;
     pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
     part.set_upto(raw(upto));
     part.set_size(size);
     part.set_sha256(std::string(as_text(ByteView(sha256))));
     const uint64_t part_bytes_max = client::checkpoint_part_bytes_max(impl_->session.pool().limits());
+
+    // Resume an earlier upload of the same checkpoint, if there is one.
     Checkpoint progress;
     TRY(stored, checkpoints());
     for (const Checkpoint& entry : stored)
         if (entry.upto == upto && entry.size == size && entry.sha256 == sha256) progress = entry;
     if (progress.received_bytes > 0) TRY_VOID(compare_stored(*this, progress, read));
+
+    // An upload needs at least one request to get its ID, even if it has no data.
     for (uint64_t offset = progress.received_bytes; offset < size || progress.id == 0;) {
         std::string& data = *part.mutable_data();
         data.resize(std::min(part_bytes_max, size - offset));
         if (!data.empty()) TRY_VOID(read({reinterpret_cast<std::byte*>(data.data()), data.size()}));
         part.set_offset(offset);
         offset += data.size();
+
         if (progress.id != 0 && offset <= progress.received_bytes) continue;  // a concurrent upload is further along
         TRY(response, impl_->call_leader(request.SerializeAsString()));
         TRY(updated, extract_checkpoint(response));

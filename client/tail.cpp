@@ -12,6 +12,7 @@ Result<void> check_tail_arguments(const Location& from, const TailOptions& optio
         if (*to == Location::first() || to->count() || follows_to_end)
             return error(Errc::bad_input, "a tail can end only at a number, a time or, unless it follows, the end");
     }
+
     if (options.topic.is_topic()) TRY_VOID(check_topic_name(options.topic.name()));
     if (options.max_staleness && (options.follow || options.max_staleness->count() <= 0))
         return error(Errc::bad_input, "max_staleness must be positive and cannot be combined with follow");
@@ -32,6 +33,7 @@ Result<std::optional<Record>> to_result(const client::StreamRecord& source, std:
     record.topic = source.topic_name;
     if (source.topic != kNoTopic) record.position = source.position;
     if (source.metadata.empty()) return result;
+
     RecordMetadata metadata = RecordMetadata::decode(source.metadata).value_or(RecordMetadata());
     headers.clear();
     while (const std::optional<RecordHeader> header = take_header(metadata.headers)) headers.push_back(*header);
@@ -73,14 +75,17 @@ Tail Client::tail(Location from, const TailOptions& options) {
     request.linearizable = !options.max_staleness;
     if (options.max_staleness && options.max_staleness != std::chrono::milliseconds::max())
         request.max_lag_ms = static_cast<uint32_t>(std::min<int64_t>(options.max_staleness->count(), UINT32_MAX));
+
     if (const auto checked = check_tail_arguments(from, options); !checked) {
         Tail invalid(std::make_unique<Tail::Impl>(impl_));
         invalid.impl_->failure = checked.error();
         return invalid;
     }
+
     Tail tail = client::Internals::open_tail(*this, std::move(request));
     if (!options.follow || !from.depends_on_end() || !impl_->awaits_tail_start) return tail;
 
+    // Wait until a member has reported the end, so that the tail includes every append that begins after this call.
     const client::TailStream& stream = *tail.impl_->stream;
     const auto has_start = [&stream] { return stream.next_position() != Position{} || stream.has_ended(); };
     {
@@ -90,6 +95,7 @@ Tail Client::tail(Location from, const TailOptions& options) {
             impl_->timeout() + seconds(1), [&stream] { return stream.transfer_at(); }, has_start);
     }
     if (has_start()) return tail;
+
     tail.impl_->close();
     tail.impl_->failure =
         error(Errc::unavailable, "cannot find the end of the log: the cluster did not respond in time");
@@ -108,6 +114,7 @@ Tail client::Internals::open_tail(const Client& client, TailRequest request) {
 void Tail::Impl::close() {
     if (stream == nullptr) return;
     stream = nullptr;
+    // A forked child shares the sockets with its parent, so it must not touch them.
     if (owner->use_check.is_inherited()) return;
     const auto scope = owner->use_check.enter();
     owner->session.close_tail(id);
@@ -118,6 +125,7 @@ bool Tail::Impl::refill(std::optional<std::chrono::milliseconds> wait) {
     if (failure) return false;
     const auto scope = owner->use_check.enter();
     index = count = 0;
+
     const auto is_done = [this] {
         if (count == 0) count = stream->next(buffer);
         return count > 0 || stream->has_ended();
@@ -127,6 +135,7 @@ bool Tail::Impl::refill(std::optional<std::chrono::milliseconds> wait) {
     } else if (!is_done()) {
         owner->pump_until(client::to_bounded_duration(*wait), is_done);
     }
+
     if (count == 0 && stream->has_ended()) failure = stream_failure();
     return count > 0;
 }
@@ -136,6 +145,7 @@ std::optional<Error> Tail::Impl::stream_failure() const {
     if (cause && cause->reason == Reason::trimmed) cause->hint = "start at From::first() to read what is left";
     if (cause && cause->reason == Reason::gap)
         cause->hint = "set allow_gaps to skip deleted records; a cursor with a hold prevents future gaps";
+
     if (!cause || cause->code != Errc::not_found || cause->reason != Reason::none) return cause;
     // A stream fails if it starts directly after the last record, but for a reader that resumes there, the requested
     // range is merely empty.

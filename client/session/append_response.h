@@ -25,6 +25,8 @@ struct AppendResponseView {
         items = payload.data() + sizeof header;
         const uint64_t items_end = sizeof header + uint64_t{header.count} * sizeof(proto::AppendResponseItem);
         const uint64_t positions_bytes = uint64_t{header.count} * sizeof(uint64_t);
+
+        // The positions are present only if a batch was committed to a topic.
         if (proto::fixed_size(payload) >= items_end + positions_bytes)
             positions = payload.subspan(items_end, positions_bytes);
         return proto::fixed_size(payload) >= items_end;

@@ -54,6 +54,7 @@ void Appender::check_invariants() const {
     CHECK_LE(window_.size(), options_.window_batches);
     CHECK_LE(std::max(reportable_, next_unsent_), window_.size());
     CHECK_IMPLIES(reportable_ < window_.size(), window_[reportable_].state != State::done);
+
     uint64_t bytes = 0, in_flight = 0, absorbed = 0, last_sequence = 0;
     for (size_t i = 0; const Pending& pending : window_) {
         CHECK_EQ(pending.result.ticket, first_ticket_ + i);
@@ -61,17 +62,20 @@ void Appender::check_invariants() const {
         CHECK_IMPLIES(pending.state != State::done, (pending.state == State::queued) == (i >= next_unsent_));
         ++i;
         bytes += pending.batch.frame.size();
+
         if (absorbed > 0) {
             --absorbed;
             CHECK(pending.state == State::done && !pending.was_sent);
             continue;
         }
+
         absorbed = pending.absorbed;
         if (pending.state == State::done) {
             CHECK_EQ(pending.result.outcome == Outcome::committed, pending.result.error == nullptr);
             CHECK_EQ(pending.batch.frame.size(), 0u);
             continue;
         }
+
         in_flight += pending.state == State::sent;
         CHECK_IMPLIES(pending.state != State::queued, pending.was_sent && !pending.lookup);
         CHECK_IMPLIES(pending.state == State::deferred, run_.drain);
@@ -79,6 +83,7 @@ void Appender::check_invariants() const {
         CHECK_IMPLIES(pending.sequence() != 0, pending.sequence() > last_sequence);
         last_sequence = pending.sequence() != 0 ? pending.sequence() : UINT64_MAX;
     }
+
     CHECK_EQ(absorbed, 0u);
     CHECK_EQ(bytes, bytes_);
     CHECK_EQ(in_flight, run_.in_flight);
@@ -89,14 +94,19 @@ void Appender::check_invariants() const {
 
 uint64_t Appender::submit(EncodedBatch&& batch, Instant now) {
     if (window_.size() >= options_.window_batches) return 0;
+    // An empty window accepts a batch of any size, because a large batch could otherwise never be sent.
     if (bytes_ > 0 && bytes_ + batch.frame.size() > options_.window_bytes) return 0;
+
+    // The timeout starts when an idle appender gets work.
     if (reportable_ == window_.size()) progress_at_ = now;
+
     Pending& pending = window_.emplace_back();
     bytes_ += batch.frame.size();
     pending.result.ticket = first_ticket_ + window_.size() - 1;
     pending.result.count = batch.count;
     pending.result.has_topic_condition = batch.expected_position != Position{};
     pending.batch = std::move(batch);
+
     if (const char* problem = find_problem(pending.batch)) {
         refuse(pending, make_shared_error(Errc::bad_input, problem), now);
         skip_done();
@@ -109,9 +119,11 @@ uint64_t Appender::submit(EncodedBatch&& batch, Instant now) {
 
 bool Appender::take_result(AppendReceipt& into) {
     if (window_.empty() || window_.front().state != State::done) return false;
+
     if (window_.front().absorbed != 0) share_result();
     into = std::move(window_.front().result);
     window_.pop_front();
+
     ++first_ticket_;
     CHECK(reportable_ > 0);
     --reportable_;
@@ -123,10 +135,12 @@ bool Appender::take_result(AppendReceipt& into) {
 void Appender::share_result() {
     const AppendReceipt& shared = window_.front().result;
     uint32_t offset = shared.count;
+
     const auto end = window_.begin() + 1 + window_.front().absorbed;
     for (auto part = window_.begin() + 1; part != end; ++part) {
         const uint64_t ticket = part->result.ticket;
         const uint32_t count = part->result.count;
+        // Each append keeps only its own ticket and record count.
         part->result = shared;
         part->result.ticket = ticket;
         part->result.count = count;
@@ -145,6 +159,7 @@ UnresolvedAppends Appender::unresolved() const {
     for (const Pending& pending : window_) {
         if (pending.state == State::done || !(pending.state == State::sent || pending.is_in_doubt)) continue;
         summary.records += pending.batch.count;
+
         if (pending.sequence() == 0) continue;
         summary.producer = pending.result.producer;
         if (summary.first_sequence == 0) summary.first_sequence = pending.sequence();
@@ -169,21 +184,27 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     CHECK(pending.state != State::done);
     CHECK_IMPLIES(outcome != Outcome::refused, pending.was_sent);
     if (pending.state == State::sent) --run_.in_flight;
+
     pending.state = State::done;
     pending.result.outcome = outcome;
     pending.result.topic = pending.batch.topic_id;
     if (outcome != Outcome::committed) pending.result.first_position = {};
     pending.lookup.reset();
+
+    // A named producer may give this sequence number to another batch, so resolving this one later needs its checksum.
     if (outcome == Outcome::unknown && producer_.is_named())
         in_doubt_.emplace(pending.result.ticket, InDoubtBatch{pending.sequence(), pending.batch.body_checksum(),
                                                               pending.result.ticket + pending.absorbed});
+
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
+
     // Outcomes are reported in order, so only that of the oldest unfinished batch restarts the timeout.
     for (; reportable_ < window_.size() && window_[reportable_].state == State::done; ++reportable_) {
         progress_at_ = now;
         slow_runs_ = 0;
     }
+
     if (outcome != Outcome::committed && pending.batch.series) pending.batch.series->has_failed = true;
     if (outcome == Outcome::unknown) {
         had_unknown_ = true;
@@ -223,12 +244,16 @@ void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant no
     for (size_t i = 0; i < next_unsent_ && run_.in_flight > 0; ++i) {
         Pending& pending = window_[i];
         if (pending.state != State::sent) continue;
+
+        // Without a sequence number, a batch that may be in the log cannot be resent, because it could be committed
+        // twice.
         const bool run_ended = pending.result.ticket > run_.first_refused_ticket;
         if (!run_ended && pending.sequence() == 0) {
             pending.result.error = cause;
             finish(pending, Outcome::unknown, now);
             continue;
         }
+
         if (!run_ended) {
             pending.is_in_doubt = true;
             producer_.mark_in_doubt(pending.sequence());
@@ -236,6 +261,7 @@ void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant no
         pending.state = State::deferred;
         --run_.in_flight;
     }
+
     CHECK_EQ(run_.in_flight, 0u);
     connection_.id = io::kNoConn;
 }
@@ -248,6 +274,7 @@ void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
         return;
     }
     if (conn != connection_.id) return;  // the connection was already abandoned
+
     for (uint32_t i = 0; i < response.header.count; ++i) {
         const proto::AppendResponseItem item = response.item(i);
         Pending* pending = find_pending(item.stream);
@@ -263,8 +290,10 @@ void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
 void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now) {
     const AppendCodeInfo info = classify_append_code(item.code);
     const bool is_sequenced = pending.sequence() != 0;
+
     if (info.ends_run == EndsRun::always || (info.ends_run == EndsRun::if_sequenced && is_sequenced))
         run_.first_refused_ticket = std::min(run_.first_refused_ticket, pending.result.ticket);
+
     switch (info.is_sequenced_only && !is_sequenced ? AttemptOutcome::unknown : info.outcome) {
         case AttemptOutcome::committed:
             if (item.code == AppendCode::committed || pending.is_in_doubt) return on_committed(pending, item, now);
@@ -276,11 +305,13 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
         case AttemptOutcome::refused: return on_refusal(pending, item, now);
         case AttemptOutcome::unknown: break;
     }
+
     if (!is_sequenced) {
         pending.result.error =
             make_shared_error(Errc::unknown, "the leader stepped down before the append was committed");
         return finish(pending, Outcome::unknown, now);
     }
+
     // The batch may be in a log, but its sequence number makes it safe to send again.
     pending.is_in_doubt = true;
     producer_.mark_in_doubt(pending.sequence());
@@ -326,12 +357,14 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
             Errc::unknown, "the cluster no longer has a record of which append used this sequence number");
         return finish(pending, Outcome::unknown, now);
     }
+
     pending.result.first_lsn = Lsn{forgotten ? 0 : item.lsn_first};
     pending.result.term = Term{item.term};
     pending.result.timestamp_ms = item.timestamp_ms;
     pending.result.is_duplicate = item.code != AppendCode::committed;
     pool_.record_commit(raw(pending.result.first_lsn));
     finish(pending, Outcome::committed, now);
+
     connection_.is_confirmed = true;
     retry_ = {.until = retry_.until};
 }
@@ -344,13 +377,16 @@ void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseI
     pending.result.refusal = classify_append_code(item.code).refusal;
     if (item.code == AppendCode::condition_failed) pending.result.next_position = Position{item.lsn_first};
     if (sequence == 0) return refuse(pending, std::move(cause), now);
-    // If other data has taken the sequence number, no earlier attempt of this batch can be committed.
+
+    // The sequence number is free for the next batch only if no earlier attempt of this batch can be committed. That is
+    // certain if other data has taken the number. Otherwise reopening the producer settles the doubt.
     bool is_reused = item.code == AppendCode::sequence_reused;
     if (!is_reused && (pending.is_in_doubt || producer_.is_in_doubt(sequence))) {
         pending.deferred_error = std::move(cause);
         producer_.require_reopen();
         return stall(pending);
     }
+
     refuse(pending, std::move(cause), now);
     if (is_reused) producer_.require_reopen();
     uint64_t& renumber_from = drain().renumber_from;
@@ -378,15 +414,20 @@ void Appender::defer(Pending& pending, const proto::AppendResponseItem& item, No
     bool is_first = !run_.drain;  // the rest of the run is rejected only because of the first batch
     stall(pending);
     if (!is_first) return;
+
     ConnectionPool::Link* link = pool_.find_ready(connection_.id);
     deferral_ = {make_shared_error(Errc::unavailable, display_name(link) + " " + describe_deferral(item, leader)),
                  classify_append_code(code).refusal};
+
+    // A member that still leads is tried again after a delay, which is longer if the cause is a disk.
     if (code != AppendCode::not_leader && code != AppendCode::unknown && code != AppendCode::refused)
         return back_off(
             now, code == AppendCode::disk_full || code == AppendCode::disk_failed ? milliseconds(100) : Duration{});
+
     drain().must_switch_connection = true;  // the member is not the leader, or has lost the leadership
     bool is_redirect = leader != NodeId{} && (link == nullptr || leader != link->id);
     pool_.suggest_leader(is_redirect ? leader : NodeId{});
+
     // Follow the first redirect immediately, but back off on later ones in case they form a loop.
     if (is_redirect) ++retry_.redirects;
     if (!is_redirect || retry_.redirects > 1) back_off(now, {});
@@ -399,11 +440,15 @@ void Appender::back_off(Instant now, Duration min_delay) {
 /// Requeues the deferred batches and starts a new run. Finished batches keep their outcome.
 void Appender::rewind(Instant now) {
     CHECK_EQ(run_.in_flight, 0u);
+
+    // A batch without a sequence number must not be resent once a later one may be in the log, because the batches
+    // would be committed out of order.
     size_t rewind_limit = 0;  // just past the last unsequenced batch that may be in the log
     for (size_t i = 0; i < next_unsent_; ++i)
         if (window_[i].state == State::done && window_[i].sequence() == 0 &&
             window_[i].result.outcome != Outcome::refused)
             rewind_limit = i + 1;
+
     for (size_t i = 0; i < next_unsent_; ++i) {
         if (window_[i].state != State::deferred) continue;
         if (i < rewind_limit && window_[i].sequence() == 0) {
@@ -418,6 +463,8 @@ void Appender::rewind(Instant now) {
     }
     next_unsent_ = rewind_limit;
     skip_done();
+
+    // The new run gets other stream IDs, so that late responses to the old run match no batch (H10).
     const Drain ended = drain();
     run_ = {.stream_offset = run_.stream_offset + window_.size()};
     if (ended.must_switch_connection) connection_.id = io::kNoConn;
@@ -442,6 +489,8 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
         if (producer_.state() == Producer::State::not_found) on_producer_expired(now);
         return true;
     }
+
+    // Otherwise the frame may answer the query of resolve_fenced(), which concerns the oldest batch in doubt.
     if (!query_.on_frame(frame, now)) return false;
     auto response = query_.take_response();
     if (!response || producer_.state() != Producer::State::fenced) return true;
@@ -458,10 +507,13 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
 /// committed, so batches above the last committed sequence number get new numbers. The others are resent to
 /// obtain their results.
 void Appender::on_producer_opened(Instant now) {
+    // A batch that was reported as unknown is committed if its sequence number is used, unless another session may have
+    // used that number.
     for (auto& [ticket, entry] : in_doubt_) {
         const bool is_used = entry.sequence <= producer_.info().last_sequence;
         if (!entry.is_committed && !(is_used && producer_.is_contested())) entry.is_committed = is_used;
     }
+
     for (Pending& pending : window_) {
         if (pending.state != State::queued || pending.sequence() == 0) continue;
         pending.is_in_doubt = pending.sequence() <= producer_.info().last_sequence;
@@ -476,6 +528,7 @@ void Appender::on_producer_opened(Instant now) {
 void Appender::on_producer_expired(Instant now) {
     auto cause = make_shared_error(
         Errc::unknown, "the producer has expired, so the cluster no longer knows the outcome of the append");
+
     for (Pending& pending : window_) {
         if (pending.state != State::queued || pending.sequence() == 0) continue;
         if (pending.is_in_doubt) {
@@ -485,6 +538,7 @@ void Appender::on_producer_expired(Instant now) {
             pending.result.sequence = 0;
         }
     }
+
     skip_done();
     producer_.expire();
 }
@@ -493,11 +547,13 @@ void Appender::on_producer_expired(Instant now) {
 /// producer refuses the other batches first, because they would hold up the outcomes of those after them.
 void Appender::resolve_fenced(Instant now) {
     if (producer_.is_named()) refuse_unsent(producer_.terminal_error(), now);
+
     auto in_doubt = std::find_if(window_.begin(), window_.end(), [](const Pending& pending) {
         return pending.state != State::done && pending.is_in_doubt;
     });
     if (in_doubt == window_.end() && producer_.is_named()) return;
     if (in_doubt == window_.end()) return on_producer_expired(now);  // send the rest under a new anonymous producer
+
     if (!query_.is_active()) query_.start(query_producer_request({}, producer_.id(), in_doubt->sequence()));
     query_.run(now);
 }
@@ -512,9 +568,13 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
         pending.result.is_duplicate = true;
         return finish(pending, Outcome::committed, now);
     }
+
+    // The batch can never be committed if another batch has its sequence number, or if that number was still unused
+    // when the producer was fenced.
     bool is_aborted = !response.error && response.producer.id == producer_.id() &&
                       (response.batch || pending.sequence() > response.producer.last_sequence);
     if (is_aborted) return refuse(pending, producer_.terminal_error(), now);
+
     pending.result.error = make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
     finish(pending, Outcome::unknown, now);
 }
@@ -548,6 +608,7 @@ void Appender::record_slow_progress() {
 }
 
 void Appender::on_timeout(Instant now) {
+    // Choose the most specific cause for the batches that cannot be in a log.
     std::shared_ptr<const Error> cause;
     if (!pool_.has_ready())
         cause = std::make_shared<const Error>(pool_.make_connect_error(Errc::unreachable));
@@ -559,8 +620,11 @@ void Appender::on_timeout(Instant now) {
         cause = deferral_.error;
     else
         cause = make_shared_error(Errc::unavailable, "no leader responded");
+
     if (ConnectionPool::Link* link = pool_.find_ready(connection_.id); link != nullptr && run_.in_flight > 0)
         pool_.fail(*link, now, Errc::unavailable, "did not respond to appends in time");
+
+    // Abandoning the connection shows which batches are in doubt. Those become unknown, and all others are refused.
     auto unknown_error = make_shared_error(Errc::unknown, "timed out waiting for a response");
     on_connection_lost(unknown_error, now);
     rewind(now);
@@ -570,6 +634,7 @@ void Appender::on_timeout(Instant now) {
         finish(pending, Outcome::unknown, now);
         producer_.require_reopen();  // to learn the next sequence number
     }
+
     query_.cancel();
     refuse_unsent(cause, now);
 }
@@ -577,6 +642,8 @@ void Appender::on_timeout(Instant now) {
 /// Selects the connection to send on. Returns false if none is usable yet.
 bool Appender::select_connection() {
     if (pool_.find_ready(connection_.id) != nullptr) return true;
+
+    // Prefer the leader, and wait if it may still become ready. Otherwise any member can redirect to the leader.
     ConnectionPool::Link* link = pool_.ready_leader();
     connection_.is_confirmed = link != nullptr;
     if (link == nullptr) {
@@ -584,6 +651,7 @@ bool Appender::select_connection() {
         link = pool_.next_ready();
     }
     if (link == nullptr) return false;
+
     CHECK_EQ(run_.in_flight, 0u);
     run_.has_begun = false;
     connection_.id = link->conn;
@@ -596,6 +664,7 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
     const Limits& limits = pool_.limits();
     const EncodedBatch& batch = pending.batch;
     if (pending.is_in_doubt) return true;  // checked before the first attempt
+
     std::string message;
     if (batch.record_bytes_max > limits.record_bytes_max)
         message = "a record is too large: " + std::to_string(batch.record_bytes_max) + " bytes, but the limit is " +
@@ -605,6 +674,7 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
                   std::to_string(limits.batch_bytes_max);
     else
         return true;
+
     pending.result.refusal = Refusal::too_large;
     refuse(pending, make_shared_error(Errc::bad_input, message), now);
     return false;
@@ -629,11 +699,13 @@ void Appender::look_up_topic(Pending& pending) {
 bool Appender::check_topic(Pending& pending, Instant now) {
     const std::shared_ptr<const TopicLookup> lookup = std::move(pending.lookup);
     if (!lookup) return true;
+
     pending.batch.topic_id = lookup->id;
     std::shared_ptr<const Error> cause = lookup->error;
     if (const TopicId expected = pending.batch.expected_topic_id;
         !cause && expected != kNoTopic && expected != lookup->id)
         cause = std::make_shared<const Error>(wrong_topic_id_error(lookup->name, expected));
+
     if (!cause) return true;
     if (cause->reason == Reason::no_topic) pending.result.refusal = Refusal::no_topic;
     refuse(pending, std::move(cause), now);
@@ -654,18 +726,21 @@ bool Appender::can_combine(const Pending& pending, const EncodedBatch& first) co
 void Appender::combine_waiting() {
     const uint64_t bytes_max = std::min(kCombinedBytesMax, pool_.lowest_limits().batch_bytes_max);
     const auto first = window_.begin() + static_cast<ptrdiff_t>(next_unsent_);
+
     auto end = first;
     for (uint64_t bytes = 0; end != window_.end() && can_combine(*end, first->batch); ++end) {
         bytes += end->batch.body_bytes();
         if (bytes > bytes_max) break;
     }
     if (end - first < 2) return;
+
     for (auto part = first; part != end; ++part) {
         bytes_ -= part->batch.frame.size();
         parts_.push_back(std::move(part->batch));
         part->lookup.reset();
         if (part != first) part->state = State::done;  // take_result() reaches the slot only after `first`
     }
+
     first->batch = EncodedBatch::concatenate(parts_);
     first->absorbed = static_cast<uint32_t>(parts_.size() - 1);
     bytes_ += first->batch.frame.size();
@@ -686,14 +761,19 @@ void Appender::add_frame(Pending& pending) {
 void Appender::send(ConnectionPool::Link& link, Instant now) {
     CHECK(!run_.drain && link.conn == connection_.id);
     CHECK_IMPLIES(options_.exactly_once, producer_.is_open());
+
     uint64_t capacity = network_.queued_bytes(link.conn);
     capacity = capacity >= io::Network::kHighWaterBytes ? 0 : io::Network::kHighWaterBytes - capacity;
     const bool is_sequenced = options_.exactly_once;
     uint32_t in_flight_max = is_sequenced ? proto::kProducerInFlightMax : UINT32_MAX;
     while (has_unsent() && capacity > 0 && run_.in_flight < in_flight_max) {
+        // A rejection would waste all batches after it, so they are pipelined only to a member that seems to accept.
         if (!connection_.is_confirmed && run_.in_flight > 0) break;
         Pending& pending = window_[next_unsent_];
         if (halt_error_ && !pending.is_in_doubt) break;
+
+        // Skip the batches that are done or must be refused. A lookup holds up all later batches, to preserve the
+        // order.
         const bool has_failed_series = pending.batch.series && pending.batch.series->has_failed;
         if (has_failed_series && pending.state != State::done && pending.sequence() == 0)
             refuse(pending,
@@ -704,7 +784,12 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
             ++next_unsent_;
             continue;
         }
+
+        // A batch is combined and numbered just before its first attempt, because its content must not change
+        // afterwards.
         if (is_sequenced && pending.sequence() == 0) {
+            // A number that was reported as unknown is not used again. Switch to a new producer once nothing is in
+            // flight.
             if (producer_.would_reuse_sequence()) {
                 if (run_.in_flight == 0) {
                     producer_.expire();
@@ -712,10 +797,12 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
                 }
                 break;
             }
+
             if (options_.automatic_batching) combine_waiting();
             pending.result.sequence = producer_.assign_sequence();
             pending.result.producer = producer_.id();
         }
+
         capacity -= std::min<uint64_t>(capacity, pending.batch.frame.size());
         add_frame(pending);
         pending.state = State::sent;
@@ -723,6 +810,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
         ++run_.in_flight;
         next_unsent_ += 1 + pending.absorbed;
     }
+
     if (!send_buffers_.empty()) network_.send(link.conn, send_buffers_);
     send_buffers_.clear();
 }
@@ -733,6 +821,7 @@ void Appender::follow_leader(Instant now) {
         seen_term_ = pool_.leader_term();
         retry_ = {};
     }
+
     ConnectionPool::Link* link = pool_.find_ready(connection_.id);
     if (link == nullptr || pool_.leader_term() <= connection_.term) return;
     if (link->id == pool_.leader())
@@ -743,32 +832,39 @@ void Appender::follow_leader(Instant now) {
 
 void Appender::run(Instant now) {
     follow_leader(now);
+
     if (connection_.id != io::kNoConn && pool_.find_ready(connection_.id) == nullptr) {
         on_connection_lost(
             make_shared_error(Errc::unknown, "the connection closed or timed out before the response arrived"), now);
         connection_.is_confirmed = false;
         drain();
     }
+
     if (run_.drain && run_.in_flight == 0) rewind(now);
     producer_.run(now);
     query_.run(now);
+
     bool registering = is_producer_required_ && (producer_.state() == Producer::State::unopened ||
                                                  producer_.state() == Producer::State::opening);
     if (!has_unsent() && run_.in_flight == 0 && !registering) {
         progress_at_ = now;
         return;
     }
+
+    // Give up on the batches that cannot succeed. A slow transfer that makes progress postpones the timeout.
     if (auto cause = pool_.fatal_error(); cause && run_.in_flight == 0)
         refuse_unsent(std::make_shared<const Error>(*cause), now);
     record_slow_progress();
     if ((has_unsent() || run_.in_flight > 0) && now >= progress_at_ + options_.timeout) return on_timeout(now);
     if (halt_error_) refuse_unsent(halt_error_, now);
+
     if (now >= retry_.until) retry_.until = kDistantPast;
     bool has_work = has_unsent() || registering;
     const bool should_send = has_work && !run_.drain && retry_.until <= now;
     if (should_send && select_connection()) {
         if (ensure_producer(now) && has_unsent()) send(*pool_.find_ready(connection_.id), now);
     }
+
     // Idempotent batches are safe to resend, so a silent member can be abandoned before the full timeout.
     if (run_.in_flight > 0)
         pool_.watch(*pool_.find_ready(connection_.id),
@@ -782,6 +878,7 @@ void Appender::add_demand(ConnectionDemand& demand) const {
         demand.any = true;
         if (demand.exclude == io::kNoConn) demand.exclude = connection_.id;
     }
+
     demand.leader |= has_unsent() || run_.in_flight > 0 || (is_producer_required_ && !producer_.is_open());
     producer_.add_demand(demand);
     query_.add_demand(demand);
@@ -790,6 +887,7 @@ void Appender::add_demand(ConnectionDemand& demand) const {
 Instant Appender::deadline() const {
     Instant call_deadline = std::min(producer_.deadline(), query_.deadline());
     if (!has_unsent() && run_.in_flight == 0) return call_deadline;
+
     Instant earliest = std::min(progress_at_ + options_.timeout, call_deadline);
     if (has_unsent()) earliest = std::min(earliest, producer_.next_open_at());
     bool is_backing_off = has_unsent() && !run_.drain && retry_.until != kDistantPast;

@@ -133,11 +133,13 @@ void ConnectionPool::fail(Link& link, Instant now, Errc code, std::string_view d
     if (link.conn != io::kNoConn) network_.close(link.conn);
     if (link.id != NodeId{} && link.id == leader_) leader_ = NodeId{};
     link.conn = io::kNoConn;
+
     link.state = State::idle;
     link.error = code;
     link.reason = reason;
     link.last_attempt = description;
     const Duration delay = link.backoff.fail({options_.backoff_min * 2, options_.backoff_max});
+
     // Add jitter so that clients that lost the same member do not all reconnect at once.
     auto half = static_cast<uint64_t>(delay.ns / 2);
     link.deadline = now + Duration{static_cast<int64_t>(half + random_.below(half + 1))};
@@ -164,6 +166,7 @@ void ConnectionPool::send_hello(Link& link) {
     hello.set_expect_node_id(raw(link.id));
     hello.set_accepts_progress(true);
     hello.set_reports_writers(options_.reports_writers);
+
     Slice frame = proto::make_message_frame(proto::FrameType::hello, 0, as_bytes(hello.SerializeAsString()));
     network_.send(link.conn, {&frame, 1});
     link.state = State::handshaking;
@@ -201,19 +204,24 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) ||
         accept.version() != proto::kProtocolVersion)
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
+
     ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
     if (cluster_ && cluster_id != *cluster_)
         return mark_rejected(link, Errc::conflict,
                              "reported cluster ID " + to_hex(cluster_id) + " instead of " + to_hex(*cluster_));
+
     cluster_ = cluster_id;
     cluster_name_ = accept.cluster_name();
     genesis_ = accept.genesis();
+
+    // A member repeats this message when the membership changes, so the link may already be ready.
     if (link.state != State::ready) {
         link.alias_of = announced_address(accept, NodeId{accept.node_id()});
         link.pong = {};
         link.pinged_at = now;  // the handshake counts as a ping
         link.due_lsn = commit_lsn_;
     }
+
     link.state = State::ready;
     link.stale_pongs = 0;
     link.id = NodeId{accept.node_id()};
@@ -224,10 +232,12 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     link.reason = Reason::none;
     link.last_attempt = "ok";
     has_connected_ = true;
+
     if (accept.leader() != 0 && (accept.leader_term() == 0 || accept.leader_term() >= leader_term_)) {
         leader_ = NodeId{accept.leader()};
         leader_term_ = std::max(leader_term_, accept.leader_term());
     }
+
     if (accept.record_bytes_max() != 0) {
         // Only the leader enforces its limits. Another member may have other settings.
         if (const Link* leader = ready_leader(); leader == nullptr || leader->id == link.id)
@@ -235,7 +245,10 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
         lowest_limits_ = {std::min<uint64_t>(lowest_limits_.record_bytes_max, accept.record_bytes_max()),
                           std::min<uint64_t>(lowest_limits_.batch_bytes_max, accept.batch_bytes_max())};
     }
+
     election_timeout_ = milliseconds(static_cast<int64_t>(std::min<uint64_t>(accept.election_timeout_ms(), 60'000)));
+
+    // Take the list of members only from the newest configuration seen.
     if (accept.config_index() < config_index_) return;  // the member's view is out of date
     // Members with the same configuration can announce different addresses, because each one also uses the unapplied
     // edits in its cluster.toml. Any of those addresses may be the one in use.
@@ -263,6 +276,7 @@ void ConnectionPool::update_members(const pb::HelloAccept& accept) {
             other.name = member.name();
             known |= leads_to(other, member.client());
         }
+
         if (known || member.client().empty()) continue;
         Link& added = links_.emplace_back();
         added.address = member.client();
@@ -286,16 +300,20 @@ void ConnectionPool::on_pong(Link& link, Instant now, ByteView payload) {
     ByteView message = proto::extract_message(payload);
     if (!response.ParseFromArray(message.data(), static_cast<int>(message.size())) || !response.has_pong()) return;
     const pb::Pong& pong = response.pong();
+
+    // A member is stale if it cannot receive new entries, because it has no leader or is blocked.
     const bool has_leader = pong.leader() != 0;
     const bool is_follower = has_leader && NodeId{pong.leader()} != link.id;
     const bool is_stale = !has_leader || (is_follower && pong.is_blocked());
     link.stale_pongs = is_stale ? link.stale_pongs + 1 : 0;
+
     link.pong = {.at = now,
                  .commit_index = pong.commit_index(),
                  .commit_lsn = pong.commit_lsn(),
                  .is_follower = is_follower,
                  .is_behind = is_follower && pong.commit_lsn() < link.due_lsn,
                  .is_applying = is_follower && pong.applied_index() < link.pong.commit_index};
+
     record_commit(pong.commit_lsn());
     link.due_lsn = commit_lsn_;
 }
@@ -305,6 +323,7 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
     ByteView message = proto::extract_message(payload);
     if (!reject.ParseFromArray(message.data(), static_cast<int>(message.size())))
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
+
     switch (reject.code()) {
         case pb::HelloReject::WRONG_CLUSTER:
             return mark_rejected(link, Errc::conflict,
@@ -335,11 +354,13 @@ void ConnectionPool::on_frame(Link& link, io::Frame& frame, Instant now, bool& s
     link.last_active_at = now;
     link.pinged = false;
     auto type = static_cast<proto::FrameType>(frame.type);
+
     if (link.state == State::handshaking) {
         if (type == proto::FrameType::hello_accept) return on_hello_accept(link, now, frame.bytes.view());
         if (type == proto::FrameType::hello_reject) return on_hello_reject(link, now, frame.bytes.view());
         return fail(link, now, Errc::failed, "sent data before the handshake");
     }
+
     if (type == proto::FrameType::hello_accept)
         return on_hello_accept(link, now, frame.bytes.view());  // membership update
     if (type == proto::FrameType::progress) return on_progress(link, now);
@@ -359,14 +380,17 @@ bool ConnectionPool::handle(io::Event& event) {
     } else if (auto* closed = std::get_if<io::Closed>(&event.payload)) {
         if (Link* link = find(closed->conn)) {
             link->conn = io::kNoConn;
+
             using enum io::CloseReason;
             const bool denied = closed->close_reason == peer_untrusted ||
                                 closed->close_reason == certificate_rejected || closed->close_reason == no_tls;
             const bool is_unreachable = closed->close_reason == refused || closed->close_reason == unreachable ||
                                         closed->close_reason == unresolved;
             link->refused_connects = is_unreachable || denied ? link->refused_connects + 1 : 0;
+
             const NodeId leader = leader_;
             fail(*link, event.now, denied ? Errc::denied : Errc::unreachable, closed->text(), closed->reason());
+
             // This end has a new certificate. A gateway would lose its lease while it searches for the leader.
             if (closed->close_reason == local) {
                 leader_ = leader;
@@ -397,6 +421,8 @@ void ConnectionPool::expire(Instant now) {
         bool is_connecting = link.state == State::dialing || link.state == State::handshaking;
         if (is_connecting && now >= link.deadline) fail(link, now, Errc::unreachable, "timed out");
         if (link.state != State::ready || !link.watched) continue;
+
+        // A silent connection is pinged first, and is closed only if the ping gets no response in time.
         const bool was_silent = is_silent(link, now);
         if (link.unacked_bytes != 0) record_transfer_progress(link, now);
         if (!was_silent) continue;
@@ -420,11 +446,13 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
             return std::max({next_dial_at_, link.deadline, now + milliseconds(1)});
         case State::ready: break;
     }
+
     if (link.watch_requested && !link.watched)
         link.last_active_at = std::max(link.last_active_at, now);  // silence is measured from now
     link.watched = std::exchange(link.watch_requested, false);
     link.silence_timeout = std::exchange(link.requested_timeout, kNoTimeout);
     if (!link.watched) return kNever;
+
     link.unacked_bytes = link.pinged || is_silent(link, now) ? network_.unacknowledged_bytes(link.conn) : 0;
     return link.pinged ? close_at(link) : link.last_active_at + link.silence_timeout / 4;
 }
@@ -434,20 +462,25 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
 void ConnectionPool::find_more_endpoints(Instant now) {
     if (!options_.find_endpoints || now < next_search_at_ || has_ready()) return;
     if (std::ranges::all_of(links_, [](const Link& link) { return link.last_attempt.empty(); })) return;
+
     next_search_at_ = now + kSearchInterval;
     for (const std::string& address : options_.find_endpoints())
         if (std::ranges::count(links_, address, &Link::address) == 0) links_.emplace_back().address = address;
 }
 
 void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
+    // A member that is needed in particular is dialed as soon as its own backoff allows.
     Link* leader = leader_ == NodeId{} ? nullptr : find_by_id(leader_);
     const bool can_dial_leader = leader != nullptr && leader->state == State::idle && leader->deadline <= now;
     if (demand.leader && can_dial_leader) connect(*leader, now);
+
     Link* named = nullptr;
     for (Link& link : links_)
         if (!demand.member.empty() && link.name == demand.member) named = &link;
     if (named != nullptr && named->id != NodeId{}) named = find_by_id(named->id);  // it may have several addresses
     if (named != nullptr && named->state == State::idle && named->deadline <= now) connect(*named, now);
+
+    // While any demand is not met, try the other addresses, one in each interval of dial_stagger.
     bool has_leader = leader != nullptr && leader->state == State::ready;
     bool has_named = named != nullptr && named->state == State::ready;
     bool is_satisfied = !demand.all && (!demand.any || has_ready(demand.exclude)) && (!demand.leader || has_leader) &&
@@ -458,7 +491,9 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
             next_dial_at_ = now + options_.dial_stagger;
         }
     }
+
     find_more_endpoints(now);  // not earlier, because `demand` may refer to the name of a link
+
     deadline_ = kNever;
     for (Link& link : links_) deadline_ = std::min(deadline_, update_deadline(link, now, is_satisfied));
 }
@@ -481,6 +516,7 @@ std::optional<Error> ConnectionPool::fatal_error() const {
         if (link.state != State::rejected && !is_unused_address(link)) all_rejected = false;
         if (link.state != State::rejected && link.refused_connects < kFailFastRefusals) is_unreachable = false;
     }
+
     if (!all_rejected && !is_unreachable) return std::nullopt;
     if (!all_rejected) return make_connect_error(denied ? Errc::denied : Errc::unreachable);
     const auto rejected = std::ranges::find(links_, State::rejected, &Link::state);
@@ -491,6 +527,7 @@ Error ConnectionPool::make_connect_error(Errc code) const {
     for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired, Reason::peer_certificate_expired,
                                 Reason::tls_unsupported})
         if (std::ranges::find(links_, reason, &Link::reason) != links_.end()) return error(code, reason, summary());
+
     const Reason first = links_.empty() ? Reason::none : links_.front().reason;
     const bool is_common = std::ranges::all_of(links_, [&](const Link& link) { return link.reason == first; });
     return error(code, is_common ? first : Reason::none, summary());

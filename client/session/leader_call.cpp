@@ -73,6 +73,7 @@ SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequenc
     const bool exists = response.producer.id != 0, remembered = response.producer.records != 0;
     SequenceStatus resolution;
     resolution.producer = response.producer;
+
     if (!exists && !remembered) {
         resolution.status = ResolutionStatus::forgotten;
     } else if (!exists && sequence > response.producer.last_sequence) {
@@ -99,12 +100,15 @@ LeaderCall::LeaderCall(io::Network& network, ConnectionPool& pool, const Session
 void LeaderCall::start(std::string request, bool accept_any) {
     cancel();
     request_ = std::move(request);
+
     pb::Request parsed;
     parsed.ParseFromString(request_);
     properties_ = proto::properties_of(parsed);
     precondition_.clear();
+    // The first attempt carries the empty precondition. The leader refuses it and issues a valid one in the response.
     if (properties_.needs_precondition && !parsed.has_precondition()) precondition_ = encode_precondition({});
     awaits_precondition_ = properties_.needs_precondition && parsed.precondition().term() == 0;
+
     is_in_doubt_ = false;
     accept_any_ = accept_any;
     may_retry_ = true;
@@ -116,6 +120,7 @@ void LeaderCall::start(std::string request, bool accept_any) {
 
 void LeaderCall::record_lost_attempt() {
     ++lost_attempts_;
+    // Only a change can take effect, and not if its precondition is the empty one, which the leader always refuses.
     is_in_doubt_ |= properties_.is_command && !properties_.is_read_only && !awaits_precondition_;
 }
 
@@ -137,10 +142,12 @@ void LeaderCall::account_for_lost_attempt(pb::Response& response) const {
     if (!response.has_error()) return;
 
     Error refusal = decode_error(response.error());
+    // The lost attempt may have removed the target, and in any case the target is gone, as the caller wanted.
     if (properties_.is_removal && refusal.code == Errc::not_found) {
         response.mutable_retained();  // replaces the error
         return;
     }
+
     if (response.error().superseded()) refusal.message = "another client has since made a newer change";
     encode_error(proto::unknown_outcome(refusal), *response.mutable_error());
 }
@@ -191,6 +198,8 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
         pool_.fail(link, now, Errc::failed, "sent a malformed response");
         return back_off(now);
     }
+
+    // Try again if the leader has issued a new precondition, or if the error may be temporary.
     if (response.error().has_precondition() && renew_precondition(response.error())) return;
     if (response.has_error()) {
         const pb::Error& wire_error = response.error();
@@ -202,10 +211,12 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
         if ((failure.code == Errc::unavailable && !is_final) || failure.code == Errc::unknown)
             return redirect(link, NodeId{wire_error.leader()}, std::move(failure), now);
     }
+
     // Every member can list the membership, but only the leader's list is authoritative.
     if (response.has_member_list() && NodeId{response.member_list().leader()} != link.id)
         return redirect(link, NodeId{response.member_list().leader()}, error(Errc::unavailable, "no leader responded"),
                         now);
+
     // The other members may be unable to name the leader, for example after a removal.
     if (is_from_leader(response)) pool_.suggest_leader(link.id);
     if (is_in_doubt_) account_for_lost_attempt(*parsed_response);
@@ -216,6 +227,7 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     response_->responder = link.id;
     if (response.has_retained()) response_->retention = {parsed_response, &response.retained()};
     if (!response.has_producer()) return;
+
     const pb::ProducerResponse& producer = response.producer();
     response_->producer = {producer.id(),      producer.epoch(), producer.last_sequence(),
                            producer.records(), producer.name(),  producer.uncertain()};
@@ -237,6 +249,7 @@ void LeaderCall::redirect(const ConnectionPool::Link& link, NodeId leader, Error
 
 void LeaderCall::run(Instant now) {
     if (!is_active() || response_) return;
+
     if (conn_ != io::kNoConn && pool_.find_ready(conn_) == nullptr) {
         conn_ = io::kNoConn;
         record_lost_attempt();
@@ -249,17 +262,23 @@ void LeaderCall::run(Instant now) {
         conn_ = io::kNoConn;
         record_lost_attempt();
     }
+
+    // Only one attempt is in flight at a time.
     if (conn_ != io::kNoConn) return pool_.watch(*pool_.find_ready(conn_));
     if (!may_retry_) return cancel();
     if (now < retry_at_) return;
     retry_at_ = kDistantPast;
+
+    // Prefer the leader, and wait if it may still become ready. Otherwise any member can redirect to the leader.
     ConnectionPool::Link* link = pool_.ready_leader();
     if (link == nullptr && pool_.is_leader_pending()) return;
     if (link == nullptr) link = pool_.next_ready();
     if (link == nullptr) return;
+
     conn_ = link->conn;
     stream_ = ++last_stream_;
     sent_at_ = now;
+    // Concatenating serialized protobuf messages merges their fields.
     Slice frame = make_request_frame(stream_, request_ + precondition_ + account_);
     network_.send(conn_, {&frame, 1});
     pool_.watch(*link);

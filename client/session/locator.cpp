@@ -36,6 +36,7 @@ Locator::~Locator() {
 
 const std::optional<Result<Position>>& Locator::poll() {
     if (result_) return result_;
+
     TailStream& tail = session_.tail(*tail_);
     if (StreamRecord record; tail.next({&record, 1}) != 0) {
         // A compacted topic starts where it was trimmed, even if that position no longer has a record.
@@ -49,6 +50,7 @@ const std::optional<Result<Position>>& Locator::poll() {
         // it has not searched, and a trim up to there would remove them.
         result_ = number_.value_or(std::max(extent_.end, tail.next_position()));
     }
+
     accepted_loss_ = tail.accepted_loss();
     if (!number_) as_of_ = tail.as_of();
     return result_;

@@ -37,6 +37,7 @@ Reply MemberCall::take_reply() {
         reply.rtt = rtt_;
         return reply;
     }
+
     const bool is_permanent = link().error == Errc::conflict || link().error == Errc::denied;
     reply.code = has_ended() && is_permanent ? link().error : Errc::unavailable;
     reply.timed_out = !has_ended();
@@ -50,6 +51,7 @@ void MemberCall::handle(io::Event& event) {
     if (!pool_.handle(event)) return;
     const auto& frame = std::get<io::Frame>(event.payload);
     if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::response) return;
+
     const ByteView message = proto::extract_message(frame.bytes.view());
     rtt_ = event.now - sent_at_;
     if (responses_.emplace_back().ParseFromArray(message.data(), static_cast<int>(message.size()))) return;
@@ -60,9 +62,11 @@ void MemberCall::handle(io::Event& event) {
 Instant MemberCall::run(Instant now) {
     pool_.expire(now);
     if (has_ended()) return kNever;
+
     if (is_connected() && !requests_.empty()) sent_at_ = now;
     for (; is_connected() && !requests_.empty(); requests_.pop_front())
         network_.send(link().conn, {&requests_.front(), 1});
+
     ConnectionDemand demand;
     demand.any = true;
     pool_.dial(now, demand);

@@ -18,7 +18,11 @@ void Producer::require_reopen() {
 }
 
 void Producer::on_fenced(uint64_t current_epoch, Instant now) {
+    // An epoch that is not newer than this session's is no sign of another session.
     if (current_epoch <= info_.epoch) return require_reopen();
+
+    // Each open request of this session whose response was lost may have raised the epoch by one. If those requests
+    // explain the new epoch, adopt it. It may still be another session's if the producer is named.
     if (now >= unacknowledged_until_) unacknowledged_opens_ = 0;
     uint64_t epoch_delta = current_epoch - info_.epoch;
     if (epoch_delta <= unacknowledged_opens_) {
@@ -28,6 +32,7 @@ void Producer::on_fenced(uint64_t current_epoch, Instant now) {
         state_ = State::unopened;
         return;
     }
+
     state_ = State::fenced;
     std::string label = is_named() ? "producer " + options_.producer : "producer " + std::to_string(info_.id);
     terminal_error_ = make_shared_error(
@@ -44,6 +49,7 @@ void Producer::expire() {
                 " --resume, with the same input, continues after the last committed record");
         return;
     }
+
     state_ = State::unopened;
     info_ = {};
     next_sequence_ = 1;
@@ -58,6 +64,7 @@ bool Producer::on_frame(const io::Frame& frame, Instant now) {
 
 void Producer::on_open_response(const LeaderResponse& response, Instant now) {
     if (state_ != State::opening) return;
+
     // A lost first open of an anonymous producer only creates another, unused producer, so it does not count.
     uint32_t lost = call_.take_lost_attempts();
     bool is_reopen = info_.id != 0;
@@ -66,16 +73,21 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
         unacknowledged_opens_ += lost;
         unacknowledged_until_ = now + options_.timeout;
     }
+
     // The appends need a definite answer, which another request gets.
     if (response.error && response.error->code == Errc::unknown) {
         state_ = State::unopened;
         return;
     }
+
     if (response.error) {
         state_ = is_reopen && response.error->code == Errc::not_found ? State::not_found : State::refused;
         terminal_error_ = std::make_shared<const Error>(*response.error);
         return;
     }
+
+    // A reopened producer keeps its ID and gets the next epoch. If another open came first, the response reports a
+    // newer epoch as `fenced`.
     const ProducerInfo& received = response.producer;
     bool is_valid =
         received.id != 0 && received.epoch != 0 && received.last_sequence != UINT64_MAX &&
@@ -86,6 +98,7 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
         retry_at_ = now + options_.backoff_max;
         return;
     }
+
     if (response.fenced) return on_fenced(received.epoch, now);
     info_ = received;
     next_sequence_ = received.last_sequence + 1;

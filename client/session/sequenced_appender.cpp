@@ -39,7 +39,9 @@ std::string describe_response(const proto::AppendResponseItem& item, uint64_t pr
 
 uint64_t SequencedAppender::submit(EncodedBatch batch, const BatchId& batch_id, Instant now, Traffic traffic) {
     if (pending_.size() >= options_.window_batches) return 0;
+    // An empty window accepts a batch of any size, because a large batch could otherwise never be sent.
     if (bytes_ > 0 && bytes_ + batch.frame.size() > options_.window_bytes) return 0;
+
     Pending& pending = pending_[++last_ticket_];
     bytes_ += batch.frame.size();
     pending.channel = &channels_[static_cast<size_t>(traffic)];
@@ -102,7 +104,9 @@ void SequencedAppender::on_result(Channel& channel, const proto::AppendResponseI
                                   NodeId leader, Instant now) {
     const auto attempt = channel.attempts.extract(item.stream);
     const PendingIterator it = attempt ? pending_.find(attempt.mapped()) : pending_.end();
+    // The batch is gone if it was canceled or has timed out.
     if (it == pending_.end()) return;
+
     Pending& pending = it->second;
     AppendReceipt& result = pending.result;
     const AppendCodeInfo info = classify_append_code(item.code);
@@ -123,10 +127,12 @@ void SequencedAppender::on_result(Channel& channel, const proto::AppendResponseI
             return defer(pending, "the leader stepped down before the append was committed", now);
         case AttemptOutcome::refused: break;
     }
+
     if (item.code == AppendCode::condition_failed)
         result.next_position = Position{item.lsn_first};
     else
         result.observed = item.lsn_first;
+
     if (item.code == AppendCode::out_of_order) {
         // The rejection may predate the commit of the preceding batch. It is final only if no predecessor was
         // pending at two rejections in a row.
@@ -135,6 +141,7 @@ void SequencedAppender::on_result(Channel& channel, const proto::AppendResponseI
         pending.had_no_predecessor = has_no_predecessor;
         if (!is_final) return defer(pending, "the preceding batch was not committed", now);
     }
+
     // No earlier attempt can be committed if the sequence number belongs to other bytes or the topic is gone.
     if (item.code == AppendCode::sequence_reused || item.code == AppendCode::no_topic) pending.is_in_doubt = false;
     refuse(it, info.refusal, info.errc, describe_response(item, pending.id.producer, pending.batch));
@@ -149,11 +156,13 @@ void SequencedAppender::handle(Channel& channel, io::Event& event) {
     const auto& frame = std::get<io::Frame>(event.payload);
     if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::append_response || frame.conn != channel.conn)
         return;
+
     AppendResponseView response;
     if (!response.decode(frame.bytes.view())) {
         channel.pool.fail(*channel.pool.find_ready(channel.conn), event.now, Errc::failed, "sent a malformed response");
         return;
     }
+
     for (uint32_t i = 0; i < response.header.count; ++i)
         on_result(channel, response.item(i), response.position(i), NodeId{response.header.leader}, event.now);
 }
@@ -176,13 +185,17 @@ void SequencedAppender::expire(Channel& channel, Instant now) {
     channel.pool.expire(now);
     if (channel.conn != io::kNoConn && channel.pool.find_ready(channel.conn) == nullptr)
         on_connection_lost(channel, now);
+
     for (auto it = pending_.begin(); it != pending_.end();) {
         const PendingIterator current = it++;
         Pending& pending = current->second;
         if (pending.channel != &channel) continue;
+
+        // A slow transfer that makes progress postpones the timeout, but only during the first attempts.
         if (pending.deferrals < kSlowAttemptsMax)
             pending.deadline = std::max(pending.deadline, channel.pool.leader_progress_at() + options_.timeout);
         if (now < pending.deadline) continue;
+
         pending.is_in_doubt |= pending.sent;
         if (!pending.last_error || !channel.pool.has_ready())
             pending.last_error =
@@ -219,10 +232,12 @@ void SequencedAppender::send(Channel& channel, ConnectionPool::Link& link, Insta
     for (auto& [ticket, pending] : pending_) {
         if (queued >= io::Network::kHighWaterBytes) break;
         if (pending.channel != &channel || pending.sent || now < pending.retry_at) continue;
+
         const BatchId& id = pending.id;
         if (!first_elsewhere) first_elsewhere = find_first_elsewhere(channel);
         const auto first = first_elsewhere->find({id.producer, id.epoch});
         if (first != first_elsewhere->end() && first->second < id.sequence) continue;
+
         last_stream_ = (last_stream_ + 1) & kAppendStreamMask;
         channel.attempts[last_stream_] = ticket;
         const uint64_t sequence = id.content_tag ? proto::tag_sequence(id.sequence, *id.content_tag) : id.sequence;
@@ -231,6 +246,7 @@ void SequencedAppender::send(Channel& channel, ConnectionPool::Link& link, Insta
         pending.sent = true;
         queued += pending.batch.frame.size();
     }
+
     if (!send_buffers_.empty()) network_.send(link.conn, send_buffers_);
     send_buffers_.clear();
 }
@@ -247,30 +263,36 @@ Instant SequencedAppender::run(Channel& channel, Instant now) {
     ConnectionDemand demand;
     demand.leader = std::ranges::any_of(pending_, is_own);
     demand.any = true;  // membership changes arrive only over an open connection
+
     Instant earliest = kNever;
     if (demand.leader) {
         ConnectionPool::Link* const leader = channel.pool.ready_leader();
         ConnectionPool::Link* link = leader;
         if (link == nullptr && !channel.pool.is_leader_pending()) link = channel.pool.next_ready();
+
         // Keep the old connection until its in-flight batches have a response or are lost.
         const auto is_in_flight = [&](const auto& entry) { return is_own(entry) && entry.second.sent; };
         const bool has_in_flight = std::ranges::any_of(pending_, is_in_flight);
         if (!has_in_flight) channel.attempts.clear();  // their batches were canceled or have timed out
         if (link != nullptr && !has_in_flight) channel.conn = link->conn;
+
         if (ConnectionPool::Link* chosen = channel.pool.find_ready(channel.conn)) {
             if (leader == nullptr || leader == chosen) send(channel, *chosen, now);  // otherwise let it drain
             channel.pool.watch(*chosen);
         }
+
         for (const auto& [ticket, pending] : pending_) {
             earliest = std::min(earliest, pending.deadline);
             if (!pending.sent && pending.retry_at > now) earliest = std::min(earliest, pending.retry_at);
         }
     }
+
     // Keep watching for the responses to canceled batches. Otherwise callers that give up sooner than the silence
     // timeout would never get past a paused leader.
     if (ConnectionPool::Link* link = channel.pool.find_ready(channel.conn);
         link != nullptr && !channel.attempts.empty())
         channel.pool.watch(*link);
+
     channel.pool.dial(now, demand);
     return std::min(earliest, channel.pool.deadline());
 }

@@ -19,6 +19,7 @@ Session::Session(io::Network& network, io::Clock& clock, SessionOptions options)
 void Session::handle(io::Event& event) {
     for (MemberCall& call : member_calls_) call.handle(event);
     if (!pool_.handle(event)) return;
+
     auto& frame = std::get<io::Frame>(event.payload);
     switch (static_cast<proto::FrameType>(frame.type)) {
         case proto::FrameType::append_response:
@@ -40,11 +41,14 @@ void Session::handle(io::Event& event) {
 }
 
 void Session::end_turn(Instant now) {
+    // The resolver runs last, so that the lookups that appends and tails start are sent in the same turn.
     pool_.expire(now);
     appender_.run(now);
     for (LeaderCall& leader_call : leader_calls_) leader_call.run(now);
     for (auto& [id, tail] : tails_) tail->run(now);
     topics_.run(now);
+
+    // Open the connections that the components need.
     ConnectionDemand demand;
     demand.any = needs_member_;
     demand.leader = needs_leader_;
@@ -53,6 +57,7 @@ void Session::end_turn(Instant now) {
     for (const LeaderCall& leader_call : leader_calls_) leader_call.add_demand(demand);
     for (const auto& [id, tail] : tails_) tail->add_demand(demand);
     pool_.dial(now, demand);
+
     Instant earliest = std::min({pool_.deadline(), appender_.deadline(), topics_.deadline()});
     for (const LeaderCall& leader_call : leader_calls_) earliest = std::min(earliest, leader_call.deadline());
     for (const auto& [id, tail] : tails_) earliest = std::min(earliest, tail->deadline());

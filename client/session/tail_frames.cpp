@@ -33,9 +33,11 @@ EntryError check_filtered_entry(const EntryHeader& header, ByteView body, uint64
 }  // namespace
 
 const char* TailStream::check_position(const proto::TailData& data) {
+    // A stream that resumes by LSN may repeat records, because a batch is always sent in full.
     if (received_.resumes_by_lsn)
         return data.prev_lsn_next > raw(received_.log_point->lsn_next) ? "the entries start after the requested LSN"
                                                                        : nullptr;
+
     if (received_.log_point) {
         if (data.prev_index != raw(received_.log_point->index) ||
             data.prev_lsn_next != raw(received_.log_point->lsn_next))
@@ -44,6 +46,7 @@ const char* TailStream::check_position(const proto::TailData& data) {
             return "the entries belong to a different log history";
         return nullptr;
     }
+
     if (tail_options_.from.number() && data.prev_lsn_next > raw(next_))
         return "the entries start after the requested LSN";
     return nullptr;
@@ -59,6 +62,7 @@ const char* TailStream::check_entries(ByteView entries) {
         if (violation != EntryError::none) return text_of(violation);
         point = point_after(*header);
     }
+
     if (cursor.remaining() != 0) return text_of(EntryError::truncated);
     received_.log_point = point;
     return nullptr;
@@ -69,6 +73,7 @@ void TailStream::resolve_start(const proto::TailData& data) {
     first_ = Position{data.first_lsn};
     const Location& from = tail_options_.from;
     if (next_ != Position{} || reads_commands() || from.time_ms()) return;
+
     const Position sent{data.prev_lsn_next}, end{data.commit_lsn + 1};
     Position start = from == From::end() ? end : sent;
     if (const auto count = from.count()) start = std::max(sent, end - std::min(*count, data.commit_lsn));
@@ -93,12 +98,15 @@ void TailStream::check_start(Position start, Position last) {
 void TailStream::on_data(Slice payload, Instant now) {
     proto::TailData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+
+    // The start is still in the future. Such a frame has no entries and does not set the position of the stream.
     if ((data.flags & proto::kTailWaiting) != 0) {
         last_ = Position{data.commit_lsn};
         stream_.is_caught_up = true;
         progress_.corrupt_since = kDistantPast;
         return;
     }
+
     if (const char* violation = check_position(data)) return on_invalid_data(violation, now);
     uint32_t header_bytes = proto::fixed_size(payload.view());
     ByteView entries = payload.view().subspan(header_bytes);
@@ -106,6 +114,9 @@ void TailStream::on_data(Slice payload, Instant now) {
     if (tail_options_.with_topic_names &&
         !parse_topic_names(payload.view().first(header_bytes).subspan(sizeof data), frame.topic_names))
         return on_invalid_data("malformed frame", now);
+
+    // The entries must continue the hash chain of the earlier ones. If there is no such point to continue, the chain
+    // starts at the entry that the frame names as its predecessor.
     const std::optional<LogPoint> previous = received_.log_point;
     const bool first = !received_.log_point;
     if (first || received_.resumes_by_lsn)
@@ -116,10 +127,12 @@ void TailStream::on_data(Slice payload, Instant now) {
         check_start(std::max({next_, first_, Position{data.prev_lsn_next}}), Position{data.commit_lsn});
         if (tail_options_.from.number() && first_ > next_) return fail_trimmed(first_);
     }
+
     if (const char* violation = check_entries(entries)) {
         received_.log_point = previous;
         return on_invalid_data(violation, now);
     }
+
     received_.resumes_by_lsn = false;
     pool_.record_commit(data.commit_lsn);
     enqueue(std::move(frame), Position{data.commit_lsn}, data.flags, now);
@@ -128,26 +141,32 @@ void TailStream::on_data(Slice payload, Instant now) {
 /// Checks that `entries` continue the topic at `data.position`, and records them as received. Returns a
 /// description of the violation, or nullptr.
 const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteView chains, ByteView entries) {
+    // The frame must start where the tail has stopped. A compacted topic may skip positions, and a tail that starts at
+    // a time has no position until a record with that time exists.
     const Position expected = received_.topic_position != Position{} ? received_.topic_position : next_;
     const bool may_lack_start = entries.empty() && tail_options_.from.time_ms();
     const bool has_gaps = (data.flags & proto::kTailHasGaps) != 0;
     const bool continues = data.position == expected || (has_gaps && data.position > expected);
     if (expected != Position{} ? !continues : data.position == Position{} && !may_lack_start)
         return "the entries do not start at the requested position";
+
     Position position = data.position;
     ByteReader previous_chains(chains);
     EntryCursor cursor(entries);
     while (const EntryHeader* header = cursor.next()) {
         const EntryError violation = check_filtered_entry(*header, cursor.body(), previous_chains.get<uint64_t>());
         if (violation != EntryError::none) return text_of(violation);
+
         const Position first = header->position, end = first + header->record_count;
         if (has_gaps) position = std::max(position, first);
         const bool covers_position = first <= position && position < end;
+        // Only the first batch may begin before the position, because a batch is always sent in full.
         const bool is_contiguous = position == first || position == data.position;
         if (header->topic != topic_.id || !covers_position || !is_contiguous)
             return "the entries are not contiguous with the previous ones";
         position = end;
     }
+
     if (cursor.remaining() != 0 || !previous_chains.is_at_end()) return text_of(EntryError::truncated);
     received_.topic_position = position;
     return nullptr;
@@ -156,6 +175,7 @@ const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteVi
 void TailStream::on_topic_data(Slice payload, Instant now) {
     proto::TopicData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+
     if (is_finding_first()) {
         if (data.position == Position{}) return on_invalid_data("the first position is 0", now);
         first_ = data.position;
@@ -163,18 +183,22 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
         check_start(data.last_position + 1, data.last_position);  // in case all records were trimmed
         return close();
     }
+
     const ByteView chains = payload.view().first(data.size).subspan(sizeof data),
                    entries = payload.view().subspan(data.size);
     if (const char* violation = check_topic_entries(data, chains, entries)) return on_invalid_data(violation, now);
+
     if (next_ == Position{}) {
         next_ = data.position;
         check_start(next_, data.last_position);
     }
+
     topic_.is_confirmed = true;
     topic_.caught_up_lsn = Lsn{data.last_lsn};
     topic_.has_gaps |= (data.flags & proto::kTailHasGaps) != 0;
     pool_.record_commit(data.last_lsn);
     if (topic_.has_gaps) received_.compacted_last = std::max(received_.compacted_last, data.last_position);
+
     enqueue({.frame = std::move(payload), .entries = entries, .bytes = entries.size(), .start = data.position},
             data.last_position, data.flags, now);
     if (buffer_.frames.empty()) next_ = std::max(next_, received_.topic_position);
@@ -185,6 +209,7 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
 const char* TailStream::check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame) {
     Lsn next = as_lsn(std::max(received_.topic_position, next_));
     if (data.next < next) return "the entries do not start at the requested position";
+
     const Pattern pattern = Pattern::parse(scope().name()).value();  // see check_pattern_start()
     std::vector<std::pair<Position, Lsn>> ends;                      // for each of frame.topic_names
     for (const auto& [id, name] : frame.topic_names) {
@@ -192,15 +217,20 @@ const char* TailStream::check_pattern_entries(const proto::PatternData& data, co
         const auto known = received_.topic_ends.find(id);
         ends.push_back(known != received_.topic_ends.end() ? known->second : std::pair<Position, Lsn>());
     }
+
     ByteReader batches = frame.pattern_batches;
     EntryCursor cursor(frame.entries);
     while (const EntryHeader* header = cursor.next()) {
         const auto batch = batches.get<proto::PatternBatch>();
         const EntryError violation = check_filtered_entry(*header, cursor.body(), batch.previous_chain);
         if (violation != EntryError::none) return text_of(violation);
+
         const auto name = std::ranges::lower_bound(frame.topic_names, std::pair(header->topic, std::string_view()));
         if (name == frame.topic_names.end() || name->first != header->topic) return "a topic has no name";
         auto& [end, end_lsn] = ends[static_cast<size_t>(name - frame.topic_names.begin())];
+
+        // The positions of a topic must be consecutive. They may jump only at the first batch that the tail sees of the
+        // topic, across an accepted loss, or after compaction.
         const Lsn lsn{header->lsn_first + batch.skipped};
         const Position position = header->position + batch.skipped;
         const bool may_skip = end == Position{} || end_lsn < data.accepted_loss || batch.may_follow_gap != 0;
@@ -208,12 +238,14 @@ const char* TailStream::check_pattern_entries(const proto::PatternData& data, co
         const bool is_contiguous = position == end || (position > end && may_skip);
         if (batch.skipped >= header->record_count || !is_lsn_in_range || !is_contiguous)
             return "the entries are not contiguous with the previous ones";
+
         end = header->position + header->record_count;
         next = end_lsn = point_after(*header).lsn_next;
         if (batch.may_follow_gap != 0)
             received_.compacted_last = std::max(received_.compacted_last, as_position(data.last));
     }
     if (cursor.remaining() != 0 || !batches.is_at_end()) return text_of(EntryError::truncated);
+
     if (received_.topic_ends.size() >= kTopicEndsMax) received_.topic_ends.clear();
     for (size_t i = 0; i < ends.size(); ++i) received_.topic_ends[frame.topic_names[i].first] = ends[i];
     return nullptr;
@@ -222,20 +254,24 @@ const char* TailStream::check_pattern_entries(const proto::PatternData& data, co
 void TailStream::on_pattern_data(Slice payload, Instant now) {
     proto::PatternData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+
     const ByteView details = payload.view().first(data.size).subspan(sizeof data);
     const size_t batch_bytes = data.batch_count * sizeof(proto::PatternBatch);
     QueuedFrame frame{payload, payload.view().subspan(data.size), payload.size() - sizeof data};
     if (batch_bytes > details.size() || !parse_topic_names(details.subspan(batch_bytes), frame.topic_names))
         return on_invalid_data("malformed frame", now);
     frame.pattern_batches = ByteReader(details.first(batch_bytes));
+
     if (tail_options_.from.number() && data.accepted_loss != accepted_loss())
         return on_invalid_data("the member accepted a loss of records", now);
     if (const char* violation = check_pattern_entries(data, frame)) return on_invalid_data(violation, now);
+
     if (as_position(data.next) > received_.topic_position) note_progress(now);
     received_.topic_position = as_position(data.next);
     tail_options_.accepted_loss = data.accepted_loss;
     tail_options_.as_of = data.as_of;
     if ((data.flags & proto::kTailClipped) != 0) trimmed_before_ = as_position(data.accepted_loss);
+
     pool_.record_commit(raw(data.last));
     enqueue(std::move(frame), as_position(data.last), data.flags, now);
     if (buffer_.frames.empty()) next_ = received_.topic_position;
@@ -244,6 +280,7 @@ void TailStream::on_pattern_data(Slice payload, Instant now) {
 /// Checks that each entry of `frame` continues one of the tail's topics, and records the entries as received. Returns a
 /// description of the violation, or nullptr.
 const char* TailStream::check_set_entries(const QueuedFrame& frame, ByteView last_positions) {
+    // The checks advance a copy, so that an invalid frame changes nothing.
     std::vector<TopicProgress> topics = tail_options_.topics;
     ByteReader batches = frame.pattern_batches, lasts(last_positions);
     EntryCursor cursor(frame.entries);
@@ -251,16 +288,20 @@ const char* TailStream::check_set_entries(const QueuedFrame& frame, ByteView las
         const auto batch = batches.get<proto::PatternBatch>();
         const EntryError violation = check_filtered_entry(*header, cursor.body(), batch.previous_chain);
         if (violation != EntryError::none) return text_of(violation);
+
         const auto topic = std::ranges::lower_bound(topics, header->topic, {}, &TopicProgress::id);
         if (topic == topics.end() || topic->id != header->topic) return "a topic was not requested";
+
         const Position end = header->position + header->record_count;
         const Position first = header->position + batch.skipped;
         const bool is_contiguous = first == topic->next || (first > topic->next && batch.may_follow_gap != 0);
         if (first >= end || !is_contiguous) return "the entries are not contiguous with the previous ones";
+
         topic->next = end;
         topic->last = lasts.get<Position>();
     }
     if (cursor.remaining() != 0 || !batches.ok() || !batches.is_at_end()) return text_of(EntryError::truncated);
+
     tail_options_.topics = std::move(topics);
     return nullptr;
 }
@@ -273,6 +314,7 @@ void TailStream::on_set_gaps(ByteView ends, Instant now) {
         const auto topic = std::ranges::lower_bound(topics, end.topic, {}, &TopicProgress::id);
         const bool is_requested_topic = reader.ok() && topic != topics.end() && topic->id == end.topic;
         if (!is_requested_topic || end.position <= topic->next) return on_invalid_data("malformed frame", now);
+
         topic->next = end.position;
         topic->last = std::max(topic->last, end.position - 1);
     }
@@ -284,12 +326,16 @@ void TailStream::on_set_data(Slice payload, Instant now) {
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
     const ByteView details = payload.view().first(data.size).subspan(sizeof data);
     if (data.gap_count != 0) return on_set_gaps(details, now);
+
+    // Each entry has one PatternBatch and one last position. All PatternBatches come first.
     const size_t batch_bytes =
         details.size() / (sizeof(proto::PatternBatch) + sizeof(Position)) * sizeof(proto::PatternBatch);
     QueuedFrame frame{payload, payload.view().subspan(data.size), payload.size() - sizeof data};
     frame.pattern_batches = ByteReader(details.first(batch_bytes));
+
     if (const char* violation = check_set_entries(frame, details.subspan(batch_bytes)))
         return on_invalid_data(violation, now);
+
     pool_.record_commit(raw(data.last));
     enqueue(std::move(frame), as_position(data.last), 0, now);
 }
@@ -301,6 +347,7 @@ const char* TailStream::check_sparse_entries(const proto::SparseData& data, cons
     if (expected != Lsn{} ? data.start != expected : data.start == Lsn{})
         return "the entries do not start at the requested LSN";
     if (data.next < data.start) return "malformed frame";
+
     Lsn next = data.start;
     ByteReader batches = frame.pattern_batches;
     EntryCursor cursor(frame.entries);
@@ -308,11 +355,13 @@ const char* TailStream::check_sparse_entries(const proto::SparseData& data, cons
         const auto batch = batches.get<proto::PatternBatch>();
         const EntryError violation = check_filtered_entry(*header, cursor.body(), batch.previous_chain);
         if (violation != EntryError::none) return text_of(violation);
+
         const Lsn lsn{header->lsn_first + batch.skipped};
         const bool is_in_range = next <= lsn && lsn < data.next;
         if (batch.skipped >= header->record_count || !is_in_range) return "the entries are not in log order";
         next = point_after(*header).lsn_next;
     }
+
     const bool is_complete = cursor.remaining() == 0 && batches.ok() && batches.is_at_end();
     return is_complete ? nullptr : text_of(EntryError::truncated);
 }
@@ -320,6 +369,7 @@ const char* TailStream::check_sparse_entries(const proto::SparseData& data, cons
 void TailStream::on_sparse_data(Slice payload, Instant now) {
     proto::SparseData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
+
     const ByteView details = payload.view().first(data.size).subspan(sizeof data);
     const size_t batch_bytes = data.batch_count * sizeof(proto::PatternBatch);
     QueuedFrame frame{.frame = payload,
@@ -330,12 +380,16 @@ void TailStream::on_sparse_data(Slice payload, Instant now) {
     if (batch_bytes > details.size() || !parse_topic_names(details.subspan(batch_bytes), frame.topic_names))
         return on_invalid_data("malformed frame", now);
     frame.pattern_batches = ByteReader(details.first(batch_bytes));
+
     if (const char* violation = check_sparse_entries(data, frame)) return on_invalid_data(violation, now);
+
     if (!received_.log_point) {
         first_ = as_position(data.first);
         next_ = frame.start;
         check_start(next_, as_position(data.last));
     }
+
+    // A sparse frame omits entries, so there is no hash chain to continue. The next stream resumes by LSN.
     received_.log_point = LogPoint{.lsn_next = data.next};
     received_.resumes_by_lsn = true;
     pool_.record_commit(raw(data.last));

@@ -23,7 +23,10 @@ Lsn TailStream::last_sparse_lsn() const {
 void TailStream::on_has_gaps(Lsn gapless, Instant now) {
     const bool is_ordinary_stream = scope().is_log() && !reads_set() && !is_sparse();
     if (!is_ordinary_stream || gapless <= Lsn{1}) return on_invalid_data("unexpected report of gaps", now);
+
+    // A tail that needs every entry cannot use a sparse stream, which has only the live records.
     if (reads_commands() || tail_options_.with_deletions) return fail_trimmed(as_position(gapless));
+
     const bool was_by_index = received_.log_point && !received_.resumes_by_lsn;
     Lsn next = as_lsn(next_);
     if (received_.log_point) {
@@ -31,6 +34,7 @@ void TailStream::on_has_gaps(Lsn gapless, Instant now) {
         received_.log_point->lsn_next = next;
         received_.resumes_by_lsn = true;
     }
+
     const bool starts_at_end = next == Lsn{} && tail_options_.from == From::end();
     if (next < gapless && !starts_at_end)
         received_.sparse_end = gapless;
@@ -55,6 +59,7 @@ bool TailStream::pass_gap(Position available) {
         next_ = available;
         return true;
     }
+
     nearest_ = available;
     finish(error(Errc::not_found, Reason::gap,
                  "the log has a gap at LSN " + std::to_string(raw(next_)) +

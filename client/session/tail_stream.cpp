@@ -79,10 +79,12 @@ TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver
         topic_ = {};
         finish(valid.error());
     }
+
     if (topic_.id == kNoTopic && scope().is_topic()) {
         topic_.id = topics_.find_cached(scope().name());
         if (topic_.id == kNoTopic) state_ = State::resolving;
     }
+
     if (const auto number = tail_options_.from.number()) next_ = std::max(*number, Position{1});
 }
 
@@ -120,6 +122,7 @@ void TailStream::add_demand(ConnectionDemand& demand) const {
     if (demand.member.empty() && find_preferred(pool_, tail_options_) == nullptr)
         demand.member = preferred_member(pool_, tail_options_);
     if (is_streaming()) return;
+
     demand.any = true;
     demand.exclude = failover_.avoid_conn;
     demand.leader |= failover_.needs_leader;
@@ -134,6 +137,9 @@ ConnectionPool::Link* TailStream::select_any_link() {
     using Link = ConnectionPool::Link;
     const auto is_other = [this](const Link& link) { return !link.pinged && link.conn != failover_.avoid_conn; };
     const auto is_current = [&](const Link& link) { return is_other(link) && has_kept_up(link); };
+
+    // In order of preference: the leader if the tail needs it, the preferred member, a member that has kept up, and any
+    // other member. The connection that failed last is used only after the others have had time to connect.
     if (Link* leader = pool_.ready_leader(); failover_.needs_leader && leader != nullptr && is_current(*leader))
         return leader;
     if (Link* link = find_preferred(pool_, tail_options_); link != nullptr && is_current(*link)) return link;
@@ -142,6 +148,7 @@ ConnectionPool::Link* TailStream::select_any_link() {
     if (Link* link = pool_.find_ready(failover_.avoid_conn);
         link != nullptr && !link->pinged && failover_.avoid_until == kDistantPast)
         return link;
+
     failover_.awaits_pong = pool_.watch_pinged() && progress_.has_reached_member;
     return nullptr;
 }
@@ -167,11 +174,13 @@ std::pair<proto::TailFrom, uint64_t> TailStream::next_start() const {
 void TailStream::open(ConnectionPool::Link& link, Instant now) {
     CHECK(state_ == State::connecting);
     state_ = State::streaming;
+    // The top bit distinguishes the stream IDs of tails from those of appends.
     last_stream_ = (last_stream_ + 1) | 0x80000000u;
     stream_ = {.conn = link.conn, .id = last_stream_, .heard_at = now, .stale_pongs_at_open = link.stale_pongs};
     progress_.has_reached_member = true;
     failover_.awaits_pong = false;
     failover_.avoid_conn = io::kNoConn;
+
     proto::TailOpen params{};
     if (tail_options_.follow)
         params.flags = proto::kTailFollow;
@@ -180,19 +189,23 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
     if (scope().is_pattern()) params.flags |= proto::kTailPattern;
     if (reads_set()) params.flags |= proto::kTailTopicSet;
+
     std::tie(params.from, params.value) = next_start();
     params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
     if (is_sparse()) {
         params.flags |= proto::kTailSparse;
         params.to_lsn = raw(last_sparse_lsn());
     }
+
     params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
+    // The frames that are still buffered from an earlier stream count toward the window.
     params.credit = tail_options_.window_bytes - std::min(buffer_.bytes, tail_options_.window_bytes);
     if (is_finding_first()) {
         params.from = proto::TailFrom::first;
         params.value = params.to_lsn = 0;
         params.credit = 1;  // allows one batch
     }
+
     ByteWriter selection, request;  // what follows the TailOpenWithOptions, and the entire request
     if (topic_.id != kNoTopic) selection.put(topic_.id);
     if (scope().is_pattern()) {
@@ -201,15 +214,18 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         selection.put_bytes(as_bytes(scope().name()));
     }
     for (const TopicProgress& topic : topics()) selection.put(proto::TopicStart{topic.id, topic.next});
+
     params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
     const uint64_t extras = (tail_options_.with_topic_names ? proto::kTailTopicNames : 0) |
                             (tail_options_.by_record_time ? proto::kTailRecordTime : 0) |
                             (tail_options_.charged_to.empty() ? 0 : proto::kTailChargedTo);
     request.put(proto::TailOpenWithOptions{params, extras});
     request.put_bytes(selection.view());
+
     const std::string account = proto::account_name(tail_options_.charged_to);
     Slice frame = proto::make_frame(proto::FrameType::tail_open, stream_.id, request.view(), as_bytes(account));
     network_.send(stream_.conn, {&frame, 1});
+
     // Short tails never last until monitor() sends a ping, so they would keep selecting a stale member.
     if (tail_options_.follow) pool_.ping_if_due(link, kDistantPast, now);
 }
@@ -233,12 +249,15 @@ void TailStream::finish(std::optional<Error> failure) {
 void TailStream::on_trimmed(Position first, Instant now) {
     const bool misses_deletions = tail_options_.with_deletions && received_.log_point;
     if (!scope().is_log() || reads_set() || misses_deletions) return fail_trimmed(first);
+
+    // If only internal entries are missing, the next stream can continue by LSN instead of by index.
     const bool by_index = reads_commands();
     const bool has_all_records = received_.log_point && as_lsn(first) <= received_.log_point->lsn_next;
     if (!by_index && has_all_records && !received_.resumes_by_lsn) {
         received_.resumes_by_lsn = true;
         return;
     }
+
     // The member has lost the entries at which it was about to start, but none of the requested records.
     const bool is_start_available = tail_options_.from.number().value_or(first) >= first;
     const bool can_start_again = received_.log_point ? has_all_records : is_start_available;
@@ -279,6 +298,7 @@ void TailStream::on_invalid_data(const char* violation, Instant now) {
 void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
     CHECK(owns_stream(frame.stream));
     if (conn != stream_.conn) return;
+
     const bool is_end = static_cast<proto::FrameType>(frame.type) != proto::FrameType::tail_data;
     if (is_end)
         on_end(frame.bytes.view(), now);
@@ -292,8 +312,11 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
         on_sparse_data(std::move(frame.bytes), now);
     else
         on_data(std::move(frame.bytes), now);
+
     const bool has_set_failed = reads_set() && is_end && failure_;
     if (proto::TopicSetEnd end; has_set_failed && proto::read_fixed(frame.bytes.view(), end)) failed_topic_ = end.topic;
+
+    // The short timeout applies again once the tail has caught up or its frames arrive in time.
     if (stream_.is_caught_up || (stream_.has_entries && now < stream_.heard_at + pool_.silence_timeout()))
         failover_.is_link_slow = false;
     stream_.heard_at = now;
@@ -311,6 +334,7 @@ void TailStream::enqueue(QueuedFrame frame, Position last, uint32_t flags, Insta
     last_ = last;
     stream_.is_caught_up = (flags & proto::kTailCaughtUp) != 0;
     if (frame.entries.empty() && !frame.is_sparse()) return;
+
     stream_.has_entries = true;
     note_progress(now);  // a frame that does not advance the tail does not count, so repeated refusals time out
     buffer_.bytes += frame.bytes;
@@ -322,10 +346,12 @@ void TailStream::resolve_topic(Instant now) {
     CHECK(state_ == State::resolving);
     const bool can_wait = tail_options_.follow && tail_options_.wait_for_topic;
     if (can_wait && pool_.has_ready()) progress_.has_reached_member = true;
+
     if (!topic_.lookup) topic_.lookup = topics_.look_up(tail_options_.charged_to, scope().name(), false);
     if (const std::shared_ptr<const Error> cause = topic_.lookup->error)
         return can_wait && cause->reason == Reason::no_topic ? await_topic(now) : finish(*cause);
     if (topic_.lookup->id == kNoTopic) return;
+
     topic_ = {.id = topic_.lookup->id, .is_confirmed = true};
     state_ = State::connecting;
 }
@@ -361,8 +387,10 @@ void TailStream::on_beyond_end(Position last) {
 void TailStream::on_end(ByteView payload, Instant now) {
     proto::TailEnd tail_end;
     if (!proto::read_fixed(payload, tail_end)) return on_invalid_data("malformed frame", now);
+
     std::string name = display_name(pool_.find_ready(stream_.conn));
     state_ = State::connecting;  // the member has closed the stream
+    // Compacted records form a complete table only together with the newer ones, which this member lacks.
     if (is_behind_compaction(tail_end)) return retry(now, Errc::unavailable, name + " lacks the newest records");
     switch (tail_end.code) {
         case TailCode::end:
@@ -375,10 +403,13 @@ void TailStream::on_end(ByteView payload, Instant now) {
         case TailCode::trimmed: return on_trimmed(Position{tail_end.lsn}, now);
         case TailCode::has_gaps: return on_has_gaps(Lsn{tail_end.lsn}, now);
         case TailCode::beyond_end: return on_beyond_end(Position{tail_end.lsn});
+
         case TailCode::no_topic:
             if (reads_set()) return finish(deleted_topic_error({}));
             if (topic_.id == kNoTopic) break;
             return on_no_topic();
+
+        // Another member, or a later attempt, may be able to serve the tail.
         case TailCode::unavailable:
             failover_.needs_leader = true;
             return retry(now, Errc::unavailable, name + ": no leader confirmed the read");
@@ -392,6 +423,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                          name + " cannot confirm that it is at most " + std::to_string(tail_options_.max_lag_ms) +
                              " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
+
         case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
         case TailCode::denied:
             return finish(
@@ -399,6 +431,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                       "the client certificate does not have the read permission for " +
                           (scope().name().empty() ? std::string("the entire log") : scope().name()),
                       "use a certificate with the read permission; one with grants must name a topic that they cover"));
+
         case TailCode::damaged:
             // The member repairs its log from the others. Meanwhile, another member may have the entries.
             if (progress_.corrupt_since == kDistantPast) progress_.corrupt_since = now;
@@ -409,7 +442,9 @@ void TailStream::on_end(ByteView payload, Instant now) {
 
 void TailStream::grant_credit(ConnectionPool::Link& link) {
     const uint64_t window = tail_options_.window_bytes;
+    // Credit is returned in portions of at least a quarter of the window, so that it takes few frames.
     if (stream_.consumed_bytes < window / 4 || buffer_.bytes >= window) return;
+
     // The member forgets by how much a frame has overdrawn the credit. Returning those bytes would enlarge the window.
     proto::TailCredit credit{};
     credit.bytes = std::min(std::exchange(stream_.consumed_bytes, 0), window - buffer_.bytes);
@@ -428,6 +463,7 @@ bool TailStream::check_timeout(Instant now) {
         finish(*cause);
         return true;
     }
+
     if (now < timeout_at()) return false;
     if (!pool_.has_ready())
         finish(pool_.make_connect_error(Errc::unreachable));
@@ -452,9 +488,12 @@ void TailStream::on_link_lost(Instant now) {
 bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
     if (!pong.is_follower || !buffer_.frames.empty() || pong.at < stream_.heard_at + pool_.silence_timeout() / 4)
         return false;
+
+    // The follower has not even committed the entries that the tail already has.
     if (received_.log_point && pong.commit_index < raw(received_.log_point->index)) return true;
     // Positions and topic names come from the applied state.
     if (pong.is_applying && (!scope().is_log() || tail_options_.with_topic_names)) return true;
+
     const Position last = scope().position_of(Lsn{pong.commit_lsn}, last_);
     return stream_.is_caught_up && (pong.is_behind || last + 1 < next_);
 }
@@ -464,6 +503,7 @@ bool TailStream::is_held_back(const ConnectionPool::Pong& pong) const {
 void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
     const bool can_move = tail_options_.member.empty();
     pool_.watch(link, can_move && !failover_.is_link_slow ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
+
     // Nothing else pings an unused link, so its member may have caught up long ago. A tail that has failed stays.
     ConnectionPool::Link* const preferred = find_preferred(pool_, tail_options_);
     if (preferred != nullptr && preferred != &link && !progress_.last_error) {
@@ -472,6 +512,7 @@ void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
         else if (!preferred->pinged && now < preferred->pong.at + pool_.silence_timeout() / 4)
             return retry(now, Errc::unavailable, display_name(&link) + " was left for the preferred member");
     }
+
     // A member whose reads hang still responds to pings, so every new tail would time out on the preferred member.
     const bool is_overdue = !tail_options_.follow && now >= progress_.at + options_.timeout / 2;
     if (is_overdue && preferred == &link && !failover_.is_link_slow) {
@@ -479,12 +520,14 @@ void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
         progress_.at = now;  // the next member gets the entire timeout, because the search may just be long
         return retry(now, Errc::unavailable, display_name(&link) + " did not send records in time");
     }
+
     if (!can_move || !tail_options_.follow) return;
     // Other traffic on the connection says nothing about the member's log.
     pool_.ping_if_due(link, stream_.heard_at, now);
     stream_.stale_pongs_at_open = std::min(stream_.stale_pongs_at_open, link.stale_pongs);
     const bool is_stale = link.stale_pongs >= std::max(kStalePongsMax, stream_.stale_pongs_at_open + 1);
     if (!is_stale && !is_held_back(link.pong)) return;
+
     failover_.needs_leader = true;
     retry(now, Errc::unavailable,
           display_name(&link) +
@@ -493,24 +536,33 @@ void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
 
 void TailStream::run(Instant now) {
     if (is_finished()) return;
+
+    // The timeout measures how long the tail waits for a member, so it does not run while records are buffered or are
+    // being consumed.
     if (progress_.at == kDistantPast || !buffer_.frames.empty()) {
         progress_.at = now;
     } else if (progress_.has_delivered) {
         progress_.has_delivered = false;
         progress_.at = now;
     }
+
     if (is_streaming() && pool_.find_ready(stream_.conn) == nullptr) on_link_lost(now);
+
+    // A slow transfer that makes progress also postpones the timeout.
     if (const ConnectionPool::Link* link = is_streaming() ? pool_.find_ready(stream_.conn) : nullptr)
         progress_.transfer_at = std::max(progress_.transfer_at, link->progress_at);
     if (state_ == State::resolving) progress_.transfer_at = std::max(progress_.transfer_at, pool_.leader_progress_at());
     progress_.at = std::max(progress_.at, progress_.transfer_at);
+
     if (check_timeout(now)) return;
+
     if (now >= failover_.retry_at) failover_.retry_at = kDistantPast;
     if (now >= failover_.avoid_until) failover_.avoid_until = kDistantPast;
     if (state_ == State::resolving && failover_.retry_at <= now) resolve_topic(now);
     if (state_ == State::connecting && failover_.retry_at <= now) {
         if (ConnectionPool::Link* link = select_link()) open(*link, now);
     }
+
     if (!is_streaming()) return;
     ConnectionPool::Link& link = *pool_.find_ready(stream_.conn);
     grant_credit(link);
@@ -556,6 +608,7 @@ void TailStream::start_entry(const EntryHeader& header, ByteView body, QueuedFra
 bool TailStream::pop_frame() {
     QueuedFrame& queued = buffer_.frames.front();
     if (!pass_gap(queued.sparse_next)) return false;
+
     buffer_.pinned.push_back(std::move(queued.frame));
     buffer_.bytes -= queued.bytes;
     stream_.consumed_bytes += queued.bytes;
@@ -581,6 +634,7 @@ bool TailStream::next_entry() {
         while (const EntryHeader* header = cursor.next()) {
             if (tail_options_.with_deletions && header->kind == EntryKind::command) collect_deletions(cursor.body());
             if (!queued.is_sparse() && !is_requested(*header)) continue;
+
             start_entry(*header, cursor.body(), queued);
             queued.entries = queued.entries.subspan(cursor.offset());
             return true;
@@ -607,21 +661,27 @@ StreamRecord TailStream::make_record(const BatchRecord& record) const {
 size_t TailStream::next(std::span<StreamRecord> out) {
     buffer_.pinned.clear();
     size_t count = 0;
+
     while (count < out.size()) {
         if (!entry_ && !next_entry()) break;
         const EntryHeader& header = entry_->header;
+
         if (reads_commands()) {
             out[count++] = {Lsn{}, entry_->body, Term{header.term}, header.timestamp_ms};
             entry_.reset();
             continue;
         }
+
         const std::optional<BatchRecord> record = entry_->records.next();
         if (!record) {
+            // The last positions of a compacted batch may have no record.
             if (is_compacted(header) && !scope().is_log())
                 next_ = std::max(next_, first_position(scope(), header) + header.record_count);
             entry_.reset();
             continue;
         }
+
+        // A batch arrives in full, so omit the records that precede the start or were trimmed.
         const uint32_t offset = record->offset;
         const Position position = first_position(scope(), header) + offset;
         if (position < next_ || position < first_ || offset < entry_->skipped) continue;
@@ -629,6 +689,7 @@ size_t TailStream::next(std::span<StreamRecord> out) {
             next_ = position + 1;
             continue;
         }
+
         if (position != next_ && buffer_.frames.front().is_sparse() && !pass_gap(position)) break;
         if (is_compacted(header)) next_ = position;  // the range may end in the gap before this record
         if ((tail_options_.to && position > *tail_options_.to) || header.timestamp_ms > tail_options_.to_ms) {
@@ -636,9 +697,11 @@ size_t TailStream::next(std::span<StreamRecord> out) {
             discard_buffer();
             break;
         }
+
         next_ = position + 1;
         out[count++] = make_record(*record);
     }
+
     if (count > 0) progress_.has_delivered = true;
     return count;
 }

@@ -41,6 +41,7 @@ std::shared_ptr<const TopicLookup> TopicResolver::look_up(const std::string& cha
         lookup->error = std::make_shared<const Error>(valid.error());
         return lookup;
     }
+
     waiting_[charged_to].push_back(lookup);
     --lookups_until_pruning_;
     if (lookups_until_pruning_ == 0) prune();
@@ -75,12 +76,14 @@ void TopicResolver::run(Instant now) {
         sent_.clear();
         call_.cancel();
     }
+
     if (must_yield(now)) {
         // A lookup that may create an existing topic succeeds unless it shares a request with a new topic.
         for (const auto& lookup : sent_) lookup->needs_own_request = true;
         put_back(std::exchange(sent_, {}));
         call_.cancel();
     }
+
     if (sent_.empty() && !waiting_.empty()) start_request();
     call_.run(now);
 }
@@ -109,8 +112,10 @@ void TopicResolver::take_lookups(Lookups& line, RequestNames& request) {
         const std::shared_ptr<TopicLookup>& lookup = line.front();
         if (is_abandoned(lookup)) continue;
         if (!sent_.empty() && !can_share_request(*sent_.front(), *lookup)) return;
+
         const size_t bytes = request.names.contains(lookup->name) ? 0 : lookup->name.size() + kEncodedNameOverheadBytes;
         if (request.bytes + bytes > kLookupNameBytesMax) return;
+
         request.bytes += bytes;
         request.names.insert(lookup->name);
         sent_.push_back(lookup);
@@ -120,6 +125,7 @@ void TopicResolver::take_lookups(Lookups& line, RequestNames& request) {
 /// Sends the oldest lookups of the next caller, together with those of other callers that fit into the same request.
 void TopicResolver::start_request() {
     RequestNames selected;
+    // The callers take turns, so begin after the one that came first in the last request.
     auto line = waiting_.upper_bound(last_served_);
     for (size_t lines_left = waiting_.size(); lines_left != 0; --lines_left) {
         if (line == waiting_.end()) line = waiting_.begin();
@@ -127,6 +133,7 @@ void TopicResolver::start_request() {
         line = line->second.empty() ? waiting_.erase(line) : std::next(line);
     }
     if (sent_.empty()) return;
+
     last_served_ = sent_.front()->charged_to;
     pb::Request request;
     auto& requested = sent_.front()->may_create ? *request.mutable_create_topics()->mutable_names()
@@ -144,8 +151,10 @@ bool TopicResolver::on_frame(const io::Frame& frame, Instant now) {
 
 void TopicResolver::on_response(const LeaderResponse& response) {
     const auto sent = std::exchange(sent_, {});
+
     // The appends need a definite answer, which another request gets.
     if (response.error && response.error->code == Errc::unknown) return put_back(sent);
+
     const bool may_concern_one_topic =
         response.error && (response.error->reason == Reason::topic_limit || response.error->code == Errc::bad_input ||
                            response.error->code == Errc::denied);
@@ -154,13 +163,16 @@ void TopicResolver::on_response(const LeaderResponse& response) {
         for (const auto& lookup : sent) lookup->needs_own_request = true;
         return put_back(sent);
     }
+
     const pb::Topics& found = response.message->topics();
     std::map<std::string_view, const pb::TopicInfo*> infos;
     for (const pb::TopicInfo& topic : found.topics()) infos[topic.name()] = &topic;
+
     std::string_view first_missing;  // in request order, which is the name that `closest` refers to
     for (const auto& lookup : sent)
         if (!infos.contains(lookup->name) && (first_missing.empty() || lookup->name < first_missing))
             first_missing = lookup->name;
+
     for (const auto& lookup : sent) {
         if (const auto info = infos.find(lookup->name); info != infos.end() && info->second->id() != 0) {
             lookup->id = TopicId{info->second->id()};
@@ -168,6 +180,7 @@ void TopicResolver::on_response(const LeaderResponse& response) {
             remember(lookup->name, lookup->id);
             continue;
         }
+
         const std::string_view closest = lookup->name == first_missing ? std::string_view(found.closest()) : "";
         lookup->error = std::make_shared<const Error>(response.error.value_or(no_topic_error(lookup->name, closest)));
         if (!response.error) forget(lookup->name, find_cached(lookup->name));

@@ -253,6 +253,7 @@ struct Output {
         role.reset();
         transfer.reset();
         diverged.reset();
+
         send.clear();
         fetch.clear();
         reads.clear();
