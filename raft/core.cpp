@@ -52,10 +52,12 @@ Core::State::State(const Options& options_in, NodeId self_in, const RecoveredSta
         hard_dirty = true;
     }
     become_follower(hard.term, NodeId{});
+
     // The only member of a cluster campaigns immediately. A sole voter with learners waits, so that the
     // learners can connect and report a data directory that was rolled back (H6).
     if (membership().current.size() == 1 && voters_of(membership()) == std::vector{self})
         as<Follower>()->election_at = now;
+
     reported_config_version = log.config_version();
     reported_role = {hard.term, NodeId{}, false};
 #ifdef RAFTD_DCHECK
@@ -65,6 +67,7 @@ Core::State::State(const Options& options_in, NodeId self_in, const RecoveredSta
 
 Core::AppendResult Core::State::step(const Event& event) {
     now = std::max(now, event.now);
+
     AppendResult result{log.last(), log.last()};
     std::visit(
         [&](const auto& payload) {
@@ -89,18 +92,25 @@ void Core::State::on(const ev::Tick&) {
     } else if (auto* candidate = as<Candidate>()) {
         if (now >= candidate->retry_at) on_election_timeout();
     }
+
     expire_reads();
 }
 
 void Core::State::on(const ev::Durable& event) {
     CHECK_LE(raw(event.id), raw(last_write));
+
+    // A repeated ID means that the disk has synced a part of the next write. The leader must hear of this progress, or
+    // it would take a slow disk for a stalled one.
     if (event.id <= durable_write && !pending_writes.empty()) report_to_leader(true);
+
     durable_write = std::max(durable_write, event.id);
     while (!pending_writes.empty() && pending_writes.front().id <= event.id) {
         durable = std::max(durable, pending_writes.front().last);
         pending_writes.pop_front();
     }
+    // The disk has made progress, so the time until it counts as stalled starts again.
     if (!pending_writes.empty()) pending_writes[0].progress_at = now;
+
     if (is_leader())
         advance_commit();
     else if (std::holds_alternative<Candidate>(role))
@@ -111,6 +121,9 @@ void Core::State::on(const ev::Health& event) {
     health = event;
     // The hole was truncated in this turn. The caller's health report lags until the next write.
     if (health.terms_known_from > log.last()) health.hole_first = health.terms_known_from = Index{};
+
+    // A member that is unfit to lead must not be a candidate or the leader. A leader hands over to a successor if there
+    // is one, and steps down even if that transfer fails.
     if (can_lead() || as<Follower>() != nullptr) return;
     auto* leader = as<Leader>();
     if (leader == nullptr)
@@ -126,9 +139,11 @@ void Core::State::on(const ev::Repaired& event) {
     // Property, an equal index and term imply an equal prefix.
     if (event.last <= log.base().index || event.last > log.last() || log.term_at(event.last) != event.runs.back().term)
         return;
+
     const uint64_t version = log.config_version();
     // A snapshot may cover part of the repaired range.
     log.replace_metadata(std::max(event.first, log.base().index + 1), event.last, event.runs, event.configs);
+    // The repair may have revealed a configuration entry that the hole had hidden.
     if (is_leader() && log.config_version() != version) on_config_changed();
 }
 
@@ -136,6 +151,9 @@ void Core::State::on(const ev::ChainMismatch& event) {
     Progress* progress = find_progress(event.from);
     if (progress == nullptr) return;
     progress->has_chain_mismatch = true;
+
+    // One contradiction does not show which side is wrong. The leader blames its own log only when the voters that do
+    // not contradict it are no longer a quorum (H15).
     const VoteResult result = tally_votes(membership(), [&](NodeId id) {
         const Progress* other_progress = find_progress(id);
         return other_progress != nullptr && other_progress->has_chain_mismatch ? -1 : 0;
@@ -149,6 +167,7 @@ void Core::State::on(const ev::PeerHealth& event) {
     auto at = std::find(ineligible_peers.begin(), ineligible_peers.end(), event.id);
     if (event.can_lead && at != ineligible_peers.end()) ineligible_peers.erase(at);
     if (event.can_lead || at != ineligible_peers.end()) return;
+
     // A member that was removed while ineligible never reports recovery, so prune such members.
     if (ineligible_peers.size() >= kVotersMax)
         std::erase_if(ineligible_peers, [&](NodeId id) { return !is_member(membership(), id); });
@@ -163,12 +182,14 @@ void Core::State::on(const ev::PeerHealth& event) {
 // the leader reject the pre-vote.
 void Core::State::on(const ev::LinkChanged& event) {
     if (event.up) record_contact(event.peer);
+
     auto* follower = as<Follower>();
     const bool has_reached_member = event.up && is_member(membership(), event.peer);
     if (has_reached_member && is_fresh() && leader() == NodeId{}) {
         if (follower != nullptr) follower->election_at = std::min(follower->election_at, early_election_time());
         if (auto* pre = as<PreCandidate>()) pre->retry_at = std::min(pre->retry_at, early_election_time());
     }
+
     const bool has_lost_leader = follower != nullptr && !event.up && event.peer == follower->leader;
     if (!has_lost_leader || follower->link_lost) return;
     follower->link_lost = true;
@@ -182,6 +203,7 @@ void Core::State::on(const ev::LinkChanged& event) {
 void Core::State::on(const ev::SnapshotProgress& event) {
     if (!is_plausible_term(event.term, hard.term)) return;
     if (event.term > hard.term) return become_follower(event.term, NodeId{});
+
     const auto* follower = as<Follower>();
     if (follower != nullptr && event.term == hard.term && event.from == follower->leader) on_leader_contact(event.from);
 }
@@ -191,20 +213,30 @@ Core::AppendResult Core::State::on(const ev::Message& event) {
     if (event.from == self || event.from == NodeId{}) return unchanged;
     const MessageTerm message_term = term_of_message(event.message);
     if (!is_plausible_term(message_term.term, hard.term)) return unchanged;
+
     record_contact(event.from);
+    // A notice of removal is valid in any term, so it is read before the term rule can drop the message.
     if (const auto* response = std::get_if<msg::VoteResponse>(&event.message)) record_removal(*response);
+
     if (apply_term_rule(event)) return {log.last(), log.last()};
     return dispatch(event);
 }
 
 bool Core::State::apply_term_rule(const ev::Message& event) {
     const MessageTerm message_term = term_of_message(event.message);
+    // A pre-vote request or grant names a term that nobody has started, so it must not change this member's term
+    // (thesis 9.6).
     if (!message_term.is_actual) return false;
+
     if (message_term.term < hard.term) {
         reject_stale(event);
         return true;
     }
     if (message_term.term == hard.term) return false;
+
+    // A newer term makes this member a follower in that term. The exception is a vote request while the leader is known
+    // to be active, unless that leader asked for the election. Otherwise a removed member could depose a working leader
+    // (thesis 4.2.3).
     const auto* vote = std::get_if<msg::RequestVote>(&event.message);
     if (vote != nullptr && !vote->transfer && has_live_leader()) {
         send_when_durable(event.from, msg::VoteResponse{hard.term, false, false, removal_index_of(event.from)});
@@ -252,6 +284,9 @@ Core::AppendResult Core::State::dispatch(const ev::Message& event) {
 void Core::State::truncate_suffix(Index keep_upto) {
     CHECK_GE(raw(keep_upto), raw(commit));
     log.truncate_after(keep_upto);
+
+    // The leader's entries will reuse the removed indexes, and nothing that was written, synced or acknowledged for the
+    // old entries holds for them.
     for (size_t at = 0; at < pending_writes.size(); ++at)
         pending_writes[at].last = std::min(pending_writes[at].last, keep_upto);
     durable = std::min(durable, keep_upto);
@@ -289,6 +324,9 @@ void Core::State::collect_output(Output& output) {
     } else {
         forward_reads();
     }
+
+    // Request one write for everything that changed in this turn. This precedes the messages, which need the ID of the
+    // write that they wait for.
     output.reset = std::exchange(reset, std::nullopt);
     const bool has_log_changed = unchanged_upto < written_upto || log.last() > written_upto;
     if (hard_dirty || has_log_changed || output.reset) {
@@ -299,17 +337,21 @@ void Core::State::collect_output(Output& output) {
         written_upto = unchanged_upto = log.last();
         pending_writes.push_back({id, log.last(), now});
     }
+
     for (QueuedMessage& queued : outbox)
         output.send.push_back(
             {queued.to, std::move(queued.message), queued.needs_hard_state ? pending_hard_state_write() : WriteId{}});
     outbox.clear();
     flush_append_ack(output);
+
     // Delay a new leader's first messages until they can carry its no-op entry.
     const auto* leader_state = as<Leader>();
     const bool is_noop_due = leader_state != nullptr && leader_state->round == 1 && output.proposal &&
                              output.proposal->kind == EntryKind::noop;
     if (is_leader() && !is_noop_due) send_appends(output);
+    // If the leader is the only voter, its reads are confirmed without any response.
     if (auto* leader = as<Leader>()) finish_reads(*leader);
+
     output.install = std::exchange(install, std::nullopt);
     output.commit = commit;
     output.durable = durable;
@@ -318,6 +360,8 @@ void Core::State::collect_output(Output& output) {
     output.transfer = std::exchange(transfer_result, std::nullopt);
     output.reads.swap(reads_done);
     output.reads_failed.swap(reads_failed);
+
+    // The configuration and the role are reported only when they have changed.
     if (reported_config_version != log.config_version()) {
         reported_config_version = log.config_version();
         output.membership = log.active_config();
@@ -333,6 +377,7 @@ Instant Core::State::deadline() const {
     if (const auto* leader = as<Leader>()) {
         earliest = std::min(earliest, leader->heartbeat_at);
     } else if (const auto* follower = as<Follower>()) {
+        // A follower needs the timer to forget a silent leader or to campaign. If neither applies, it only waits.
         if (follower->leader != NodeId{} || should_campaign()) earliest = std::min(earliest, follower->election_at);
     } else if (const auto* pre = as<PreCandidate>()) {
         earliest = std::min(earliest, pre->retry_at);
@@ -354,11 +399,13 @@ Status Core::State::status() const {
     status.base = log.base();
     status.first_needed = log.last() + 1;
     status.membership = log.active_config();
+
     const auto* leader = as<Leader>();
     if (leader == nullptr) return status;
     status.accepts_proposals = !leader->transfer && !is_disk_stalled(options.disk_stall_max);
     if (leader->transfer) status.transfer_to = leader->transfer->to;
     status.round = leader->round;
+
     for (const Progress& progress : leader->followers) {
         status.followers.push_back({progress.id, progress.mode, progress.match, progress.next,
                                     progress.inflights.bytes(), progress.last_contact, progress.regressed,
@@ -382,6 +429,7 @@ Core::~Core() = default;
 Core::AppendResult Core::step(const Event& event) {
     if (!state_->checks_invariants) [[likely]]
         return state_->step(event);
+
     const InvariantBaseline before = capture_baseline(*state_);
     const AppendResult result = state_->step(event);
     raft::check_invariants(*state_);
@@ -396,7 +444,9 @@ void Core::set_invariant_checks(bool enabled) { state_->checks_invariants = enab
 Instant Core::deadline() const { return state_->deadline(); }
 EntryId Core::next_id() const { return {state_->hard.term, state_->log.last() + 1}; }
 std::optional<Index> Core::preview_append(const msg::AppendEntries& append, std::span<const EntryMeta> entries) const {
+    // step() rejects a message from an earlier term, and a leader ignores one from its own term.
     if (append.term < state_->hard.term || (append.term == state_->hard.term && state_->is_leader())) return {};
+
     const State::AppendCheck check = state_->check_append(append, entries);
     if (check.kind != State::AppendCheck::Kind::accepted) return {};
     return check.keep_upto;

@@ -17,11 +17,13 @@ void check_log(const Core::State& state) {
     }
     CHECK_EQ(log.runs().empty(), log.last() == log.base().index);
     CHECK_IMPLIES(!log.runs().empty(), log.runs().front().first == log.base().index + 1);
+
     CHECK(!log.configs().empty());
     for (size_t at = 1; at < log.configs().size(); ++at)
         CHECK_LT(raw(log.configs()[at - 1].index), raw(log.configs()[at].index));
     CHECK_LE(raw(log.configs().front().index), raw(log.base().index));
     CHECK_LE(raw(log.active_config().index), raw(log.last()));
+
     if (log.sizes().count() > 0) CHECK(log.sizes().contains(log.last()));
 }
 
@@ -33,6 +35,7 @@ void check_durability(const Core::State& state) {
     CHECK_LE(raw(state.unchanged_upto), raw(state.written_upto));
     CHECK_LE(raw(state.unchanged_upto), raw(state.log.last()));
     CHECK_LE(raw(state.promised_match), raw(state.log.last()));
+
     Index before = state.durable;
     for (size_t at = 0; at < state.pending_writes.size(); ++at) {
         CHECK_GT(raw(state.pending_writes[at].id), raw(state.durable_write));
@@ -40,6 +43,7 @@ void check_durability(const Core::State& state) {
         if (at > 0) CHECK_LE(raw(before), raw(state.pending_writes[at].last));
         before = state.pending_writes[at].last;
     }
+
     CHECK_LE(raw(state.hard_write), raw(state.last_write));
     CHECK_LE(raw(state.log.last_id().term), raw(state.hard.term));
 }
@@ -47,6 +51,7 @@ void check_durability(const Core::State& state) {
 void check_leader(const Core::State& state, const Leader& leader) {
     CHECK(state.is_hard_state_durable());
     CHECK_EQ(raw(state.hard.vote), raw(state.self));
+
     NodeId before{};
     for (const Progress& progress : leader.followers) {
         CHECK_LT(raw(before), raw(progress.id));
@@ -58,6 +63,8 @@ void check_leader(const Core::State& state, const Leader& leader) {
         CHECK_IMPLIES(progress.inflights.empty(), progress.inflights.bytes() == 0);
         CHECK_IMPLIES(progress.mode != FollowerMode::stream, progress.inflights.empty());
     }
+
+    // The reads are sorted by round, and those that have not started come last.
     uint64_t round = 0;
     bool started = true;
     for (const PendingRead& read : leader.reads) {
@@ -88,10 +95,13 @@ void check_transition(const InvariantBaseline& before, const Core::State& after)
     if (after.hard.term == before.hard.term && before.hard.vote != NodeId{})
         CHECK_EQ(raw(after.hard.vote), raw(before.hard.vote));
     CHECK_GE(raw(after.commit), raw(before.commit));
+
     // A committed entry never changes.
     if (before.commit >= after.log.base().index) CHECK(after.log.matches(before.committed));
+    // A leader only appends to its log.
     const bool same_term = after.hard.term == before.hard.term;
     if (before.role == Role::leader && after.is_leader() && same_term) CHECK(after.log.matches(before.last));
+
     // Only a candidate becomes leader, and only in its own term.
     if (after.is_leader() && before.role != Role::leader) {
         CHECK(before.role == Role::candidate || before.role == Role::pre_candidate);

@@ -13,6 +13,7 @@ void EntrySizes::push(Index index, uint32_t bytes) {
     }
     DCHECK(index == first_ + end_offsets_.size());
     end_offsets_.push_back((end_offsets_.empty() ? base_offset_ : end_offsets_.back()) + bytes);
+
     while (end_offsets_.size() > 1 && (end_offsets_.size() > kEntriesMax || total_bytes() > bytes_max_)) {
         base_offset_ = end_offsets_.front();
         end_offsets_.pop_front();
@@ -27,6 +28,7 @@ void EntrySizes::truncate_after(Index keep_upto) {
 Index EntrySizes::last_within(Index first, Index last, uint64_t bytes_max) const {
     const uint64_t limit = start_offset(first) + bytes_max;
     if (end_offset(last) <= limit) return last;
+
     uint64_t low = 0, high = last - first;  // the number of entries that fit is in [low, high]
     while (low < high) {
         const uint64_t middle = (low + high + 1) / 2;
@@ -45,8 +47,10 @@ Log::Log(const RecoveredState& recovered, uint64_t sizes_bytes_max)
       configs_(recovered.configs.begin(), recovered.configs.end()),
       sizes_(sizes_bytes_max) {
     CHECK(!configs_.empty());
+
     raise_max_member_id(recovered.max_member_id);
     for (const ConfigEntry& config : configs_) raise_max_member_id(config.members);
+
     CHECK_GE(raw(last_), raw(base_.index));
     CHECK_EQ(runs_.empty(), last_ == base_.index);
     CHECK_IMPLIES(!runs_.empty(), runs_.front().first == base_.index + 1 && runs_.front().term >= base_.term);
@@ -69,6 +73,8 @@ Term Log::term_at(Index index) const {
 EntryId Log::find_conflict_by_term(EntryId at) const {
     Index index = std::min(at.index, last_);
     if (index <= base_.index) return base_;
+
+    // Skip backward a whole term at a time.
     for (size_t run = runs_.size(); run-- > 0;) {
         if (runs_[run].first > index) continue;
         if (runs_[run].term <= at.term) return {runs_[run].term, index};
@@ -93,8 +99,10 @@ void Log::append(std::span<const EntryMeta> entries) {
 void Log::truncate_after(Index keep_upto) {
     CHECK_GE(raw(keep_upto), raw(base_.index));
     if (keep_upto >= last_) return;
+
     last_ = keep_upto;
     while (!runs_.empty() && runs_.back().first > keep_upto) runs_.pop_back();
+    // If a configuration entry is removed, the previous configuration becomes active again (thesis 4.1).
     while (configs_.size() > 1 && configs_.back().index > keep_upto) {
         configs_.pop_back();
         ++config_version_;
@@ -108,6 +116,9 @@ void Log::replace_metadata(Index first, Index last, std::span<const TermRun> run
     auto add = [&merged](Term term, Index from) {
         if (merged.empty() || merged.back().term != term) merged.push_back({term, from});
     };
+
+    // Rebuild the terms from three parts: the old runs before the range, the repaired runs, and the old runs after it.
+    // The entry after the range may be in the middle of an old run, so it gets a run of its own.
     for (const TermRun& run : runs_)
         if (run.first < first) add(run.term, run.first);
     for (size_t i = 0; i < runs.size(); ++i)
@@ -116,6 +127,8 @@ void Log::replace_metadata(Index first, Index last, std::span<const TermRun> run
     for (const TermRun& run : runs_)
         if (run.first > last) add(run.term, run.first);
     runs_ = std::move(merged);
+
+    // Add the configuration entries that the corruption had hidden.
     for (const ConfigEntry& config : configs) {
         if (config.index < first) continue;
         auto position = std::find_if(configs_.begin(), configs_.end(),
@@ -131,6 +144,8 @@ void Log::drop_through(EntryId upto) {
     if (upto.index <= base_.index) return;  // an installed snapshot already advanced the base
     CHECK(matches(upto));
     base_ = upto;
+
+    // Keep the run that contains the first remaining entry, and make it start there.
     size_t run = 0;
     while (run + 1 < runs_.size() && runs_[run + 1].first <= upto.index + 1) ++run;
     runs_.erase(runs_.begin(), runs_.begin() + static_cast<std::ptrdiff_t>(run));
@@ -138,6 +153,8 @@ void Log::drop_through(EntryId upto) {
         runs_.clear();
     else
         runs_.front().first = std::max(runs_.front().first, upto.index + 1);
+
+    // Keep the latest configuration at or before the new base, because it is still in effect there.
     size_t config = 0;
     while (config + 1 < configs_.size() && configs_[config + 1].index <= upto.index) ++config;
     configs_.erase(configs_.begin(), configs_.begin() + static_cast<std::ptrdiff_t>(config));

@@ -16,6 +16,7 @@ bool Core::State::is_responsive(const Progress& progress, Duration within) const
 bool Core::State::is_caught_up(const Progress& progress) const {
     if (progress.mode != FollowerMode::stream || progress.regressed || progress.has_chain_mismatch) return false;
     if (progress.match >= log.last()) return true;
+    // Only the sizes of recent entries are tracked. A follower that needs an older entry is too far behind.
     return log.sizes().contains(progress.match + 1) &&
            log.sizes().bytes(progress.match + 1, log.last()) <= options.in_flight_bytes_max / 2;
 }
@@ -65,17 +66,24 @@ bool Core::State::is_changing() const {
 
 std::optional<ChangeRefusal> Core::State::check_change(const Configuration& target) const {
     if (!is_leader()) return ChangeRefusal::not_leader;
+    // Only one change may be in progress at a time (thesis 4.1). A new leader cannot tell whether the latest
+    // configuration is committed until it has committed an entry of its own term.
     if (log.term_at(commit) != hard.term) return ChangeRefusal::no_commit_in_term;
     if (is_changing()) return ChangeRefusal::in_progress;
     if (target.is_joint() || !is_well_formed(target)) return ChangeRefusal::malformed;
+
+    // The size limits refuse only growth, so that a cluster that exceeds them can still be changed.
     const std::vector<Member>& current = membership().current;
     const std::vector<NodeId> voters = voters_of(target.current), current_voters = voters_of(current);
     const bool adds_too_many_voters = voters.size() > options.voters_max && voters.size() > current_voters.size();
     const bool adds_too_many_members =
         target.current.size() > options.members_max && target.current.size() > current.size();
     if (adds_too_many_voters || adds_too_many_members) return ChangeRefusal::too_many_members;
+
+    // A new member needs an ID that was never used, so that it is not mistaken for a removed member (H7).
     for (const Member& member : target.current)
         if (!is_member(membership(), member.id) && member.id <= log.max_member_id()) return ChangeRefusal::id_reused;
+
     return voters == current_voters ? std::nullopt : check_new_voters(target.current);
 }
 
@@ -83,6 +91,9 @@ std::optional<ChangeRefusal> Core::State::check_change(const Configuration& targ
 std::optional<ChangeRefusal> Core::State::check_new_voters(const std::vector<Member>& target) const {
     const auto& leader = std::get<Leader>(role);
     const std::vector<Member>& current = membership().current;
+
+    // Every added voter must first catch up as a learner. Otherwise commits could stall until it has the log (thesis
+    // 4.2.1).
     bool can_added_voters_append = true;
     for (NodeId id : voters_of(target)) {
         if (is_voter(membership(), id)) continue;
@@ -93,9 +104,11 @@ std::optional<ChangeRefusal> Core::State::check_new_voters(const std::vector<Mem
             return ChangeRefusal::not_caught_up;
         can_added_voters_append &= can_accept_appends(id);
     }
+
     // Both the old and the new voters must have a working majority as soon as the change begins.
     if (!has_responsive_majority(current, false) || !has_responsive_majority(target, true))
         return ChangeRefusal::would_lose_quorum;
+
     // If appends are refused already, as when all disks are full, the change cannot make that worse and may
     // be the remedy (P8).
     if (has_append_quorum(current) && !(can_added_voters_append && has_append_quorum(target)))
@@ -129,6 +142,7 @@ void Core::State::advance_write_check() {
     if (!leader.write_check) return;
     if (now >= leader.write_check->deadline) return leader.write_check.reset();
     if (leader.transfer || commit < leader.write_check_index) return;
+
     const Configuration& target = leader.write_check->target;
     const auto has_synced = [&](NodeId id) -> uint64_t {
         return (id == self ? own_match() : leader.progress_of(id).match) >= leader.write_check_index;
@@ -137,6 +151,7 @@ void Core::State::advance_write_check() {
     for (NodeId id : voters_of(target))
         if (!is_voter(membership(), id) && !has_synced(id)) return;
     if (check_new_voters(target.current)) return;  // the responses may have reported a new problem
+
     leader.pending_config = enter_joint(membership(), target.current);
     leader.write_check.reset();
 }
@@ -144,17 +159,21 @@ void Core::State::advance_write_check() {
 /// Runs at each heartbeat. Drops removed followers, promotes learners and applies leader priorities.
 void Core::State::maintain_membership() {
     auto& leader = std::get<Leader>(role);
+    // Count the consecutive heartbeats at which each follower was caught up, for promote_learners().
     for (Progress& progress : leader.followers)
         progress.caught_up_rounds = is_responsive(progress, election_timeout_min()) && is_caught_up(progress)
                                         ? progress.caught_up_rounds + 1
                                         : 0;
+
     // Keep replicating to removed members for a while after the commit, so that they learn of their removal.
     std::erase_if(leader.followers, [&](const Progress& progress) { return progress.remove_at <= now; });
     if (log.active_config().index <= commit)
         for (Progress& progress : leader.followers)
             if (progress.remove_at == kNever && !is_member(membership(), progress.id))
                 progress.remove_at = now + options.election_timeout * 2;
+
     if (leader.transfer) leader.transfer->timeout_now_sent = false;  // resend in case TimeoutNow was lost
+
     promote_learners();
     maybe_transfer_by_priority();
 }
@@ -166,6 +185,9 @@ void Core::State::promote_learners() {
     // After a failed write check, its entry serves as the test for the next attempt. Otherwise a broken disk
     // would cause an endless series of checks, which would fill the log and block other changes.
     if (commit < leader.write_check_index) return;
+
+    // A learner is ready once it was caught up at two heartbeats in a row. It must also be able to accept appends,
+    // unless the current voters cannot accept them either.
     std::vector<NodeId> ready;
     for (const Member& member : membership().current) {
         const Progress* progress = member.learner && member.promote ? find_progress(member.id) : nullptr;
@@ -173,6 +195,8 @@ void Core::State::promote_learners() {
             continue;
         if (can_accept_appends(member.id) || !has_append_quorum(membership().current)) ready.push_back(member.id);
     }
+
+    // If the change is refused, try again with one learner fewer. The loop ends as soon as a change has begun.
     for (; !ready.empty() && !is_changing(); ready.pop_back()) {
         Configuration target{membership().current, {}, false};
         for (Member& member : target.current)
@@ -186,8 +210,10 @@ void Core::State::promote_learners() {
 // removes them, and its commit (see maintain_membership()).
 void Core::State::on_config_changed() {
     auto& leader = std::get<Leader>(role);
+    // A change that was still waiting was derived from the previous configuration, so it is done or obsolete.
     leader.pending_config.reset();
     leader.write_check.reset();
+
     for (const auto* voter_set : {&membership().current, &membership().incoming})
         for (const Member& member : *voter_set) add_follower(member.id);
 }
@@ -197,6 +223,7 @@ void Core::State::on_config_changed() {
 void Core::State::track_removed_members() {
     const std::span<const ConfigEntry> configs = log.configs();
     if (log.active_config().index <= commit || configs.size() < 2) return;
+
     const Configuration& previous = configs[configs.size() - 2].members;
     for (const auto* voter_set : {&previous.current, &previous.incoming})
         for (const Member& member : *voter_set) add_follower(member.id);
@@ -205,6 +232,9 @@ void Core::State::track_removed_members() {
 void Core::State::add_follower(NodeId id) {
     auto& followers = std::get<Leader>(role).followers;
     if (id == self || find_progress(id) != nullptr) return;
+
+    // Assume that the follower has the whole log, and let the first probe correct that (thesis 3.5). The follower also
+    // gets a full timeout before it counts as silent.
     Progress progress;
     progress.id = id;
     progress.next = log.last() + 1;
@@ -218,10 +248,12 @@ void Core::State::add_follower(NodeId id) {
 void Core::State::request_proposal(Output& output) {
     auto& leader = std::get<Leader>(role);
     if (log.last_id().term != hard.term || log.last() < leader.write_check_index) {
+        // A new leader can commit the entries of earlier terms only through an entry of its own term (thesis 3.6.2).
         output.proposal = Output::ProposalRequest{hard.term, EntryKind::noop, {}};
     } else if (leader.pending_config) {
         output.proposal = Output::ProposalRequest{hard.term, EntryKind::membership, *leader.pending_config};
     } else if (membership().is_joint() && membership().auto_leave) {
+        // The old voters may be dropped only after the joint configuration is committed (thesis 4.3).
         const bool is_joint_committed = log.active_config().index <= commit && log.term_at(commit) == hard.term;
         if (is_joint_committed)
             output.proposal = Output::ProposalRequest{hard.term, EntryKind::membership, leave_joint(membership())};
@@ -232,10 +264,12 @@ void Core::State::request_proposal(Output& output) {
 // and transfers leadership (thesis 4.2.2). If there is no successor, it steps down immediately.
 void Core::State::step_down_if_removed() {
     if (log.active_config().index > commit || membership().is_joint() || is_voter(membership(), self)) return;
+
     auto& leader = std::get<Leader>(role);
     for (Progress& progress : leader.followers)
         if (!is_member(membership(), progress.id))
             progress.is_send_due = true;  // no other member will tell them of the commit
+
     if (leader.transfer)
         leader.transfer->must_step_down = true;
     else
@@ -257,6 +291,7 @@ NodeId Core::State::best_successor() const {
     auto rank = [&](const Progress& progress) {
         return std::pair{find_member(membership(), progress.id)->priority, progress.match};
     };
+
     for (const Progress& progress : leader.followers)
         if (is_eligible_successor(leader, progress.id) && (best == nullptr || rank(progress) > rank(*best)))
             best = &progress;
@@ -270,8 +305,10 @@ void Core::State::maybe_transfer_by_priority() {
     const Member* own_member = find_member(membership(), self);
     if (own_member == nullptr || now < leader.priority_transfer_at) return;
     if (is_changing() || log.term_at(commit) != hard.term) return;
+
     const NodeId best = best_successor();
     if (best == NodeId{} || find_member(membership(), best)->priority <= own_member->priority) return;
+
     leader.priority_transfer_at = now + options.election_timeout * 10;
     begin_transfer(best, false, false);
 }
@@ -287,10 +324,14 @@ void Core::State::on(const ev::TransferLeadership& event) {
 }
 
 void Core::State::begin_transfer(NodeId to, bool is_requested, bool must_step_down) {
+    // There is no successor. A leader that has to go steps down anyway, and leaves the choice to an election.
     if (to == NodeId{}) {
         if (must_step_down) become_follower(hard.term, NodeId{});
         return;
     }
+
+    // The transfer is abandoned after one election timeout, because the leader accepts no proposals in the meantime
+    // (thesis 3.10).
     std::get<Leader>(role).transfer =
         Leader::LeadershipTransfer{to, now + options.election_timeout, false, must_step_down, is_requested};
 }
@@ -313,10 +354,13 @@ void Core::State::advance_transfer() {
     const Progress* progress = find_progress(transfer.to);
     if (progress == nullptr || !is_voter(membership(), transfer.to))
         return end_transfer(Output::TransferResult::ineligible);
+
+    // The target must have the leader's whole log before it campaigns, or it could lose the election (thesis 3.10).
     if (transfer.timeout_now_sent || progress->match != log.last()) return;
     // In a requested transfer the leader is healthy, so it can wait until all its entries are committed. Then
     // no append is left with an unknown outcome.
     if (transfer.is_requested && commit != log.last()) return;
+
     transfer.timeout_now_sent = true;
     send_now(transfer.to, msg::TimeoutNow{hard.term});
 }
@@ -325,6 +369,7 @@ void Core::State::end_transfer(Output::TransferResult result) {
     auto& leader = std::get<Leader>(role);
     const Leader::LeadershipTransfer transfer = *std::exchange(leader.transfer, std::nullopt);
     if (transfer.is_requested) transfer_result = result;
+
     // If the target is no longer eligible, try another successor before stepping down.
     if (transfer.must_step_down)
         begin_transfer(is_eligible_successor(leader, transfer.to) ? NodeId{} : best_successor(), false, true);
@@ -337,8 +382,10 @@ void Core::State::on_install_snapshot(NodeId from, const msg::InstallSnapshot& r
     const bool follows_other = follower != nullptr && follower->leader != NodeId{} && follower->leader != from;
     if (is_leader() || follows_other) return;
     on_leader_contact(from);
+
     if (is_match_unknown(request.last_included))
         return;  // the leader repeats the request at each heartbeat; decide after the repair
+    // A snapshot is useful only if it ends after the commit index. One from a later term than its sender's is invalid.
     if (request.last_included.index > commit && request.last_included.term <= request.term)
         install = Output::InstallRequest{from, request.last_included};
 }
@@ -347,11 +394,15 @@ void Core::State::on(const ev::SnapshotInstalled& event) {
     log.raise_max_member_id(event.max_member_id);
     // The snapshot may come from a term that this member has not seen yet.
     if (event.last_included.term > hard.term) become_follower(event.last_included.term, NodeId{});
+
     const bool has_entry = log.matches(event.last_included);
     // The snapshot may cover a configuration entry in a hole. That entry will now never be repaired, so the
     // configuration must come from the snapshot.
     const bool has_new_config = has_entry && log.config_at(event.last_included.index).members != event.members;
     if (event.last_included.index <= commit && !has_new_config) return;  // the log has already caught up
+
+    // If the log contains the snapshot's last entry, the later entries are kept, because they may have been
+    // acknowledged. Otherwise the snapshot replaces the whole log (thesis 5.1).
     if (has_entry) {
         commit_to(event.last_included.index);
         durable = std::max(durable, event.last_included.index);  // the snapshot is durable
@@ -366,6 +417,8 @@ void Core::State::on(const ev::SnapshotInstalled& event) {
         pending_ack.verified_upto = std::min(pending_ack.verified_upto, event.last_included.index);
         reset = event.last_included;
     }
+
+    // Acknowledge the snapshot without waiting for a heartbeat, so that the leader resumes sending entries.
     if (const NodeId leader_id = leader(); leader_id != NodeId{} && !is_leader()) {
         if (pending_ack.to != leader_id) pending_ack = {leader_id, Index{}, 0};
         pending_ack.verified_upto = std::max(pending_ack.verified_upto, event.last_included.index);

@@ -29,10 +29,12 @@ void Progress::become_snapshot() {
 
 bool Progress::on_ack(Index acked, uint64_t leader_round, Instant now) {
     if (acked <= match) return false;
+
     match = acked;
     match_round = leader_round;
     next = std::max(next, match + 1);
     inflights.release_upto(match);
+
     has_unacked = match + 1 < next;
     unacked_since = now;
     return true;

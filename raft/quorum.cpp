@@ -56,6 +56,7 @@ bool is_well_formed(const Configuration& membership) {
         }
         return has_voter && voter_set.size() <= kVotersMax;
     };
+
     return is_valid_set(membership.current) && (!membership.is_joint() || is_valid_set(membership.incoming));
 }
 

@@ -11,6 +11,8 @@ constexpr size_t kReadsMax = 1u << 14;  // limit on pending reads; further reads
 
 void Core::State::on(const ev::Read& event) {
     if (auto* leader = as<Leader>()) return add_read(*leader, event.id, NodeId{});
+
+    // A follower asks the leader for a read index. forward_reads() sends one request for all reads of this turn.
     if (this->leader() == NodeId{} || forwarded_reads.size() >= kReadsMax)
         reads_failed.push_back(event.id);
     else
@@ -35,6 +37,9 @@ void Core::State::add_read(Leader& leader, ReadId id, NodeId from) {
 // that a previous leader acknowledged.
 void Core::State::start_reads(Leader& leader) {
     if (leader.reads.empty() || leader.reads.back().round != 0 || log.term_at(commit) != hard.term) return;
+
+    // Only a response to a message sent after the read arrived proves that no newer leader existed at that time, so the
+    // reads get a new round, which is sent to every follower now (thesis 6.4; H26).
     ++leader.round;
     for (PendingRead& read : leader.reads) {
         if (read.round != 0) continue;
@@ -46,8 +51,10 @@ void Core::State::start_reads(Leader& leader) {
 
 void Core::State::finish_reads(Leader& leader) {
     if (leader.reads.empty() || leader.reads.front().round == 0) return;
+
     const uint64_t confirmed = quorum_value(
         membership(), [&](NodeId id) -> uint64_t { return id == self ? leader.round : leader.progress_of(id).round; });
+
     size_t done = 0;  // the queue is sorted by round
     for (; done < leader.reads.size(); ++done) {
         const PendingRead& read = leader.reads[done];
@@ -66,6 +73,7 @@ void Core::State::forward_reads() {
     if (forwarded_reads.empty() || forwarded_reads.back().request_id != ReadId{}) return;
     const NodeId leader_id = leader();
     if (leader_id == NodeId{}) return fail_forwarded_reads();
+
     const ReadId request_id{(boot << 32) + ++read_counter};
     for (size_t end = forwarded_reads.size(); end > 0 && forwarded_reads[end - 1].request_id == ReadId{}; --end)
         forwarded_reads[end - 1].request_id = request_id;
@@ -74,6 +82,8 @@ void Core::State::forward_reads() {
 
 void Core::State::on_read_index_response(NodeId from, const msg::ReadIndexResponse& response) {
     if (is_leader() || from != leader()) return;
+
+    // Rotate once through the queue: finish the reads that this response covers, and put the others back in order.
     for (size_t left = forwarded_reads.size(); left > 0; --left) {
         const ForwardedRead read = forwarded_reads.front();
         forwarded_reads.pop_front();
@@ -93,10 +103,13 @@ void Core::State::fail_forwarded_reads() {
 void Core::State::expire_reads() {
     for (; !forwarded_reads.empty() && forwarded_reads.front().deadline <= now; forwarded_reads.pop_front())
         reads_failed.push_back(forwarded_reads.front().id);
+
     auto* leader = as<Leader>();
     if (leader == nullptr) return;
-    // A round may wait behind entries on a slow link. If it never completes, CheckQuorum ends the read.
+    // Once its reads can start, a leader does not time them out, because a round may wait behind entries on a slow
+    // link. If the round never completes, CheckQuorum makes the leader step down, which fails the reads.
     if (options.check_quorum && log.term_at(commit) == hard.term) return;
+
     size_t done = 0;
     for (; done < leader->reads.size() && leader->reads[done].deadline <= now; ++done) {
         const PendingRead& read = leader->reads[done];

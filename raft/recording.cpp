@@ -68,6 +68,7 @@ private:
         } else if constexpr (std::is_same_v<T, std::pair<ReadId, Index>>) {
             (*this)(value.first, value.second);
         } else if constexpr (std::is_same_v<T, Random>) {
+            // The generator is saved too, so that a replay draws the same election timeouts.
             out.put(value.state());
         } else {
             write_raw(value);
@@ -102,6 +103,7 @@ private:
             value.reset();
             if (in.get<uint8_t>() != 0) process(value.emplace(typename T::value_type{}));
         } else if constexpr (IsVariant<T>::value) {
+            // A variant is stored as the number of its alternative, followed by that alternative.
             read_alternative(value, in.get<uint8_t>(), std::make_index_sequence<std::variant_size_v<T>>());
         } else if constexpr (std::is_same_v<T, Configuration>) {
             (*this)(value.current, value.incoming, value.auto_leave);
@@ -140,6 +142,7 @@ std::vector<std::byte> append_checksum(ByteWriter& out) {
 }
 std::optional<ByteView> verify_and_unwrap(ByteView bytes) {
     if (bytes.size() < 2 * sizeof(uint64_t)) return std::nullopt;
+
     const ByteView content = bytes.first(bytes.size() - sizeof(uint64_t));
     ByteReader trailer(bytes.last(sizeof(uint64_t))), layout(content);
     if (trailer.get<uint64_t>() != checksum(content) || layout.get<uint64_t>() != kLayoutTag) return std::nullopt;
@@ -158,6 +161,7 @@ std::vector<std::byte> save_core(const Core& core) {
 std::optional<Core> load_core(ByteView bytes) {
     const std::optional<ByteView> content = verify_and_unwrap(bytes);
     if (!content) return std::nullopt;
+
     auto state = std::make_unique<Core::State>(Options{});
     Deserializer deserializer(*content);
     serialize(deserializer, *state);
@@ -275,6 +279,7 @@ struct RecordedEvent::Impl {
 std::optional<RecordedEvent> RecordedEvent::decode(ByteView bytes) {
     const std::optional<ByteView> content = verify_and_unwrap(bytes);
     if (!content) return std::nullopt;
+
     auto impl = std::make_unique<Impl>();
     Deserializer deserializer(*content);
     impl->event.now = deserializer.in.get<Instant>();
@@ -293,6 +298,7 @@ const Event& RecordedEvent::event() const { return impl_->event; }
 std::optional<Recording> Recording::parse(ByteView data) {
     ByteReader reader(data);
     if (reader.get<uint64_t>() != kMagic) return std::nullopt;
+
     Recording recording{reader.get_bytes(reader.get<uint64_t>()), {}};
     while (reader.ok() && !reader.is_at_end()) {
         const auto kind = reader.get<uint8_t>();

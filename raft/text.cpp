@@ -176,6 +176,7 @@ std::string to_text(std::span<const EntryMeta> entries) {
         while (last + 1 < entries.size() && entries[last + 1].id.term == entries[first].id.term &&
                entries[last + 1].id.index == entries[last].id.index + 1)
             ++last;
+
         if (out.size() > 1) out += ' ';
         if (last > first) out += number_text(entries[first].id.index) + "..";
         out += to_text(entries[last].id);
@@ -192,31 +193,37 @@ std::vector<std::string> to_text(const Output& output) {
         add_line(out, std::string("role ") + (output.role->is_leader ? "leader" : "follower") +
                           term_text(output.role->term) +
                           " leader=" + (output.role->leader == NodeId{} ? "?" : to_text(output.role->leader)));
+
     if (output.reset) add_line(out, "reset " + to_text(*output.reset));
     if (output.write)
         add_line(out, "write #" + number_text(output.write->id) + term_text(output.write->hard.term) +
                           " vote=" + (output.write->hard.vote == NodeId{} ? "-" : to_text(output.write->hard.vote)) +
                           " keep=" + number_text(output.write->keep_upto) + " last=" + number_text(output.write->last));
+
     if (output.proposal)
         add_line(out, std::string("want ") + (output.proposal->kind == EntryKind::noop
                                                   ? "noop"
                                                   : "membership " + to_text(output.proposal->membership)));
+
     for (const OutgoingMessage& send : output.send)
         add_line(out, "send " + to_text(send.to) + " " + to_text(send.message) +
                           (send.after_write == WriteId{} ? "" : " after #" + number_text(send.after_write)));
     for (const Output::FetchRequest& fetch : output.fetch)
         add_line(out, "fetch " + number_text(fetch.id) + " for " + to_text(fetch.to) +
                           " first=" + number_text(fetch.first) + " bytes<=" + number_text(fetch.bytes_max));
+
     if (output.install)
         add_line(out, "install " + to_text(output.install->last_included) + " from " + to_text(output.install->from));
     if (output.membership)
         add_line(out,
                  "membership " + to_text(output.membership->members) + " of " + number_text(output.membership->index));
+
     if (output.in_doubt_after) add_line(out, "lost-after " + number_text(*output.in_doubt_after));
     for (const auto& [id, index] : output.reads) add_line(out, "read " + number_text(id) + " at " + number_text(index));
     for (ReadId id : output.reads_failed) add_line(out, "read " + number_text(id) + " failed");
     if (output.transfer) add_line(out, std::string("transfer ") + name_of(*output.transfer));
     if (output.diverged) add_line(out, "diverged " + number_text(*output.diverged));
+
     add_line(out, "commit=" + number_text(output.commit) + " durable=" + number_text(output.durable));
     return out;
 }
@@ -229,6 +236,7 @@ std::string to_text(const Status& status) {
                       " last=" + number_text(status.last) + " base=" + to_text(status.base);
     if (status.membership.index != Index{} || status.membership.members.is_joint())
         out += " members=" + to_text(status.membership.members);
+
     for (const Status::Follower& follower : status.followers) {
         out += " | " + to_text(follower.id) + " " + to_text(follower.mode) + " " + number_text(follower.match) + "->" +
                number_text(follower.next);
