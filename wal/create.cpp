@@ -76,6 +76,7 @@ GroupHeader make_empty_group(const Segment& segment, NumberedHardState hard) {
 Result<void> create_first_segment(io::Files& files, const Options& options) {
     int err = files.create_dir(options.dir).error;
     if (err != 0 && err != EEXIST) return io_error(options.dir, "create", err);
+
     std::string path = segment_path(options.dir, 1);
     io::ScopedFile file(files, path, io::OpenMode::create_new);
     if (!file) {
@@ -83,6 +84,8 @@ Result<void> create_first_segment(io::Files& files, const Options& options) {
             return error(Errc::conflict, fmt::format("cannot create a new log: {} already exists", path));
         return segment_create_error(path, file.error());
     }
+
+    // Zero the whole file, so that appends overwrite existing blocks and their syncs stay cheap (decision 0002).
     uint64_t bytes = round_up_to_block(options.first_segment_bytes);
     io::FileResult result = files.fill_zeros(file.id(), 0, bytes);
     if (result.error == 0) {
@@ -92,6 +95,8 @@ Result<void> create_first_segment(io::Files& files, const Options& options) {
         std::memcpy(block.data(), &header, sizeof header);
         result = files.write(file.id(), 0, block);
     }
+
+    // A new name is durable only once its directory is synced. That applies to the segment and to the log's directory.
     if (result.error == 0) result = files.sync(file.id());
     if (result.error == 0) result = files.sync_dir(options.dir);
     size_t slash = options.dir.rfind('/');

@@ -65,6 +65,7 @@ public:
         SegmentHeader header;
         switch (parse_segment_header(window_.read(0, kBlockBytes), id_, header)) {
             case BlockStatus::zero:
+                // A file without a header is merely preallocated, unless it has groups.
                 if (window_.error() != 0) return finish();  // unreadable rather than zero
                 if (looks_like_group(window_.read(kFirstGroupOffset, kBlockBytes), id_, kFirstGroupOffset))
                     return dump_without_header();
@@ -77,6 +78,7 @@ public:
             case BlockStatus::corrupt: return dump_without_header();
             case BlockStatus::valid: break;
         }
+
         key_ = {id_, header.salt};
         dump_header(header);
         dump_seal();
@@ -127,6 +129,7 @@ private:
             case BlockStatus::valid: break;
             default: report_corruption(kSealOffset, SegmentPart::seal, "the seal is corrupt or torn"); return;
         }
+
         known_end_ = seal.end_offset;
         footer_ = {seal.footer_offset, seal.footer_bytes, seal.footer_checksum};
         add_line("seal", kSealOffset)("end", seal.end_offset)("last_index", seal.last_index)(
@@ -143,9 +146,13 @@ private:
                 position_ = {position_.offset + scanned.header.group_bytes, scanned.header.group_number, scanned.after};
                 continue;
             }
+
+            // Resume at the next valid group, so that one corrupt group does not hide the rest. If there is none, and
+            // no seal says that more groups must follow, the log ends here.
             std::optional<GroupHeader> later =
                 find_later_group(window_, key_, position_.offset, known_end_ != 0 ? known_end_ : window_.file_bytes());
             if (!later && known_end_ == 0) return dump_torn_group(scanned);
+
             is_complete_ = false;
             dump_corrupt_group(scanned, later);
             if (!later) return;
@@ -187,10 +194,12 @@ private:
     void dump_end() {
         add_line("end", position_.offset)("groups", position_.last_group).add_point(position_.log);
         if (footer_.offset == 0) return;
+
         const std::optional<Footer> footer = read_footer(window_, key_, footer_);
         if (!footer) return report_corruption(footer_.offset, SegmentPart::footer, "the footer is corrupt");
         add_line("footer", footer_.offset)("marks", footer->index.seek_points.size())(
             "term_runs", footer->index.term_runs.size())("memberships", footer->index.configs.size());
+
         // Seek points are not compared, because their positions depend on how the entries were batched.
         const bool matches_groups = footer->end == position_.log && footer->index.term_runs == index_.term_runs &&
                                     footer->index.configs == index_.configs;
@@ -227,6 +236,7 @@ Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, Dump
     if (!file)
         return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, file.error());
     FileWindow window(files, file.id(), kDumpReadAheadBytes);
+
     // The file name gives the segment ID. For a renamed copy, trust the ID in the header.
     const size_t slash = path.rfind('/');
     std::optional<uint64_t> id = parse_segment_name(path.substr(slash == std::string::npos ? 0 : slash + 1));
@@ -236,6 +246,7 @@ Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, Dump
         std::memcpy(&header, block.data(), sizeof header);
         id = header.segment_id;
     }
+
     return SegmentDumper(window, format, id.value_or(0)).run();
 }
 

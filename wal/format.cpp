@@ -45,9 +45,12 @@ void set_checksum(GroupHeader& header, SegmentKey key) { header.checksum = compu
 BlockStatus parse_segment_header(ByteView block, uint64_t id, SegmentHeader& out) {
     if (is_all_zero(block)) return BlockStatus::zero;
     if (!load_struct(block, out)) return BlockStatus::corrupt;
+
+    // A newer version may have another layout, so the version is examined before the checksum.
     bool has_magic = (out.magic_version & ~kVersionMask) == (kSegmentMagic & ~kVersionMask);
     if (has_magic && out.magic_version >> 56 > kSegmentResetMagic >> 56)
         return matches_known_version(out) ? BlockStatus::corrupt : BlockStatus::too_new;
+
     if (out.magic_version != kSegmentMagic && !out.is_reset()) return BlockStatus::corrupt;
     if (out.checksum != compute_checksum(out, 0)) return BlockStatus::corrupt;
     return out.segment_id == id && out.file_bytes >= kFirstGroupOffset ? BlockStatus::valid : BlockStatus::corrupt;
@@ -86,7 +89,9 @@ bool is_all_zero(ByteView bytes) {
 std::string segment_name(uint64_t id) { return to_hex(id) + ".wal"; }
 
 std::optional<uint64_t> parse_segment_name(std::string_view name) {
+    // The name is 16 hex digits and the extension.
     if (name.size() != 20 || name.substr(16) != ".wal") return std::nullopt;
+
     uint64_t id = 0;
     for (char c : name.substr(0, 16)) {
         if (c >= '0' && c <= '9')

@@ -58,6 +58,8 @@ std::optional<Hole> GroupScanner::find_hole(const ScannedGroup& scanned,
                                             const std::optional<GroupHeader>& later) const {
     const bool is_in_order = scanned.status != GroupStatus::out_of_order && scanned.status != GroupStatus::valid;
     if (!bounds_.allow_holes || !is_in_order) return std::nullopt;
+
+    // The hole ends at the next valid group or, if there is none, where the log continues after this segment.
     Hole hole;
     hole.segment_id = key_.id;
     hole.from = result_.end.log;
@@ -73,9 +75,11 @@ std::optional<Hole> GroupScanner::find_hole(const ScannedGroup& scanned,
         hole.to = *bounds_.log_end;
         hole.end_offset = bounds_.end_offset;
     }
+
     const bool is_consistent = hole.to.index > hole.from.index && hole.to.term >= hole.from.term &&
                                hole.to.lsn_next >= hole.from.lsn_next && hole.to.timestamp_ms >= hole.from.timestamp_ms;
     if (!is_consistent) return std::nullopt;
+
     hole.group_number = result_.end.last_group + 1;
     hole.hard_number = result_.hard.number;
     hole.hard_state = result_.hard.state;
@@ -88,6 +92,7 @@ void GroupScanner::skip_hole(Hole hole, const std::optional<GroupHeader>& later)
     result_.end = {hole.end_offset, later ? later->group_number - 1 : hole.group_number, hole.to};
     // The lost groups consumed hard state numbers. If another hole follows, its repair must not reuse them.
     if (later) result_.hard.number = later->hard.number - 1;
+
     result_.index.truncate_after(hole.from.index);  // drops the valid first entries of the corrupt group
     result_.index.add_hole(hole.from, hole.to);
     result_.holes.push_back(std::move(hole));
@@ -112,6 +117,8 @@ Result<bool> GroupScanner::apply_outcome(GroupOutcome outcome, const ScannedGrou
             position.last_group = later->group_number - 1;
             return false;
         case GroupOutcome::torn:
+            // The entries of a torn group were never acknowledged and are discarded. If its header is valid, the term
+            // and vote in it are kept, because they must never revert to older values.
             if (scanned.status == GroupStatus::bad_entries)
                 result_.torn_end = position.offset + scanned.header.group_bytes;
             if (scanned.status == GroupStatus::bad_entries && scanned.header.hard.number > result_.hard.number) {
@@ -129,6 +136,9 @@ Result<bool> GroupScanner::apply_outcome(GroupOutcome outcome, const ScannedGrou
 Result<bool> GroupScanner::scan_next(FileWindow& window) {
     const ScanPosition& position = result_.end;
     if (bounds_.is_active && position.offset >= bounds_.end_offset) return true;
+
+    // Gather the inputs of the decision table: where the groups should end, what is at this position, and whether a
+    // valid group follows.
     KnownEnd end = KnownEnd::none;
     if (bounds_.end_offset != 0) end = position.offset >= bounds_.end_offset ? KnownEnd::here : KnownEnd::further;
     const ScannedGroup scanned = read_group(window, key_, position, &result_.index);
@@ -139,9 +149,13 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
     const int read_error = window.error();
     const uint64_t read_error_offset = window.error_offset();
     window.clear_error();
+
     LaterGroup later_group = LaterGroup::none;
     if (later) later_group = is_contiguous(*later, position) ? LaterGroup::contiguous : LaterGroup::after_gap;
     const GroupOutcome outcome = decide_group(scanned.status, later_group, end);
+
+    // Corruption need not be fatal. It is harmless if the entries were truncated anyway, and it can be repaired if the
+    // log positions on both sides are known.
     const std::string error_suffix = read_error != 0 ? std::string(", ") + std::strerror(read_error) : "";
     if (outcome == GroupOutcome::corrupt && is_truncated(scanned)) {
         skip_range(bounds_.end_offset, fmt::format("{}: {}{}; the next segment had already truncated these entries",
@@ -156,6 +170,7 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
             return false;
         }
     }
+
     // An unreadable block cannot be classified, so fail unless it is skipped or lies past the last group.
     if (read_error != 0 && outcome != GroupOutcome::skip && end != KnownEnd::here)
         return corruption_error(path_, read_error_offset, fmt::format("read failed: {}", std::strerror(read_error)));

@@ -45,6 +45,7 @@ Result<OfflineReader> OfflineReader::open(io::Files& files, const Options& optio
 
 Result<Slice> OfflineReader::next(uint64_t bytes_max) {
     if (next_ > last_) return Slice();
+
     ReadJob job;
     job.dir = options_.dir;
     job.request = {ReadRequest::By::index, raw(next_), bytes_max, last_};
@@ -53,17 +54,21 @@ Result<Slice> OfflineReader::next(uint64_t bytes_max) {
         job.ranges.push_back(
             {segment.key, segment.base, segment.logical_end.index, segment.end_offset, segment.footer});
     }
+    // The active segment has no footer, so its seek points come from recovery. A sealed one is left to the job.
     bool is_active_only = job.ranges.size() == 1;
     if (const SeekPoint* seek_point =
             is_active_only ? find_seek_point(log_files_.active_index.seek_points, job.request) : nullptr)
         job.seek_point = *seek_point;
+
     job.buffer = Chunk::allocate(static_cast<uint32_t>(bytes_max));
     job.read(*files_);
+    // If the first entry did not fit, retry with a larger buffer.
     if (job.bytes_needed != 0) {
         job.buffer = Chunk::allocate(std::exchange(job.bytes_needed, 0));
         job.code = ReadCode::past_end;
         job.read(*files_);
     }
+
     if (job.code != ReadCode::ok || job.first != next_)
         return error(job.code == ReadCode::failed ? Errc::io : Errc::damaged,
                      job.message.empty() ? fmt::format("{}: entry {} is missing", options_.dir, next_) : job.message,
@@ -100,11 +105,14 @@ Result<void> OfflineWriter::append(ByteView entries) {
             return error(Errc::bad_input, fmt::format("cannot append entry {} to the new log: {}", position.index + 1,
                                                       text_of(entry_error)));
         position = point_after(*header);
+
+        // End the group before an entry that would make it too large. A group always takes its first entry.
         uint64_t entry_offset = cursor.offset() - encoded_bytes(*header);
         if (entry_offset == group_start || cursor.offset() - group_start <= options_.group_bytes_max) continue;
         TRY_VOID(write_group(entries.subspan(group_start, entry_offset - group_start)));
         group_start = entry_offset;
     }
+
     if (cursor.remaining() != 0) return error(Errc::bad_input, "cannot append an incomplete entry to the new log");
     return group_start < entries.size() ? write_group(entries.subspan(group_start)) : Result<void>();
 }
@@ -118,6 +126,7 @@ bool OfflineWriter::has_space_for(uint64_t group_bytes) const {
 Result<void> OfflineWriter::write_group(ByteView entries) {
     const uint64_t bytes = round_up_to_block(kGroupHeaderBytes + entries.size());
     if (segment_.key.id == 0 || !has_space_for(bytes)) TRY_VOID(begin_segment(bytes));
+
     GroupHeader header = make_empty_group(segment_, next_hard_state());
     header.group_bytes = static_cast<uint32_t>(bytes);
     uint64_t offset = header.file_offset + kGroupHeaderBytes;
@@ -130,8 +139,10 @@ Result<void> OfflineWriter::write_group(ByteView entries) {
     }
     header.chain_after = end_.chain;
     set_checksum(header, segment_.key);
+
     TRY_VOID(write_at(header.file_offset, {reinterpret_cast<const std::byte*>(&header), sizeof header}));
     if (!entries.empty()) TRY_VOID(write_at(header.file_offset + kGroupHeaderBytes, entries));
+
     segment_.end = segment_.logical_end = end_;
     segment_.end_offset = header.file_offset + bytes;
     segment_.last_group = header.group_number;
@@ -148,12 +159,14 @@ Result<void> OfflineWriter::begin_segment(uint64_t group_bytes) {
     } else {
         TRY_VOID(seal_segment());
     }
+
     segment_ = Segment{};
     segment_.key = {previous.key.id + 1, derive_salt(previous.key.salt, previous.key.id + 1)};
     segment_.base = segment_.end = segment_.logical_end = end_;
     const uint64_t bytes = is_first ? options_.first_segment_bytes : next_segment_bytes(options_, previous, &previous);
     segment_.file_bytes = round_up_to_block(std::max(bytes, kFirstGroupOffset + group_bytes + 8 * kBlockBytes));
     index_ = {};
+
     int err = 0;
     file_ = files_.open(path(), io::OpenMode::create_new, err);
     if (file_ == io::kNoFile) return io_error(path(), "create", err);
@@ -183,7 +196,9 @@ Result<void> OfflineWriter::sync_and_close() {
 Result<void> OfflineWriter::finish() {
     if (segment_.key.id == 0) TRY_VOID(begin_segment(0));
     if (segment_.last_group != 0) TRY_VOID(write_group({}));  // the closing marker
+
     TRY_VOID(sync_and_close());
+
     // Also sync the parent, which contains the entry for the log directory.
     for (const std::string& dir : {options_.dir, options_.dir.substr(0, options_.dir.rfind('/'))})
         if (int err = files_.sync_dir(dir).error; err != 0) return io_error(dir, "sync", err);
@@ -196,6 +211,7 @@ Result<void> rebuild_footer(io::Files& files, const std::string& path) {
     io::ScopedFile file(files, path, io::OpenMode::read_write);
     if (!file) return io_error(path, "open", file.error());
     FileWindow window(files, file.id(), kReadAheadBytes);
+
     const std::optional<uint64_t> id = parse_segment_name(path.substr(path.rfind('/') + 1));
     SegmentHeader header{};
     if (!id || parse_segment_header(window.read(0, kBlockBytes), *id, header) != BlockStatus::valid)
@@ -204,13 +220,17 @@ Result<void> rebuild_footer(io::Files& files, const std::string& path) {
     Seal seal{};
     if (parse_seal(window.read(kSealOffset, kBlockBytes), key, seal) != BlockStatus::valid)
         return corruption_error(path, kSealOffset, "the segment is not sealed");
+
+    // The scan allows no holes, so the footer is rebuilt only if every entry is intact.
     std::vector<std::string> warnings;
     TRY(groups, scan_groups(window, path, header, {.end_offset = seal.end_offset}, warnings));
     if (groups.end.offset != seal.end_offset || raw(groups.end.log.index) != seal.last_index)
         return corruption_error(path, groups.end.offset,
                                 "the last group does not end at the offset recorded in the seal");
+
     const std::vector<std::byte> footer = encode_footer(key.id, groups.end.log, groups.index);
     TRY_VOID(write_and_sync(files, file.id(), path, seal.end_offset, footer));
+
     seal.footer_offset = seal.end_offset;
     seal.footer_bytes = footer.size();
     seal.footer_checksum = checksum(footer, key.salt);

@@ -19,6 +19,7 @@ void PendingEntries::append(const Slice& entries, uint64_t run_bytes_max) {
     uint32_t start = 0, offset = 0;
     EntryRun run{};
     run.before = end_;
+
     auto finish_run = [&] {
         if (run.entry_count == 0) return;
         run.bytes = entries.subslice(start, offset - start);
@@ -28,11 +29,14 @@ void PendingEntries::append(const Slice& entries, uint64_t run_bytes_max) {
         run.before = end_;
         start = offset;
     };
+
     uint64_t index = raw(end_.index);
     while (offset < entries.size()) {
         EntryHeader next;
         CHECK(load_header(entries, offset, next));
         CHECK_EQ(next.index, index + 1);
+
+        // The segment's index sees only the first entry of each run, so every entry that it must record starts a run.
         bool is_config = next.kind == EntryKind::membership;
         bool fits = offset - start + encoded_bytes(next) <= run_bytes_max;
         if (is_config || !fits || Term{next.term} != run.term) finish_run();
@@ -41,6 +45,7 @@ void PendingEntries::append(const Slice& entries, uint64_t run_bytes_max) {
             run.starts_with_config = is_config;
             DCHECK(check_continuity(end_, next) == EntryError::none);
         }
+
         header = next;
         ++run.entry_count;
         ++index;
@@ -54,6 +59,8 @@ void PendingEntries::truncate_after(Index last) {
     while (!runs_.empty() && runs_.back().before.index >= last) runs_.pop_back();
     end_ = runs_.empty() ? begin_ : runs_.back().after;
     if (end_.index <= last) return;
+
+    // The cut is inside the last run. Walk through its headers to find the end of entry `last`.
     EntryRun& run = runs_.back();
     uint32_t offset = 0;
     EntryHeader header{};

@@ -51,17 +51,21 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_firs
     std::string path = segment_path(dir, range.key.id);
     io::ScopedFile file(files, path, io::OpenMode::read);
     if (!file) {
+        // Entries that were already read are returned. The next read reports the failure.
         if (bytes != 0) return false;
         code = file.error() == ENOENT ? ReadCode::discarded : ReadCode::failed;
         first = range.base.index + 1;
         message = fmt::format("cannot open {}: {}", path, std::strerror(file.error()));
         return false;
     }
+
     FileWindow window(files, file.id(), window_bytes());
     if (!is_first_range && position_ != range.base)
         return report_corruption(path, 0, "the segment is not contiguous with the previous segment");
     seek_to_start(window, range, is_first_range);
+
     bool has_more = read_entries(window, range, path);
+    // A failed read looks like missing data, so the I/O error replaces the message about corruption.
     if (window.error() != 0 && code != ReadCode::ok) {
         report_corruption(path, window.error_offset(), fmt::format("read failed: {}", std::strerror(window.error())));
         return false;
@@ -73,7 +77,10 @@ void ReadJob::seek_to_start(FileWindow& window, const EntryRange& range, bool is
     position_ = range.base;
     offset_ = kFirstGroupOffset;
     group_offset_ = 0;
+    // Only the first range can start in the middle of a segment.
     if (!is_first_range) return;
+
+    // The job loads the footer if the log had no seek point in memory, and hands the index back for caching.
     if (!seek_point && range.footer.offset != 0) {
         if (std::optional<Footer> footer = read_footer(window, range.key, range.footer)) {
             loaded_segment_id = range.key.id;
@@ -82,6 +89,7 @@ void ReadJob::seek_to_start(FileWindow& window, const EntryRange& range, bool is
         }
         window.clear_error();  // the footer is only an optimization
     }
+
     if (!seek_point) return;
     position_ = seek_point->before;
     offset_ = seek_point->offset;
@@ -93,11 +101,15 @@ std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRa
     GroupHeader header;
     uint64_t group_offset = group_offset_ != 0 ? group_offset_ : offset_;
     if (offset_ - group_offset >= kSeekIntervalBytes) window.set_read_ahead(kBlockBytes);  // only the header is needed
+
+    // At the start of a group, its header must continue the entries read so far. After a seek into the middle of a
+    // group, only the entries can be checked for that.
     if (parse_group_header(window.read(group_offset, kGroupHeaderBytes), range.key, group_offset, header)) {
         if (group_offset_ != 0 || header.before == position_) return header;
         return std::nullopt;
     }
     if (group_offset_ != 0) return std::nullopt;
+
     // As in recovery, skip a lost group without entries: the later group continues from the same position.
     std::optional<GroupHeader> later = find_later_group(window, range.key, group_offset, range.end_offset);
     if (later && later->before == position_) return later;
@@ -108,11 +120,13 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
     while (position_.index < range.last && offset_ < range.end_offset) {
         std::optional<GroupHeader> group = next_group(window, range);
         if (!group) return report_corruption(path, offset_, "the group is corrupt");
+
         const Index group_last = group->before.index + group->entry_count;
         const uint64_t group_end = group->file_offset + group->group_bytes;
         uint64_t offset = group_offset_ != 0 ? offset_ : group->file_offset + kGroupHeaderBytes;
         while (position_.index < group_last && position_.index < range.last) {
             window.set_read_ahead(window_bytes_for(*group));
+
             EntryHeader header;
             ByteView entry;
             EntryError entry_error = EntryError::none;
@@ -125,17 +139,24 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
                 entry_error = read_entry(window, offset, group_end, position_, BodyCheck::verify, header, &entry);
             if (entry_error != EntryError::none)
                 return report_corruption(path, offset, fmt::format("corrupt entry: {}", text_of(entry_error)));
+
             if (Index{header.index} > request.last_index) return false;
             if (!is_skipped && !append_entry(header, entry)) return false;
+
             position_ = point_after(header);
             offset += encoded_bytes(header);
+
             if (is_skipped) continue;
             after = position_;
             file_bytes += encoded_bytes(header);
             if (request.last_lsn != 0 && raw(after.lsn_next) > request.last_lsn) return false;
         }
+
+        // Many small groups are mostly padding, so the read also limits the file bytes that it covers (see
+        // ReadRequest::bytes_max).
         if (bytes != 0 && position_.index == group_last) file_bytes += kGroupHeaderBytes + group_end - offset;
         if (file_bytes / 2 >= std::max(request.bytes_max, kFileBytesLimitMin / 2)) return false;
+
         offset_ = group_end;
         group_offset_ = 0;
     }
@@ -154,6 +175,8 @@ bool ReadJob::is_before_start(const EntryHeader& header) const {
 
 /// Copies an entry into the buffer. Returns false if the entry does not fit.
 bool ReadJob::append_entry(const EntryHeader& header, ByteView entry) {
+    // The first entry is returned even if it exceeds the requested size. If it also exceeds the buffer, the caller must
+    // retry with a larger one.
     if (bytes == 0) {
         before = position_;
         first = Index{header.index};
@@ -164,6 +187,7 @@ bool ReadJob::append_entry(const EntryHeader& header, ByteView entry) {
     } else if (bytes + entry.size() > request.bytes_max || bytes + entry.size() > buffer.size()) {
         return false;
     }
+
     std::memcpy(buffer.data() + bytes, entry.data(), entry.size());
     bytes += static_cast<uint32_t>(entry.size());
     last = Index{header.index};

@@ -22,9 +22,12 @@ public:
         : files_(files), options_(options), result_(result), mode_(mode), first_id_(first_id) {}
 
     Result<RecoveredFiles> run() {
+        // Decide which files form the log.
         TRY_VOID(read_file_headers());
         TRY_VOID(classify_files());
         split_off_obsolete();
+
+        // Read the log, and check it against the snapshot and against what is known to have been synced.
         for (size_t i = 0; i < segment_files_.size(); ++i) TRY_VOID(read_segment(i));
         clip_holes();
         TRY_VOID(check_base());
@@ -32,6 +35,7 @@ public:
         TRY(lost_end, check_durable_end(options_, contains_base(), is_hard_state_torn_, log_files_));
         result_.lost_end = std::move(lost_end);
         log_files_.leftover_paths = paths_to_remove_;
+
         // No file has been modified so far, so a rejected directory is left untouched.
         if (mode_ == RecoveryMode::repair) {
             TRY_VOID(finish_rolls());
@@ -39,8 +43,10 @@ public:
             TRY_VOID(remove_obsolete());
             TRY_VOID(repair_torn_end());
         }
+
         log_files_.active_index = std::move(indexes_.back());
         if (!contains_base()) return finish_reset();
+
         result_.hard_state = log_files_.hard.state;
         result_.base = lowest_base(log_files_.segments);
         result_.last = log_files_.segments.back().end;
@@ -96,6 +102,7 @@ Result<void> Recovery::read_file_headers() {
     int err = 0;
     std::vector<std::string> names = files_.list(options_.dir, err);
     if (err != 0 && err != ENOENT) return io_error(options_.dir, "list", err);
+
     for (const std::string& name : names) {
         std::optional<uint64_t> id = parse_segment_name(name);
         if (is_temp_segment_name(name)) paths_to_remove_.push_back(options_.dir + "/" + name);
@@ -106,15 +113,18 @@ Result<void> Recovery::read_file_headers() {
         file.path = segment_path(options_.dir, *id);
         all_files_.push_back(std::move(file));
     }
+
     if (all_files_.empty())
         return error_in_file(
             Errc::damaged, {options_.dir, {}, "the data directory has an identity file but no log segments"},
             "if this directory is on a separate disk, mount that disk; "
             "if init was interrupted and this member never ran, remove its data directory and run init "
             "again; otherwise restore the directory or run raftctl member replace NAME --local");
+
     std::sort(all_files_.begin(), all_files_.end(),
               [](const SegmentFile& a, const SegmentFile& b) { return a.id < b.id; });
     log_files_.next_segment_id = all_files_.back().id + 1;
+
     // A reader must also work on a disk that has failed or is read-only, and can therefore not be synced.
     if (Result<void> synced = sync_files(); !synced && mode_ == RecoveryMode::repair) return synced;
     for (SegmentFile& file : all_files_) TRY_VOID(read_header_and_seal(files_, file, result_.stats.bytes_read));
@@ -137,9 +147,13 @@ NextFileState Recovery::next_file_state(const SegmentFile& file) const {
         case BlockStatus::too_new: return NextFileState::too_new;
         case BlockStatus::valid: break;
     }
+
     const SegmentHeader& header = file.header;
     if (header.cluster_id != options_.cluster_id || header.incarnation != options_.incarnation)
         return NextFileState::foreign;
+
+    // The first segment may name a predecessor that was dropped. Any other must agree with the previous file, and with
+    // that file's seal, about where the log continues.
     if (segment_files_.empty()) return NextFileState::successor;
     const SegmentFile& previous = *segment_files_.back();
     bool is_successor =
@@ -153,12 +167,16 @@ NextFileState Recovery::next_file_state(const SegmentFile& file) const {
 /// Searches a file without a valid header for groups. The groups of other files are verified later.
 Result<FileBody> Recovery::probe_file_body(SegmentFile& file) {
     if (segment_files_.empty() || file.header_status == BlockStatus::valid) return FileBody::no_groups;
+
+    // The salt of a lost header can be derived from the predecessor's. It tells this segment's groups from the old
+    // contents of a recycled file.
     io::ScopedFile opened(files_, file.path, io::OpenMode::read);
     if (!opened) return io_error(file.path, "open", opened.error());
     FileWindow window(files_, opened.id(), kScanReadAheadBytes);
     const SegmentKey key{file.id, derive_salt(segment_files_.back()->header.salt, file.id)};
     const auto group = find_later_group(window, key, kSealOffset, file.bytes);
     result_.stats.bytes_read += window.bytes_read();
+
     if (window.error() != 0) {
         // A header that is readable but corrupt suggests that the file was used, and the unreadable part may
         // hold its groups.
@@ -175,13 +193,17 @@ Result<void> Recovery::classify_files() {
         FileOutcome outcome = decide_file(previous_seal_state(&file), next_file_state(file), body);
         if (file.read_error_offset && outcome == FileOutcome::corrupt)
             return corruption_error(file.path, *file.read_error_offset, "read failed");
+
         // No seal names this file, so no group was written to it. Its bad block must not be used later.
         if (file.read_error_offset && (outcome == FileOutcome::spare || outcome == FileOutcome::remove)) {
             log_files_.warnings.push_back(file.path + ": the unused segment cannot be read and is discarded");
             outcome = FileOutcome::remove;
         }
+
         TRY_VOID(apply_outcome(outcome, &file));
     }
+
+    // The end of the directory is classified too, because a sealed segment must not be the last one (H1).
     return apply_outcome(decide_file(previous_seal_state(nullptr), NextFileState::absent, FileBody::no_groups),
                          nullptr);
 }
@@ -189,6 +211,7 @@ Result<void> Recovery::classify_files() {
 Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
     const std::string& last_path = segment_files_.empty() ? options_.dir : segment_files_.back()->path;
     const std::string& path = file != nullptr ? file->path : last_path;
+
     switch (outcome) {
         case FileOutcome::end_of_log: break;
         case FileOutcome::finish_roll:
@@ -199,6 +222,7 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
         case FileOutcome::spare:
             if (file->seal_status != BlockStatus::zero)
                 return apply_outcome(FileOutcome::remove, file);  // its preallocation was interrupted
+            // Only the newest spare is kept.
             if (log_files_.spare_id != 0) paths_to_remove_.push_back(segment_path(options_.dir, log_files_.spare_id));
             log_files_.spare_id = file->id;
             log_files_.spare_bytes = file->bytes;
@@ -208,6 +232,7 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
             result_.stats.removed_torn_segment = true;
             break;
         case FileOutcome::corrupt:
+            // The table gives only the verdict. The message names the file and the block that are most likely at fault.
             if (file == nullptr)
                 return corruption_error(path, kSealOffset, "the segment is sealed and its successor is missing");
             if (previous_seal_state(file) == SealState::torn)  // or an unsealed segment's seal block is corrupt
@@ -250,11 +275,14 @@ bool Recovery::contains_base() const {
     const LogPoint& base = options_.base;
     if (base.index == lowest_base(log_files_.segments).index) return true;  // check_base() compared the rest
     if (base.index > log_files_.segments.back().end.index) return false;
+
     // If the snapshot ends inside a hole, accept it provided that its term is within the hole's range of
     // terms.
     for (const Hole& hole : log_files_.holes)
         if (base.index > hole.from.index && base.index < hole.to.index)
             return hole.from.term <= base.term && base.term <= hole.to.term;
+
+    // By the Log Matching Property, an entry with the same index and term is the same entry (thesis 3.5).
     auto run = std::find_if(result_.term_runs.rbegin(), result_.term_runs.rend(),
                             [&](const TermRun& candidate) { return candidate.first <= base.index; });
     return run != result_.term_runs.rend() && run->term == base.term;
@@ -267,6 +295,8 @@ Result<RecoveredFiles> Recovery::finish_reset() {
     if (mode_ == RecoveryMode::read_only)
         return error_in_file(Errc::conflict, {options_.dir, {}, "the member stopped while installing a snapshot"},
                              "start the member once to complete the installation");
+
+    // The new segment makes all others obsolete, so its header must carry the term and vote forward.
     const SegmentKey key{log_files_.next_segment_id,
                          derive_salt(log_files_.segments.back().key.salt, log_files_.next_segment_id)};
     const std::string path = segment_path(options_.dir, key.id);
@@ -277,6 +307,7 @@ Result<RecoveredFiles> Recovery::finish_reset() {
         make_segment_header(options_, key, options_.base, &log_files_.segments.back(), hard, bytes, true);
     std::vector<std::byte> block(kBlockBytes);
     std::memcpy(block.data(), &header, sizeof header);
+
     io::ScopedFile file(files_, path, io::OpenMode::create_new);
     if (!file) return segment_create_error(path, file.error());
     io::FileResult io_result = files_.fill_zeros(file.id(), 0, bytes);
@@ -285,6 +316,7 @@ Result<RecoveredFiles> Recovery::finish_reset() {
     if (io_result.error == 0) io_result = files_.sync(file.id());
     if (io_result.error == 0) io_result = files_.sync_dir(options_.dir);
     if (io_result.error != 0) return segment_create_error(path, io_result.error);
+
     RecoveryResult retry;
     retry.stats = result_.stats;
     result_ = std::move(retry);
@@ -296,11 +328,15 @@ Result<Footer> Recovery::load_sealed_index(const SegmentFile& file, const Segmen
     FooterLocation location{file.seal.footer_offset, file.seal.footer_bytes, file.seal.footer_checksum};
     std::optional<Footer> footer = read_footer(window, key, location);
     const bool has_footer = footer.has_value();
+    // A footer saves scanning the segment. If a membership entry is corrupt, however, only a scan can turn it into a
+    // hole that can be repaired.
     if (has_footer && (!options_.allow_holes || can_read_configs(footer->index, window))) return std::move(*footer);
+
     if (location.offset != 0)
         log_files_.warnings.push_back(fmt::format("{} at byte {}: {} is corrupt; the segment was scanned instead",
                                                   file.path, location.offset,
                                                   has_footer ? "a membership entry" : "the footer"));
+
     window.clear_error();
     TRY(groups, scan_groups(window, file.path, file.header,
                             {file.seal.end_offset, next.header.base, options_.allow_holes}, log_files_.warnings));
@@ -316,12 +352,15 @@ Result<void> Recovery::read_segment(size_t i) {
     io::ScopedFile opened(files_, file.path, io::OpenMode::read);
     if (!opened) return io_error(file.path, "open", opened.error());
     FileWindow window(files_, opened.id(), kScanReadAheadBytes);
+
     Segment segment;
     segment.key = {file.id, file.header.salt};
     segment.file_bytes = file.bytes;
     segment.base = file.header.base;
+
     SegmentIndex index;
     if (next != nullptr && !file.needs_seal) {
+        // A sealed segment is described by its seal and its footer, so its groups are normally not read.
         sealed_has_holes_ = false;
         TRY(footer, load_sealed_index(file, *next, window));
         segment.end = footer.end;
@@ -333,6 +372,8 @@ Result<void> Recovery::read_segment(size_t i) {
         index = std::move(footer.index);
         index.seek_points = {};  // loaded on demand by reads
     } else {
+        // The active segment, or one whose roll was interrupted, must be scanned. The last one scanned supplies the
+        // term and vote.
         ScanBounds bounds{next != nullptr ? next->header.prev_end_offset : 0, std::nullopt, options_.allow_holes};
         if (next != nullptr) bounds.log_end = next->header.base;
         TRY(groups, scan_groups(window, file.path, file.header, bounds, log_files_.warnings));
@@ -349,12 +390,15 @@ Result<void> Recovery::read_segment(size_t i) {
     }
     result_.stats.bytes_read += window.bytes_read();
     segment.logical_end = segment.end;
+
     // Some later segment must continue this segment, but not necessarily the next: a segment that was
     // repaired after two truncations ends at the second truncation point.
     size_t later = i + 1;
     while (later < segment_files_.size() && !segment.can_continue_from(segment_files_[later]->header.base)) ++later;
     if (next != nullptr && later == segment_files_.size())
         return corruption_error(next->path, 0, "there is a gap between this segment and the previous one");
+
+    // A segment replaces all entries after its base in the earlier segments (H28).
     truncate_segments(log_files_.segments, segment.base);
     log_files_.segments.push_back(segment);
     indexes_.push_back(std::move(index));
@@ -374,6 +418,7 @@ void Recovery::clip_holes() {
 Result<void> Recovery::check_base() const {
     const LogPoint first = lowest_base(log_files_.segments);
     const std::string& path = segment_files_.front()->path;
+    // The log must reach back to the snapshot, or the entries in between are lost.
     if (first.index > options_.base.index)
         return corruption_error(
             path, 0,
@@ -392,9 +437,11 @@ Result<void> Recovery::collect_terms_and_configs() {
         const Segment& segment = log_files_.segments[i];
         SegmentIndex live_index = indexes_[i];  // copied: finish_rolls() needs the full index
         live_index.truncate_to(segment.base, segment.logical_end);
+
         for (const TermRun& run : live_index.term_runs)
             if (result_.term_runs.empty() || result_.term_runs.back().term != run.term)
                 result_.term_runs.push_back(run);
+
         if (live_index.configs.empty()) continue;
         io::ScopedFile opened(files_, segment_files_[i]->path, io::OpenMode::read);
         if (!opened) return io_error(segment_files_[i]->path, "open", opened.error());
@@ -417,14 +464,18 @@ Result<void> Recovery::finish_rolls() {
         Segment& segment = log_files_.segments[i];
         io::ScopedFile file(files_, segment_files_[i]->path, io::OpenMode::read_write);
         if (!file) return io_error(segment_files_[i]->path, "open", file.error());
+
         std::vector<std::byte> footer = encode_footer(segment.key.id, segment.end, indexes_[i]);
         FooterLocation location{segment.end_offset, footer.size(), checksum(footer, segment.key.salt)};
         io::FileResult io_result{};
         const bool has_holes = std::any_of(log_files_.holes.begin(), log_files_.holes.end(),
                                            [&](const Hole& hole) { return hole.segment_id == segment.key.id; });
         if (!has_holes) io_result = files_.write(file.id(), location.offset, footer);
+
         // If the index is incomplete or cannot be written, seal without a footer. Readers then scan the file.
         if (has_holes || io_result.error != 0 || io_result.bytes != footer.size()) location = {};
+
+        // As in a normal roll, the footer is durable before the seal that refers to it is written.
         if (io_result = files_.sync(file.id()); io_result.error != 0)
             return io_error(segment_files_[i]->path, "sync", io_result.error);
         std::vector<std::byte> block(kBlockBytes);
@@ -434,6 +485,7 @@ Result<void> Recovery::finish_rolls() {
         io_result = files_.write(file.id(), kSealOffset, block);
         if (io_result.error == 0) io_result = files_.sync(file.id());
         if (io_result.error != 0) return io_error(segment_files_[i]->path, "seal", io_result.error);
+
         segment.footer = location;
         segment.is_sealed = true;
     }
@@ -451,6 +503,7 @@ Result<void> Recovery::remove_leftovers() {
         paths_to_remove_.push_back(segment_path(options_.dir, log_files_.spare_id));
         log_files_.spare_id = 0;
     }
+
     if (paths_to_remove_.empty()) return {};
     for (const std::string& path : paths_to_remove_)
         if (int err = files_.remove(path).error; err != 0) {
@@ -480,8 +533,10 @@ Result<void> Recovery::repair_torn_end() {
     const std::string& path = segment_files_.back()->path;
     io::ScopedFile file(files_, path, io::OpenMode::read_write);
     if (!file) return io_error(path, "open", file.error());
+
     TRY_VOID(zero_range(file.id(), active.end_offset, std::min(torn_end_, active.file_bytes)));
     if (!is_hard_state_torn_) return {};
+
     ++log_files_.hard.number;
     GroupHeader group = make_empty_group(active, log_files_.hard);
     std::vector<std::byte> block(kBlockBytes);
@@ -489,6 +544,7 @@ Result<void> Recovery::repair_torn_end() {
     io::FileResult io_result = files_.write(file.id(), active.end_offset, block);
     if (io_result.error == 0) io_result = files_.sync(file.id());
     if (io_result.error != 0) return io_error(path, "write", io_result.error);
+
     active.end_offset += kBlockBytes;
     ++active.last_group;
     log_files_.has_closing_marker = false;
@@ -500,9 +556,11 @@ Result<void> Recovery::repair_torn_end() {
 Result<RecoveredFiles> recover(io::Files& files, const Options& options, RecoveryResult& result, RecoveryMode mode) {
     Result<RecoveredFiles> log_files = Recovery(files, options, result, mode).run();
     if (log_files || log_files.error().code != Errc::damaged) return log_files;
+
     // The corruption may be confined to segments that the snapshot has made obsolete.
     const uint64_t first_id = find_first_needed_segment(files, options);
     if (first_id == 0) return log_files;
+    // Recover again without those segments.
     result = RecoveryResult{};
     Result<RecoveredFiles> retried = Recovery(files, options, result, mode, first_id).run();
     if (retried) retried->warnings.push_back(log_files.error().message + "; the snapshot replaces this segment");

@@ -17,8 +17,10 @@ std::string describe_log_end(const LogPoint& last) {
 Result<std::string> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
                                       RecoveredFiles& log_files) {
     if (!options.durable_end) return std::string();
+
     const DurableEnd& synced = *options.durable_end;
     const Segment& active = log_files.segments.back();
+
     // The header of a torn group proves only that the groups before it were synced.
     const uint64_t newest_complete = log_files.hard.number - (is_vote_from_torn_group ? 1 : 0);
     // Missing headers are harmless if they changed nothing, as closing markers do.
@@ -26,9 +28,12 @@ Result<std::string> check_durable_end(const Options& options, bool has_base, boo
         newest_complete >= synced.header_number || (active.end == synced.last && log_files.hard.state == synced.hard);
     const bool has_snapshot_end = has_base || options.was_installing;
     if (is_complete && has_snapshot_end) {
+        // Later headers must not reuse the numbers of the missing ones.
         log_files.hard.number = std::max(log_files.hard.number, synced.header_number);
         return std::string();
     }
+
+    // Something that was synced is missing. Only disaster recovery may continue without it.
     const std::string expected =
         is_complete ? fmt::format("the snapshot ends at {}", describe_log_end(options.base))
                     : fmt::format("it was synced up to {} in term {}", describe_log_end(synced.last), synced.hard.term);

@@ -14,10 +14,12 @@ FileWindow::FileWindow(io::Files& files, io::FileId file, uint64_t read_ahead_by
 ByteView FileWindow::read(uint64_t offset, uint64_t bytes) {
     if (offset >= file_bytes_) return {};
     bytes = std::min(bytes, file_bytes_ - offset);
+
     if (offset < start_ || offset + bytes > start_ + window_.size()) {
         uint64_t read_bytes = std::min(std::max(bytes, read_ahead_bytes_), file_bytes_ - offset);
         window_.resize(read_bytes);
         io::FileResult result = files_.read(file_, offset, window_);
+
         // The error may be confined to the read-ahead, so retry with only the requested bytes.
         if (result.error != 0 && read_bytes > bytes) {
             window_.resize(bytes);
@@ -28,10 +30,12 @@ ByteView FileWindow::read(uint64_t offset, uint64_t bytes) {
             error_offset_ = offset;
             result.bytes = 0;
         }
+
         window_.resize(result.bytes);
         bytes_read_ += result.bytes;
         start_ = offset;
     }
+
     return ByteView(window_).subspan(offset - start_, std::min(bytes, start_ + window_.size() - offset));
 }
 
@@ -41,10 +45,12 @@ EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, c
     ByteView bytes = window.read(offset, kEntryHeaderBytes);
     if (bytes.size() != kEntryHeaderBytes) return EntryError::truncated;
     std::memcpy(&header, bytes.data(), sizeof header);
+
     if (EntryError entry_error = check_header_format(header); entry_error != EntryError::none) return entry_error;
     if (EntryError entry_error = check_continuity(before, header); entry_error != EntryError::none) return entry_error;
     if (offset + encoded_bytes(header) > group_end) return EntryError::truncated;
     if (body_check == BodyCheck::skip) return EntryError::none;
+
     bytes = window.read(offset, encoded_bytes(header));
     if (bytes.size() != encoded_bytes(header)) return EntryError::truncated;
     // The file may have been recycled between the two reads.
@@ -57,9 +63,11 @@ std::optional<ByteView> read_config(FileWindow& window, const ConfigLocation& lo
     ByteView bytes = window.read(location.offset, kEntryHeaderBytes);
     if (bytes.size() != kEntryHeaderBytes) return std::nullopt;
     std::memcpy(&header, bytes.data(), sizeof header);
+
     const bool is_valid = Index{header.index} == location.index && header.kind == EntryKind::membership &&
                           header.chain == chain_after(location.chain_before, header);
     if (!is_valid) return std::nullopt;
+
     bytes = window.read(location.offset + kEntryHeaderBytes, header.body_bytes);
     if (check_body(header, bytes) != EntryError::none) return std::nullopt;
     return bytes;
@@ -78,14 +86,18 @@ ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& 
     ScannedGroup scanned;
     ByteView block = window.read(position.offset, kBlockBytes);
     if (is_all_zero(block)) return scanned;
+
     scanned.status = GroupStatus::bad_header;
     if (!parse_group_header(block, key, position.offset, scanned.header)) return scanned;
+
     const GroupHeader& header = scanned.header;
     // Group numbers can have gaps, because a repair replaces several groups with a single group.
     if (header.group_number <= position.last_group || header.before != position.log) {
         scanned.status = GroupStatus::out_of_order;
         return scanned;
     }
+
+    // Each entry must continue the chain, and the last one must end it at the hash in the group's header.
     scanned.status = GroupStatus::bad_entries;
     scanned.after = position.log;
     uint64_t offset = position.offset + kGroupHeaderBytes;
@@ -101,6 +113,7 @@ ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& 
         scanned.after = point_after(entry);
         offset += encoded_bytes(entry);
     }
+
     if (scanned.after.chain != header.chain_after) {
         scanned.entry_error = EntryError::chain_mismatch;
         return scanned;

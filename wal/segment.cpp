@@ -52,6 +52,7 @@ std::vector<std::byte> encode_footer(uint64_t segment_id, const LogPoint& end, c
     header.seek_point_count = static_cast<uint32_t>(index.seek_points.size());
     header.term_run_count = static_cast<uint32_t>(index.term_runs.size());
     header.config_count = static_cast<uint32_t>(index.configs.size());
+
     writer.put(header);
     for (const SeekPoint& seek_point : index.seek_points) writer.put(seek_point);
     for (const TermRun& run : index.term_runs) writer.put(run);
@@ -62,9 +63,11 @@ std::vector<std::byte> encode_footer(uint64_t segment_id, const LogPoint& end, c
 std::optional<Footer> decode_footer(ByteView bytes, SegmentKey key, const FooterLocation& location) {
     if (location.offset == 0 || bytes.size() != location.bytes || checksum(bytes, key.salt) != location.checksum)
         return std::nullopt;
+
     ByteReader reader(bytes);
     auto header = reader.get<FooterHeader>();
     if (header.magic_version != kFooterMagic || header.segment_id != key.id) return std::nullopt;
+
     Footer footer;
     footer.end = header.end;
     for (uint32_t i = 0; i < header.seek_point_count && reader.ok(); ++i)

@@ -20,17 +20,22 @@ Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t&
     io::ScopedFile opened(files, file.path, io::OpenMode::read);
     if (!opened) return io_error(file.path, "open", opened.error());
     FileWindow window(files, opened.id(), kFirstGroupOffset);
+
     file.bytes = window.file_bytes();
     file.header_status = parse_segment_header(window.read(0, kBlockBytes), file.id, file.header);
     if (window.error() != 0) file.header_status = BlockStatus::corrupt;
+
     const bool has_valid_header = file.header_status == BlockStatus::valid;
     const uint64_t salt = has_valid_header ? file.header.salt : 0;
     file.seal_status = parse_seal(window.read(kSealOffset, kBlockBytes), {file.id, salt}, file.seal);
+
     if (has_valid_header && file.bytes < file.header.file_bytes)
         return corruption_error(
             file.path, file.bytes,
             fmt::format("the file is shorter than its original size ({} bytes)", file.header.file_bytes));
     bytes_read += window.bytes_read();
+
+    // A read error in a file without a valid header is left to the caller, because the file may be an unused spare.
     if (window.error() == 0) return {};
     if (has_valid_header) return corruption_error(file.path, window.error_offset(), "read failed");
     file.read_error_offset = window.error_offset();
@@ -51,8 +56,11 @@ uint64_t find_first_needed_segment(io::Files& files, const Options& options) {
         const bool is_intact = read_header_and_seal(files, file, bytes_read).has_value();
         if (file.header_status == BlockStatus::too_new) return 0;
         if (file.header_status != BlockStatus::valid) continue;
+
         const SegmentHeader& header = file.header;
         if (header.cluster_id != options.cluster_id || header.incarnation != options.incarnation) return 0;
+
+        // A segment that contradicts its predecessor's seal cannot be trusted, and neither can any later one.
         const bool is_successor = previous != nullptr && previous->seal_status == BlockStatus::valid &&
                                   previous->seal.next_segment_id == file.id;
         if (is_successor && previous->seal.next_first_index != raw(header.base.index) + 1) break;
@@ -61,6 +69,7 @@ uint64_t find_first_needed_segment(io::Files& files, const Options& options) {
         if (is_intact && file.seal_status == BlockStatus::zero) break;
         previous = &file;
     }
+
     return first_needed != 0 && first_needed != all_files.front().id ? first_needed : 0;
 }
 

@@ -39,6 +39,8 @@ std::vector<Hole> subtract_known_holes(const std::vector<Hole>& known_holes, Hol
     for (const Hole& other : known_holes) {
         const bool is_disjoint = other.from.index >= hole.to.index || other.to.index <= hole.from.index;
         if (other.segment_id != hole.segment_id || is_disjoint) continue;
+
+        // Emit the part before the known hole, and continue with the part after it.
         if (hole.from.index < other.from.index) {
             parts.push_back(hole);
             parts.back().to = other.from;
@@ -62,6 +64,8 @@ Result<SegmentScanner> SegmentScanner::create(io::Files& files, io::FileId file,
     if (parse_segment_header(window.read(0, kBlockBytes), segment.key.id, header) != BlockStatus::valid ||
         header.salt != segment.key.salt)
         return corruption_error(path, 0, "the segment header is corrupt");
+
+    // The entries after the successor's base were truncated, so a hole at the end need reach only that far.
     ScanBounds bounds{segment.end_offset, segment.end, true, successor.id == 0};
     if (successor.id != 0 && successor.base.index < segment.end.index) bounds.log_end = successor.base;
     return SegmentScanner(std::move(window), GroupScanner(path, header, bounds), header);
@@ -81,6 +85,7 @@ Result<bool> CorruptionScanJob::step(io::Files& files) {
         TRY(scanner, SegmentScanner::create(files, file_, path(), segment, successor));
         scanner_.emplace(std::move(scanner));
     }
+
     TRY(at_end, scanner_->step());
     if (at_end) {
         holes = std::move(scanner_->result().holes);
@@ -116,8 +121,10 @@ Result<void> RepairJob::scan_old_file(io::Files& files) {
         TRY(scanner, SegmentScanner::create(files, old_file_, path(), segment, successor));
         scanner_.emplace(std::move(scanner));
     }
+
     TRY(at_end, scanner_->step());
     if (!at_end) return {};
+
     TRY_VOID(check_for_new_holes());
     file_bytes = std::max(segment.file_bytes, scanner_->header().file_bytes);
     TRY(file, open_file(files, temp_path(), io::OpenMode::truncate));
@@ -149,6 +156,7 @@ bool RepairJob::is_corrupt(uint64_t offset) const {
 /// Writes the next chunk of the new file, in offset order.
 Result<void> RepairJob::write_next_chunk(io::Files& files) {
     if (offset_ < kSealOffset) return copy_until(files, kSealOffset);
+    // The old seal is not copied, because it describes the old footer. write_footer_and_seal() writes a new one.
     if (offset_ < kFirstGroupOffset) return zero_until(files, kFirstGroupOffset);
     if (offset_ < hole.offset) return copy_until(files, hole.offset);
     if (offset_ < hole.end_offset) return fill_hole(files);
@@ -162,6 +170,7 @@ Result<void> RepairJob::write_new_file(io::Files& files) {
     if (io::FileResult result = files.sync(new_file_); result.error != 0)
         return fail_in_doubt(temp_path(), "sync", result.error);
     if (offset_ < file_bytes) return {};
+
     TRY(scanner, SegmentScanner::create(files, new_file_, temp_path(), segment, successor));
     scanner_.emplace(std::move(scanner));
     stage_ = Stage::verify;
@@ -183,6 +192,7 @@ Result<void> RepairJob::copy_until(io::Files& files, uint64_t end) {
     buffer_.assign(bytes, std::byte{0});
     io::FileResult result = files.read(old_file_, offset_, buffer_);
     if (result.error != 0 || result.bytes != bytes) {
+        // Read block by block to find out which blocks are unreadable.
         for (uint64_t from = 0; from < bytes; from += kBlockBytes) {
             MutableBytes block = MutableBytes(buffer_).subspan(from, std::min(kBlockBytes, bytes - from));
             result = files.read(old_file_, offset_ + from, block);
@@ -194,6 +204,7 @@ Result<void> RepairJob::copy_until(io::Files& files, uint64_t end) {
             std::fill(block.begin(), block.end(), std::byte{0});
         }
     }
+
     TRY_VOID(write_at(files, offset_, buffer_));
     offset_ += bytes;
     return {};
@@ -219,6 +230,7 @@ Result<void> RepairJob::fill_hole(io::Files& files) {
         TRY_VOID(write_at(files, offset_, {reinterpret_cast<const std::byte*>(&group), sizeof group}));
         offset_ += sizeof group;
     }
+
     if (next_slice_ == entries.size()) return zero_until(files, hole.end_offset);
     for (const uint64_t from = offset_; next_slice_ < entries.size() && offset_ - from < kStepBytes; ++next_slice_) {
         TRY_VOID(write_at(files, offset_, entries[next_slice_].view()));
@@ -234,11 +246,13 @@ GroupHeader RepairJob::make_group() const {
     group.group_number = hole.group_number;
     group.file_offset = hole.offset;
     group.durable_group = hole.group_number - 1;
+
     // The lost vote is unknown but irrelevant, because later groups have higher numbers.
     group.hard = {hole.hard_number + 1, hole.hard_state};
     group.before = hole.from;
     group.chain_after = hole.to.chain;
     group.group_bytes = static_cast<uint32_t>(hole.end_offset - hole.offset);
+
     for (const Slice& slice : entries) {
         EntryCursor cursor(slice.view());
         while (cursor.next() != nullptr) ++group.entry_count;
@@ -251,6 +265,9 @@ GroupHeader RepairJob::make_group() const {
 Result<void> RepairJob::verify_new_file() {
     TRY(at_end, scanner_->step());
     if (!at_end) return {};
+
+    // The new file must reach the end of the live entries. It may still have holes, but only outside the repaired range
+    // and where the old file was corrupt too.
     const GroupScanResult& scan = scanner_->result();
     bool is_valid = scan.end.offset == segment.end_offset;
     is_valid = is_valid && (scan.end.log.index > segment.logical_end.index || scan.end.log == segment.logical_end);
@@ -267,6 +284,9 @@ Result<void> RepairJob::finish(io::Files& files) {
     TRY_VOID(write_footer_and_seal(files));
     if (io::FileResult result = files.sync(new_file_); result.error != 0)
         return fail_in_doubt(temp_path(), "sync", result.error);
+
+    // A rename that failed for lack of space has changed nothing. After any other failure, the disk may hold either
+    // file.
     if (io::FileResult result = files.rename(temp_path(), path()); result.error != 0)
         return is_out_of_space(result.error) ? io_error(temp_path(), "rename", result.error)
                                              : fail_in_doubt(temp_path(), "rename", result.error);
@@ -287,16 +307,20 @@ Result<void> RepairJob::write_footer_and_seal(io::Files& files) {
     repaired.last_group = scan.end.last_group;
     repaired.end = log_end = scan.end.log;
     footer = {};
+
     if (scan.holes.empty()) {
         const std::vector<std::byte> bytes = encode_footer(segment.key.id, repaired.end, scan.index);
         footer = {segment.end_offset, bytes.size(), checksum(bytes, segment.key.salt)};
         TRY_VOID(write_at(files, footer.offset, bytes));
         file_bytes = std::max(file_bytes, footer.offset + footer.bytes);
     }
+
     std::vector<std::byte> block(kBlockBytes);
     const Seal seal = make_seal(repaired, footer, successor.id, successor.base.index + 1);
     std::memcpy(block.data(), &seal, sizeof seal);
     TRY_VOID(write_at(files, kSealOffset, block));
+
+    // The scan found the remaining holes in the temporary file, but they must be reported under the final name.
     holes = std::move(scan.holes);
     for (Hole& other : holes) {
         other.problem.path = path();

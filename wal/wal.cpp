@@ -42,6 +42,7 @@ Wal::Wal(io::World& world, const Options& options, RecoveredFiles log_files, io:
       holes_(std::move(log_files.holes)) {
     CHECK_GE(options_.segment_bytes, kSegmentBytesMin);
     durable_end_ = {submitted_hard_.number, submitted_hard_.state, segments_.back().end};
+
     if (log_files.spare_id != 0)
         spare_ = {log_files.spare_id, log_files.spare_bytes, spare, SpareSegment::State::ready};
     schedule_closing_marker();
@@ -51,22 +52,27 @@ Wal::Wal(io::World& world, const Options& options, RecoveredFiles log_files, io:
 void Wal::write(const WriteRequest& request) {
     CHECK_GT(request.id, newest_id_);
     newest_id_ = request.id;
+    // The term never decreases, and a vote never changes within its term.
     CHECK_GE(request.hard_state.term, hard_state_.term);
     CHECK_IMPLIES(request.hard_state.term == hard_state_.term,
                   request.hard_state.vote == hard_state_.vote || hard_state_.vote == NodeId{});
+
+    // A write that changes nothing needs no group of its own. It becomes durable with the previous write.
     const bool truncates = request.before.index < pending_.end().index;
     const bool is_noop = request.entries.empty() && !truncates && !truncation_ && request.hard_state == hard_state_;
-    if (is_noop && !unsynced_.empty()) {  // becomes durable with the previous write
+    if (is_noop && !unsynced_.empty()) {
         if (group_.last_write_id == unsynced_.back().id) group_.last_write_id = request.id;
         unsynced_.back().id = request.id;
         return;
     }
+
     hard_state_ = request.hard_state;
     if (truncates) truncate_suffix(request.before);
     CHECK(pending_.end() == request.before);
     const uint64_t run_bytes_max = std::min(kSeekIntervalBytes, options_.group_bytes_max);
     for (const Slice& entries : request.entries) pending_.append(entries, run_bytes_max);
     CHECK_EQ(pending_.end().index, request.last);
+
     unsynced_.push_back({request.id, request.last, world_.clock.now()});
     advance();
 }
@@ -76,11 +82,14 @@ void Wal::write(const WriteRequest& request) {
 void Wal::truncate_suffix(const LogPoint& before) {
     CHECK_GE(before.index, base().index);
     ++counters_.truncations;
+    // An earlier write no longer waits for the entries that are removed.
     for (UnsyncedWrite& unsynced : unsynced_) unsynced.last = std::min(unsynced.last, before.index);
+
     if (before.index >= pending_.begin().index) {
         pending_.truncate_after(before.index);
         return;
     }
+
     truncation_ = Truncation{before};
     pending_.reset(before);
     apply_truncation();
@@ -116,17 +125,25 @@ LogPoint Wal::base() const {
 /// Starts the next roll, repair or group if the disk is idle.
 void Wal::advance() {
     if (!disk_write_.is_idle()) return;
+    // Only one write is in flight at a time, and a roll finishes before anything else is written.
     if (roll_) return continue_roll();
     if (repair_ && !repair_->is_started) {
         advance_repair();
         if (!disk_write_.is_idle() || roll_) return;
     }
+
     if (is_leaving_stale_ && can_leave_stale_segment()) return begin_roll(0);
+
+    // A truncation of entries on disk is recorded by starting a new segment. The log also rolls if the next group does
+    // not fit into the active one.
     if (!unsynced_.empty()) {
         if (truncation_) return begin_roll(0);
         if (build_group()) return submit_group(false);
         return begin_roll(min_segment_bytes(pending_.empty() ? 0 : pending_.front().bytes.size()));
     }
+
+    // The log is idle. Without a later group, corruption of the last one would look like a torn write, so a closing
+    // marker must follow it (H2).
     if (has_closing_marker_) return;
     if (is_closing_)
         submit_group(true);
@@ -148,6 +165,8 @@ uint64_t Wal::segment_free_bytes() const {
 bool Wal::can_accept_entries(uint64_t incoming_bytes) const {
     if (is_write_blocked_) return false;
     if (!is_preallocation_failing() && world_.disk.free_bytes() >= options_.disk_free_reserve / 2) return true;
+
+    // Space is short, so count only on what is already allocated: the spare, or else the rest of the active segment.
     const uint64_t queued_bytes = pending_.bytes() + (group_.runs.empty() ? 0 : group_.header.group_bytes);
     if (spare_.state == SpareSegment::State::ready) {
         if (spare_.bytes >= options_.segment_bytes) return true;
@@ -163,6 +182,7 @@ bool Wal::build_group() {
     // Reserve a block for the closing marker, so that an idle log never has to roll.
     const uint64_t free_bytes = segment_free_bytes() < kBlockBytes ? 0 : segment_free_bytes() - kBlockBytes;
     if (free_bytes < kBlockBytes) return false;
+
     // A long sync cannot be told from a stalled disk, so a slow disk gets small groups.
     const uint64_t group_bytes_max = std::min(options_.group_bytes_max, group_window_.bytes(world_.clock.now()));
     uint64_t bytes = kGroupHeaderBytes;
@@ -186,6 +206,8 @@ void Wal::submit_group(bool is_closing_marker) {
     header = make_empty_group(active(), next_hard_state());
     group_.is_closing_marker = is_closing_marker;
     closing_marker_at_ = kNever;
+
+    // The write consists of the header, the entries in their original buffers, and padding up to a whole block.
     disk_write_.parts.assign(1, header_buffer_);
     uint64_t bytes = kGroupHeaderBytes;
     group_.end = active().end;
@@ -195,6 +217,7 @@ void Wal::submit_group(bool is_closing_marker) {
         group_.end = run.after;
         if (!disk_write_.parts.back().try_extend(run.bytes)) disk_write_.parts.push_back(run.bytes);
     }
+
     CHECK_LE(round_up_to_block(bytes), UINT32_MAX);
     header.group_bytes = static_cast<uint32_t>(round_up_to_block(bytes));
     header.chain_after = group_.end.chain;
@@ -202,6 +225,8 @@ void Wal::submit_group(bool is_closing_marker) {
     std::memcpy(header_buffer_.data(), &header, sizeof header);
     if (auto padding = static_cast<uint32_t>(header.group_bytes - bytes); padding != 0)
         disk_write_.parts.push_back(zeros_.subslice(0, padding));
+
+    // The group completes the writes whose entries it reaches. A large write may take several groups.
     group_.last_write_id = durable_;
     for (const UnsyncedWrite& unsynced : unsynced_)
         if (unsynced.last <= group_.end.index) group_.last_write_id = unsynced.id;
@@ -220,8 +245,8 @@ void Wal::submit_write(Op op, io::FileId file, uint64_t offset) {
 void Wal::on_write_done(io::Completed& completion) {
     disk_write_.is_in_flight = false;
     if (completion.error != 0 && disk_write_.op != Op::roll_footer) {
-        // Retry with identical bytes: even unacknowledged data must not be replaced, since part of it may have
-        // reached the disk.
+        // A failed write is retried with identical bytes: even unacknowledged data must not be replaced, since part of
+        // it may have reached the disk. The exception is the footer, which the log can do without.
         if (completion.error != write_errno_)
             LogLine(world_.log, LogLevel::warn, "wal_write_refused")("error", format_errno(completion.error));
         is_write_blocked_ = true;
@@ -229,6 +254,7 @@ void Wal::on_write_done(io::Completed& completion) {
         disk_write_.retry_at = world_.clock.now() + kRetryDelay;
         return;
     }
+
     is_write_blocked_ = false;
     write_errno_ = 0;
     ++counters_.syncs;
@@ -236,6 +262,7 @@ void Wal::on_write_done(io::Completed& completion) {
     has_unreported_sync_ |= !unsynced_.empty();
     for (const Slice& part : disk_write_.parts) counters_.bytes_written += part.size();
     disk_write_.parts.clear();
+
     switch (disk_write_.op) {
         case Op::group: on_group_done(); break;
         case Op::roll_header: write_footer(); break;
@@ -256,6 +283,7 @@ void Wal::on_group_done() {
         active_index_.add_entry(run.before, run.term, run.starts_with_config, offset, header.file_offset);
         offset += run.bytes.size();
     }
+
     Segment& segment = active();
     segment.end = group_.end;
     segment.end_offset = header.file_offset + header.group_bytes;
@@ -263,12 +291,14 @@ void Wal::on_group_done() {
     segment.logical_end = segment.end;
     durable_end_ = {header.hard.number, header.hard.state, segment.end};
     apply_truncation();  // in case one was requested while this group was in flight
+
     group_.runs.clear();
     has_closing_marker_ = group_.is_closing_marker;
     if (!group_.is_closing_marker) group_window_.add(header.group_bytes, synced_at_);
     ++counters_.groups;
     counters_.group_entries += header.entry_count;
     if (group_.is_closing_marker) ++counters_.marker_groups;
+
     while (!unsynced_.empty() && unsynced_.front().id <= group_.last_write_id) unsynced_.pop_front();
     durable_ = std::max(durable_, group_.last_write_id);
     advance();
@@ -287,6 +317,7 @@ void Wal::on_completion(io::Completed& completion) {
         case Op::roll_seal: on_write_done(completion); break;
         case Op::create: on_spare_created(completion); break;
         case Op::discard:
+            // The next spare must wait until this one is gone (see discard_spare()).
             if (completion.error != 0 && completion.error != ENOENT) {
                 spare_retry_at_ = world_.clock.now() + kRetryDelay;
                 break;
@@ -310,6 +341,7 @@ Instant Wal::deadline() const {
 
 void Wal::tick(Instant now) {
     if (disk_write_.retry_at <= now) submit_write(disk_write_.op, disk_write_.file, disk_write_.offset);
+
     if (spare_retry_at_ <= now) {
         spare_retry_at_ = kNever;
         if (spare_.state == SpareSegment::State::discarding)
@@ -317,10 +349,12 @@ void Wal::tick(Instant now) {
         else
             preallocate_spare();
     }
+
     if (drop_retry_at_ <= now) {
         drop_retry_at_ = kNever;
         drop_next_file();
     }
+
     if (closing_marker_at_ <= now) {
         closing_marker_at_ = kNever;  // rescheduled when the write in flight completes
         const bool is_quiet = disk_write_.is_idle() && !roll_ && unsynced_.empty();
@@ -369,6 +403,8 @@ uint64_t Wal::used_bytes_after(Index index) {
     for (auto it = segments_.rbegin(); it != segments_.rend(); ++it) {
         if (it->logical_end.index <= index && it->base.index < index) break;
         sum += it->is_sealed ? it->file_bytes : it->end_offset;
+
+        // This segment contains `index`. Subtract the part before it, if a seek point in memory tells where that ends.
         if (it->base.index >= index) continue;
         const std::shared_ptr<const SparseIndex> cached = it->is_sealed ? index_cache_.find(it->key.id) : nullptr;
         const SparseIndex* seek_points = it->is_sealed ? cached.get() : &active_index_.seek_points;
@@ -382,6 +418,7 @@ uint64_t Wal::used_bytes_after(Index index) {
 Result<RecoveryResult> open(io::World& world, const Options& options) {
     RecoveryResult recovered;
     TRY(log_files, recover(world.files, options, recovered));
+
     int err = 0;
     const std::string path = segment_path(options.dir, log_files.segments.back().key.id);
     io::FileId active = world.disk.open(path, err);
@@ -391,6 +428,7 @@ Result<RecoveryResult> open(io::World& world, const Options& options) {
         spare = world.disk.open(segment_path(options.dir, log_files.spare_id), err);
         if (spare == io::kNoFile) return io_error(segment_path(options.dir, log_files.spare_id), "open", err);
     }
+
     recovered.holes = log_files.holes;
     for (const Hole& hole : log_files.holes)
         LogLine(world.log, LogLevel::error, "wal_corrupt")("message", hole.message)("first", hole.from.index + 1)(
@@ -400,6 +438,7 @@ Result<RecoveryResult> open(io::World& world, const Options& options) {
     LogLine(world.log, LogLevel::info, "wal_recovered")("segments", recovered.stats.segments)(
         "last", recovered.last.index)("term", recovered.hard_state.term)("torn_bytes", recovered.stats.torn_bytes)(
         "finished_roll", recovered.stats.finished_roll)("bytes_read", recovered.stats.bytes_read);
+
     recovered.wal = std::make_unique<Wal>(world, options, std::move(log_files), active, spare);
     return recovered;
 }

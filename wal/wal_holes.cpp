@@ -41,6 +41,7 @@ void Wal::scan_for_corruption(Index index) {
     auto it = std::find_if(segments_.begin(), segments_.end(),
                            [&](const Segment& segment) { return segment.contains(index); });
     if (it == segments_.end() || is_repairing_segment(it->key.id)) return;
+
     auto job = std::make_unique<CorruptionScanJob>();
     job->dir = options_.dir;
     job->segment = *it;
@@ -57,14 +58,17 @@ void Wal::scan_for_corruption(std::unique_ptr<CorruptionScanJob> job) {
 
 void Wal::on_corruption_scan_done(std::unique_ptr<CorruptionScanJob> returned_job) {
     if (!returned_job->is_finished) return scan_for_corruption(std::move(returned_job));
+
     const CorruptionScanJob& job = *returned_job;
     scanning_id_ = 0;
     const bool was_dropped = find_segment(job.segment.key.id) == nullptr;  // the file may be gone
     if (!job.error_message.empty() && !was_dropped)
         LogLine(world_.log, LogLevel::error, "wal_scan_failed")("message", job.error_message);
+
     add_holes(job.holes);
     for (const std::string& warning : job.warnings)
         LogLine(world_.log, LogLevel::warn, "wal_corruption_tolerated")("message", warning);
+
     // The corrupt group may have held the newest vote, so write another group to repeat it.
     if (!job.warnings.empty() && job.segment.key.id == active().key.id) has_closing_marker_ = false;
     advance();  // a repair may be waiting for this scan
@@ -107,16 +111,20 @@ void Wal::repair(const Hole& hole, std::vector<Slice> entries) {
 /// needs the truncated entries, which the repair of a clipped hole discards.
 void Wal::advance_repair() {
     const Segment* segment = find_segment(repair_->hole.segment_id);
+    // The log may have changed while the caller fetched the entries.
     const bool still_exists = std::any_of(holes_.begin(), holes_.end(), [&target = repair_->hole](const Hole& hole) {
         return hole.segment_id == target.segment_id && hole.from == target.from && hole.to == target.to;
     });
     if (segment == nullptr || !still_exists) return finish_repair("the entries were truncated or are no longer needed");
     if (!has_space_to_repair(repair_->hole)) return finish_repair("not enough disk space for the repaired segment");
+
     if (truncation_ || scanning_id_ == segment->key.id) return;
     if (!segment->is_sealed) {
         if (spare_.state == SpareSegment::State::ready) begin_roll(0);  // writes continue until a spare is ready
         return;
     }
+
+    // The job runs on another thread, so it owns everything that it needs.
     auto job = std::make_unique<RepairJob>();
     job->dir = options_.dir;
     job->segment = *segment;
@@ -139,7 +147,10 @@ void Wal::repair(std::unique_ptr<RepairJob> job) {
 void Wal::on_repair_done(std::unique_ptr<RepairJob> returned_job) {
     if (!returned_job->is_finished) return repair(std::move(returned_job));
     RepairJob& job = *returned_job;
+
+    // After a failed sync, nothing is known about the file on disk, and a retry could falsely succeed.
     if (job.is_in_doubt) fatal(ExitCode::sync_failed, job.error_message);
+
     Segment* segment = find_segment(job.segment.key.id);
     if (job.error_message.empty() && segment != nullptr) {
         segment->footer = job.footer;
@@ -150,8 +161,10 @@ void Wal::on_repair_done(std::unique_ptr<RepairJob> returned_job) {
             return hole.segment_id == job.hole.segment_id && hole.from == job.hole.from;
         });
     }
+
     add_holes(job.holes);
     finish_repair(std::move(job.error_message));
+    // The segment could not be removed during its repair.
     drop_next_file();
 }
 

@@ -54,19 +54,24 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
     auto job = std::make_unique<ReadJob>();
     job->dir = options_.dir;
     job->request = request;
+    // The read must not return entries whose truncation is still pending.
     Index last_on_disk = active().logical_end.index;
     if (truncation_) last_on_disk = std::min(last_on_disk, truncation_->point.index);
     job->request.last_index = std::min(request.last_index, last_on_disk);
+
     uint64_t bytes = 0;
     if (starts_before_base(base(), request)) {
         job->code = ReadCode::discarded;
     } else {
+        // Collect the segments from the one with the first entry on, until they hold enough bytes.
         auto first = std::find_if(segments_.begin(), segments_.end(),
                                   [&](const Segment& segment) { return read_starts_in(segment, request); });
         for (auto it = first; it != segments_.end(); ++it) {
             if (it->logical_end.index <= it->base.index) continue;
             if (bytes >= request.bytes_max || job->ranges.size() == kRangesMax) break;
             job->ranges.push_back({it->key, it->base, it->logical_end.index, it->end_offset, it->footer});
+
+            // Start at a seek point if one is in memory. Otherwise the job loads the segment's footer.
             uint64_t from = kFirstGroupOffset;
             if (it == first) {
                 std::shared_ptr<const SparseIndex> cached = index_cache_.find(it->key.id);
@@ -81,6 +86,7 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
             bytes += it->end_offset - from;
         }
     }
+
     // Allocate the buffer here, because chunks are accounted for only on the event loop thread.
     if (!job->ranges.empty()) {
         const uint64_t buffer_bytes_max = std::clamp(request.bytes_max, kBlockBytes, kReadBytesMax);
@@ -112,8 +118,12 @@ void Wal::invalidate_reads_after(Index last) {
 }
 
 void Wal::record_truncation(Index first) {
+    // A truncation at the same or a lower index makes the earlier ones irrelevant.
     while (!truncation_history_.empty() && truncation_history_.back().second >= first) truncation_history_.pop_back();
     truncation_history_.emplace_back(++truncation_count_, first);
+
+    // Bound the history by merging its two oldest elements. A caller may then get too low an index, but never too high
+    // a one.
     if (truncation_history_.size() <= kTruncationHistoryMax) return;
     truncation_history_[1].second = truncation_history_[0].second;
     truncation_history_.pop_front();
@@ -130,13 +140,16 @@ std::optional<Index> Wal::truncated_since(uint64_t& seen_count) const {
 void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
     auto it = reads_.find(read_id);
     if (it == reads_.end()) return;
+
     if (job->loaded_seek_points) index_cache_.insert(job->loaded_segment_id, std::move(job->loaded_seek_points));
     InFlightRead read = it->second;
     reads_.erase(it);
+
     const bool was_truncated = read.truncated_after != Index{UINT64_MAX};
     // The file of a dropped segment may have been recycled, which looks like corruption.
     const bool was_dropped = std::ranges::any_of(
         job->ranges, [this](const EntryRange& range) { return find_segment(range.key.id) == nullptr; });
+
     // If the first entry did not fit, retry with a larger buffer.
     if (job->bytes_needed != 0 && !was_truncated) {
         job->buffer = Chunk::allocate(job->bytes_needed);
@@ -144,6 +157,9 @@ void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
         job->code = ReadCode::past_end;
         return this->read(std::move(job), read);
     }
+
+    // A result that a truncation or a dropped segment may have affected is discarded, so that it is not mistaken for
+    // current entries or for corruption (H28).
     ReadResult result;
     result.cookie = read.cookie;
     result.code = job->code;
@@ -163,12 +179,14 @@ void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
 ReadResult Wal::read_blocking(const ReadRequest& request) {
     std::unique_ptr<ReadJob> job = make_read_job(request);
     job->read(world_.files);
+    // If the first entry did not fit, retry with a larger buffer.
     if (job->bytes_needed != 0) {
         job->buffer = Chunk::allocate(job->bytes_needed);
         job->bytes_needed = 0;
         job->code = ReadCode::past_end;
         job->read(world_.files);
     }
+
     ReadResult result;
     result.code = job->code;
     copy_result(*job, result);

@@ -33,12 +33,15 @@ void Wal::begin_roll(uint64_t file_bytes_min) {
 
 void Wal::continue_roll() {
     if (!disk_write_.is_idle() || roll_->stage != Roll::Stage::spare) return;
+
     if (spare_.state == SpareSegment::State::ready) {
         if (spare_.bytes >= roll_->file_bytes_min) return write_roll_header();
         // The spare is too small for the pending entry. Replace it with a larger spare that has a new ID.
         world_.disk.close(spare_.file);
         return discard_spare();
     }
+
+    // The roll must wait for a spare. If none can be created now, writes are blocked.
     preallocate_spare();
     if (spare_.state == SpareSegment::State::none) is_write_blocked_ = true;
     if (spare_.state == SpareSegment::State::creating) world_.disk.expedite();  // writes are now waiting for the spare
@@ -54,12 +57,14 @@ void Wal::discard_spare() {
 
 void Wal::write_roll_header() {
     roll_->stage = Roll::Stage::header;
+    // The new segment begins where the pending entries do, which after a truncation is before the end of the old one.
     Segment& next = roll_->next;
     next.key = {spare_.id, derive_salt(active().key.salt, spare_.id)};
     next.file_bytes = spare_.bytes;
     next.base = next.end = next.logical_end = pending_.begin();
     roll_->is_reset = truncation_ && truncation_->is_reset;
     truncation_.reset();  // the new segment's base now records the truncation
+
     disk_write_.parts.assign(1, make_block(make_segment_header(options_, next.key, next.base, &active(),
                                                                next_hard_state(), next.file_bytes, roll_->is_reset)));
     submit_write(Op::roll_header, spare_.file, 0);
@@ -69,6 +74,7 @@ void Wal::write_footer() {
     roll_->stage = Roll::Stage::footer;
     // The index of a segment with holes is incomplete. Omit the footer, so that recovery scans the file.
     if (has_holes(active())) return write_seal();
+
     std::vector<std::byte> footer = encode_footer(active().key.id, active().end, active_index_);
     roll_->footer = {active().end_offset, footer.size(), checksum(footer, active().key.salt)};
     disk_write_.parts.assign(1, Slice::copy_of(footer));
@@ -89,12 +95,15 @@ void Wal::finish_roll() {
     index_cache_.insert(previous.key.id, std::make_shared<SparseIndex>(std::move(active_index_.seek_points)));
     LogLine(world_.log, LogLevel::debug, "wal_rolled")("segment", roll_->next.key.id)("base", roll_->next.base.index);
     world_.disk.close(active_file_);
+
+    // A reset makes every older file obsolete. They are queued oldest first, so that their removal leaves no gap.
     if (roll_->is_reset) {
         for (const RecycledSegment& recycled : recycled_) obsolete_ids_.push_back(recycled.id);
         recycled_.clear();
         for (const Segment& segment : segments_) obsolete_ids_.push_back(segment.key.id);
         segments_.clear();
     }
+
     segments_.push_back(roll_->next);
     durable_end_ = {submitted_hard_.number, submitted_hard_.state, active().end};
     apply_truncation();
@@ -105,12 +114,14 @@ void Wal::finish_roll() {
     has_closing_marker_ = true;  // the seal proves that the last group was synced
     closing_marker_at_ = kNever;
     ++counters_.rolls;
+
     // The new header contains the newest hard state, so writes without new entries are already durable.
     const bool is_header_current = !truncation_ && hard_state_ == submitted_hard_.state;
     while (is_header_current && !unsynced_.empty() && unsynced_.front().last <= active().base.index) {
         durable_ = unsynced_.front().id;
         unsynced_.pop_front();
     }
+
     clip_holes();
     preallocate_spare();
     drop_next_file();
@@ -122,12 +133,15 @@ void Wal::finish_roll() {
 /// the free space, so that the reserve lasts until an operator frees space.
 void Wal::preallocate_spare() {
     if (spare_.state != SpareSegment::State::none) return;
+    // After a failure, wait for the retry timer. A wait that only protects the reserve ends if a roll needs the spare.
     if (spare_retry_at_ != kNever && (is_preallocation_failing() || !roll_)) return;
+
     const uint64_t free_bytes = world_.disk.free_bytes();
     if (free_bytes < options_.disk_free_reserve && !roll_) {
         spare_retry_at_ = world_.clock.now() + kSpareRetryDelay;
         return;
     }
+
     const Segment* newest_sealed = segments_.size() >= 2 ? &segments_[segments_.size() - 2] : nullptr;
     const uint64_t target_bytes = std::min(next_segment_bytes(options_, active(), newest_sealed), free_bytes / 4);
     spare_retry_at_ = kNever;
@@ -135,10 +149,10 @@ void Wal::preallocate_spare() {
     spare_.id = next_segment_id_++;
     spare_.bytes = round_up_to_block(std::max({target_bytes, kSegmentBytesMin, roll_ ? roll_->file_bytes_min : 0}));
     const std::string path = segment_path(options_.dir, spare_.id);
-    // Both calls sync the directory entry. It must be durable before the old segment's seal refers to it, or
-    // a crash could make the log unrecoverable. Both also provide blocks that were already written, however
-    // fast the log grows: syncs of a file that was only allocated were 10 times slower under load (ext4, 3
-    // members, 250 KiB per group).
+
+    // Both calls sync the directory entry. It must be durable before the old segment's seal refers to it, or a crash
+    // could make the log unrecoverable. Both also provide blocks that were already written, however fast the log grows:
+    // syncs of a file that was only allocated were 10 times slower under load (ext4, 3 members, 250 KiB per group).
     if (can_recycle(spare_.bytes)) {
         spare_.recycled_id = recycled_.front().id;
         recycled_.pop_front();
@@ -165,10 +179,12 @@ void Wal::on_spare_created(io::Completed& completion) {
         if (recycled_id != 0) drop_next_file();
         return;
     }
+
     spare_.file = completion.file;
     spare_.state = SpareSegment::State::ready;
     preallocation_errno_ = 0;
     if (roll_ && roll_->stage == Roll::Stage::spare) is_write_blocked_ = false;
+    // Removals were held back while the file was being recycled.
     if (recycled_id != 0) drop_next_file();
     advance();
 }
@@ -203,8 +219,10 @@ void Wal::retire_segments() {
         const bool is_stale_and_empty = is_stale(oldest.key.id) && oldest.logical_end == oldest.base;
         const bool is_unneeded = is_dropped || is_stale_and_empty;
         if (!oldest.is_sealed || !is_unneeded || is_repairing_segment(oldest.key.id)) break;
+
         // Until a truncation is durable, recovery may still need the truncated end of this segment.
         if ((truncation_ || roll_) && oldest.logical_end != oldest.end) break;
+
         index_cache_.erase(oldest.key.id);
         // A size of 0 prevents recycling a file with holes, which may have bad blocks.
         recycled_.push_back({oldest.key.id, has_holes(oldest) ? 0 : oldest.file_bytes});
@@ -222,6 +240,8 @@ void Wal::release_recycled() {
 
 uint64_t Wal::recycled_count_max() const {
     if (!keeps_recycled_ || (!recycled_.empty() && is_stale(recycled_.front().id))) return 0;
+
+    // Dropped files are kept only if they have the full segment size, and only while the disk has ample space.
     const bool is_reusable = recycled_.empty() || recycled_.front().bytes == round_up_to_block(options_.segment_bytes);
     return is_reusable && world_.disk.free_bytes() >= 4 * options_.disk_free_reserve
                ? std::max(kRecycledCountMin, recycled_bytes_max_ / options_.segment_bytes)
@@ -240,7 +260,11 @@ bool Wal::can_recycle(uint64_t bytes) const {
 /// never have a gap.
 void Wal::drop_next_file() {
     retire_segments();
+    // Files leave the directory one at a time, and recycling a file also takes away its old name.
     if (is_dropping_ || spare_.recycled_id != 0) return;
+
+    // A failed removal is repeated first. Then come the segments that a reset made obsolete, and then the dropped files
+    // that are not kept for recycling.
     if (dropping_id_ == 0 && !obsolete_ids_.empty()) {
         if (is_repairing_segment(obsolete_ids_.front())) return;  // the repair would recreate the file
         dropping_id_ = obsolete_ids_.front();
@@ -251,6 +275,7 @@ void Wal::drop_next_file() {
         dropping_id_ = recycled_.front().id;
         recycled_.pop_front();
     }
+
     is_dropping_ = true;
     world_.disk.remove(segment_path(options_.dir, dropping_id_), make_token(Op::drop));
 }
