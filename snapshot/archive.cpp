@@ -35,9 +35,11 @@ Result<std::vector<TopicBlockRecord>> write_topic_blocks(std::deque<TimedRow>& r
                                                          const std::function<Result<void>(ByteView)>& write) {
     std::vector<TopicBlockRecord> blocks;
     if (rows.empty()) return blocks;
+
     std::sort(rows.begin(), rows.end());
     const uint32_t frame_header[] = {kSkippableMagic, static_cast<uint32_t>(rows.size() * sizeof(TimedRow))};
     TRY_VOID(write(std::as_bytes(std::span(frame_header))));
+
     for (size_t next = 0; next < rows.size();) {
         ByteWriter block;
         for (const size_t end = std::min(rows.size(), next + kTopicRowsPerBlock); next < end; ++next)
@@ -72,12 +74,16 @@ bool can_precede(const LogPoint& earlier, const LogPoint& later) {
 }
 
 EntryError check_archive_item(ArchiveKind kind, const LogPoint& previous, const EntryHeader& header, ByteView body) {
+    // A gap has no chain to verify. It must have the canonical form and lead forward in the log.
     if (kind == ArchiveKind::kept && is_gap(header)) {
         const EntryHeader expected = make_gap(point_after(header));
         if (std::memcmp(&header, &expected, sizeof header) != 0) return EntryError::invalid_header;
         return can_precede(previous, point_after(header)) ? EntryError::none : EntryError::out_of_sequence;
     }
+
     EntryError entry_error = check_continuity(previous, header);
+    // A compacted batch has lost records, so the chain no longer matches it. Only its place in the log and its own
+    // format can be checked.
     if (kind == ArchiveKind::kept && is_compacted(header))
         return entry_error == EntryError::out_of_sequence ? entry_error : check_compacted_batch(header, body);
     if (entry_error == EntryError::none) entry_error = check_header_format(header);
@@ -88,6 +94,8 @@ bool is_archive_name(std::string_view name) {
     constexpr std::string_view kSuffix = ".zst", kDigits = "0123456789";
     if (!name.ends_with(kSuffix)) return false;
     name.remove_suffix(kSuffix.size());
+
+    // The name is FIRST-LAST-HASH: two decimal numbers, each followed by a dash, and then the hash.
     for (int i = 0; i < 2; ++i) {
         const size_t digits = std::min(name.find_first_not_of(kDigits), name.size());
         if (digits == 0 || digits == name.size() || name[digits] != '-') return false;
@@ -217,6 +225,7 @@ Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
     TempFile file(files, temp_path(), is_started_);
     TRY_VOID(file.check_open());
     is_started_ = true;
+
     EntryCursor cursor(entries);
     uint64_t framed_bytes = 0;  // prefix of `entries` that is already written to frames
     while (const EntryHeader* header = cursor.next()) {
@@ -224,6 +233,9 @@ Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
         if (entry_error != EntryError::none)
             return error(Errc::damaged,
                          fmt::format("cannot archive entry {}: {}", header->index, text_of(entry_error)));
+
+        // A frame consists of the entries left over from earlier calls, in frame_, and the entries of this call that no
+        // frame has yet. It is written as soon as it reaches the target size.
         const uint64_t unframed_bytes = cursor.offset() - framed_bytes;
         if (frame_.empty() && unframed_bytes == cursor.entry().size()) frame_before_ = end_;
         end_ = point_after(*header);
@@ -232,6 +244,8 @@ Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
         framed_bytes = cursor.offset();
     }
     if (cursor.remaining() != 0) return error(Errc::damaged, "cannot archive an incomplete entry");
+
+    // The rest waits for the next call or for finish().
     frame_.insert(frame_.end(), entries.begin() + static_cast<std::ptrdiff_t>(framed_bytes), entries.end());
     return {};
 }
@@ -241,9 +255,11 @@ Result<void> ArchiveWriter::write_frame(TempFile& file, ByteView tail) {
     if (!frame_.empty()) frame_.insert(frame_.end(), tail.begin(), tail.end());
     const ByteView content = frame_.empty() ? tail : ByteView(frame_);
     CHECK_LE(content.size(), kFrameContentBytesMax);
+
     encoder_->hasher.add(content);
     summary_.add(content);
     for (const TimedRow& row : make_topic_rows(content)) topic_rows_.push_back(row);
+
     OutputBuffer& output = encoder_->output;
     if (frame_records_.size() % kFramesPerSample == 0) frame_level_ = encoder_->choose_level(content, level_);
     const ByteView compressed = output.commit(encoder_->compress(content, frame_level_));
@@ -252,6 +268,7 @@ Result<void> ArchiveWriter::write_frame(TempFile& file, ByteView tail) {
     file_bytes_ += compressed.size();
     content_bytes_ += content.size();
     frame_.clear();
+
     if (output.bytes() < kFlushThresholdBytes) return {};
     return output.flush(file, file_bytes_ - output.bytes(), false);
 }
@@ -269,6 +286,7 @@ Result<void> write_archive_index(const ArchiveInfo& info, const ContentSummary& 
                                  const std::function<Result<void>(ByteView)>& write) {
     const uint64_t frames_bytes = frames.back().offset + frames.back().compressed_bytes;
     TRY(blocks, write_topic_blocks(rows, write));
+
     ByteWriter index;
     index.put(ArchiveHeader{kArchiveMagic, info.before, info.end, info.content_bytes, frames_bytes, info.hash,
                             static_cast<uint32_t>(frames.size()), static_cast<uint32_t>(rows.size()), summary});
@@ -278,6 +296,8 @@ Result<void> write_archive_index(const ArchiveInfo& info, const ContentSummary& 
     index.put(kArchiveMagic);
     index.put(index_bytes);
     index.put(checksum(index.view()));
+
+    // The index is wrapped in a skippable frame, which zstd ignores when it decompresses the file.
     ByteWriter frame;
     frame.put(kSkippableMagic);
     frame.put(static_cast<uint32_t>(index_bytes));
@@ -290,6 +310,7 @@ Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
     TempFile file(files, temp_path(), true);
     TRY_VOID(file.check_open());
     if (!frame_.empty()) TRY_VOID(write_frame(file, {}));
+
     ArchiveInfo info{before_, end_, content_bytes_, 0, std::bit_cast<ContentHash>(encoder_->hasher.finish())};
     info.kind = kind_;
     summary_.describe(info);
@@ -297,6 +318,8 @@ Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
     TRY_VOID(write_archive_index(info, summary_, frame_records_, topic_rows_, write));
     TRY_VOID(encoder_->output.flush(file, file_bytes_ - encoder_->output.bytes(), true));
     info.file_bytes = file_bytes_;
+
+    // The file gets its final name only after the sync, so that the name always stands for a complete archive.
     TRY_VOID(file.sync());
     TRY_VOID(file.rename(dir_ + "/" + info.name()));
     return info;

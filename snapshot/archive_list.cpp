@@ -88,6 +88,7 @@ public:
         expect("{\"before\":");
         archive.before = read_point();
         if (kind == ArchiveKind::kept) archive.block = read_block();
+
         expect(",\"content_bytes\":");
         archive.content_bytes = read_number();
         expect(",\"end\":");
@@ -98,12 +99,15 @@ public:
         archive.has_checkpoint = read_bool();
         expect(",\"has_internal_entries\":");
         archive.has_internal_entries = read_bool();
+
+        // The hash is read as four numbers of 16 hex digits, each with its most significant byte first.
         expect(",\"sha256\":\"");
         for (size_t i = 0; i < archive.hash.size(); i += 8) {
             const uint64_t part = read_hex();
             for (size_t byte = 0; byte < 8; ++byte)
                 archive.hash[i + byte] = static_cast<uint8_t>(part >> (56 - byte * 8));
         }
+
         expect("\",\"weight\":");
         archive.weight = read_number();
         expect("}");
@@ -142,6 +146,7 @@ std::optional<std::vector<ArchiveInfo>> parse_archives(std::string_view& text, A
         archives.push_back(tokenizer.read_archive(kind));
     }
     tokenizer.expect("]");
+
     if (!tokenizer.ok()) return std::nullopt;
     text = tokenizer.remaining();
     return archives;

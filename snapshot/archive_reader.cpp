@@ -47,6 +47,7 @@ Result<ArchiveReader> ArchiveReader::open_file(io::Files& files, const std::stri
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
     if (file == io::kNoFile) return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
+
     ArchiveReader reader(files, path, file);
     const io::FileResult size = files.size(file);
     if (size.error != 0) return error_in_file(Errc::io, {path, {}, std::strerror(size.error)});
@@ -68,6 +69,9 @@ Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& d
     reader.info_.hash = expected.hash;  // The hash selects the cached index, which then replaces this value.
     TRY_VOID(reader.read_index());
     DCHECK(reader.check_invariants());
+
+    // A kept file that omits nothing looks like an archive of the log, so the manifest decides the kind. An archive of
+    // the log, however, must not omit anything.
     const bool lacks_entries = expected.kind == ArchiveKind::log && reader.info().kind != ArchiveKind::log;
     if (reader.info() != expected || lacks_entries)
         return reader.corruption_error(0, "the archive does not match the snapshot manifest");
@@ -101,6 +105,8 @@ Result<FrameRecord> ArchiveReader::locate_frame(const LogPoint& before) {
     const uint64_t content_bytes = ZSTD_getFrameContentSize(compressed_.data(), compressed_.size());
     if (content_bytes == 0 || content_bytes > kFrameContentBytesMax)  // This includes zstd's error values.
         return corruption_error(frames_bytes_, "invalid frame header");
+
+    // The header gives only the uncompressed size. Read as much as that could compress to, and let zstd find the end.
     compressed_.resize(std::min<uint64_t>(ZSTD_compressBound(content_bytes), remaining));
     TRY_VOID(read_at(frames_bytes_, compressed_, "a frame"));
     const size_t bytes = ZSTD_findFrameCompressedSize(compressed_.data(), compressed_.size());
@@ -113,6 +119,8 @@ Result<void> ArchiveReader::scan_frames(const ArchiveInfo& expected) {
     Sha256Hasher hasher;
     info_.before = info_.end = expected.before;
     info_.kind = expected.kind;
+
+    // Without the index, only the expected size of the content tells where the frames end.
     while (info_.content_bytes < std::min(expected.content_bytes, kArchiveContentBytesMax)) {
         TRY(frame, locate_frame(info_.end));
         frames_.push_back(frame);
@@ -123,6 +131,7 @@ Result<void> ArchiveReader::scan_frames(const ArchiveInfo& expected) {
         info_.content_bytes += frame.content_bytes;
         info_.end = end;
     }
+
     info_.hash = std::bit_cast<ContentHash>(hasher.finish());
     summary_.describe(info_);
     if (frames_.empty() || info_ != expected) return corruption_error(0, "the entries do not match the manifest");
@@ -163,9 +172,11 @@ Result<std::vector<std::byte>> ArchiveReader::read_index_bytes(ArchiveFooter foo
     if (footer.index_bytes < kIndexBytesMin || footer.index_bytes > kIndexBytesMax ||
         footer.index_bytes > info_.file_bytes - kSkippableHeaderBytes)
         return corruption_error(footer_offset + 8, "invalid index length in the footer");
+
     std::vector<std::byte> bytes(kSkippableHeaderBytes + footer.index_bytes);
     const uint64_t index_offset = info_.file_bytes - bytes.size();
     TRY_VOID(read_at(index_offset, bytes, "the index"));
+
     std::memcpy(bytes.data() + bytes.size() - sizeof footer, &footer, sizeof footer);
     const ByteView index = ByteView(bytes).subspan(kSkippableHeaderBytes);
     if (checksum(index.first(index.size() - sizeof footer.checksum)) != footer.checksum)
@@ -184,12 +195,14 @@ Result<ArchiveFooter> ArchiveReader::read_footer() {
     if ((footer.magic_version & ~kVersionMask) != (kArchiveMagic & ~kVersionMask))
         return corruption_error(footer_offset, "invalid archive footer");
     if (footer.magic_version == kArchiveMagic) return footer;
+
     // A bit flip in the version must not be mistaken for another format.
     const uint64_t format = footer.magic_version >> 56, supported = kArchiveMagic >> 56;
     if (read_index_bytes({kArchiveMagic, footer.index_bytes, footer.checksum}))
         return corruption_error(
             footer_offset,
             fmt::format("the footer specifies format {}, but the checksum matches format {}", format, supported));
+
     if (format < supported) return too_old_error(path_);
     return error_in_file(
         Errc::too_new,
@@ -202,6 +215,7 @@ Result<void> ArchiveReader::read_index() {
     TRY(footer, read_footer());
     index_checksum_ = footer.checksum;
     const uint64_t index_offset = info_.file_bytes - footer.index_bytes - kSkippableHeaderBytes;
+
     const ArchiveCache::Key key{index_checksum_, ArchiveCache::kIndex, info_.hash};
     std::optional<ByteView> index = cache_ != nullptr ? cache_->find(key) : std::nullopt;
     std::vector<std::byte> bytes;
@@ -210,15 +224,20 @@ Result<void> ArchiveReader::read_index() {
         bytes = std::move(stored);
         index = cache_ != nullptr ? cache_->add(key, bytes) : ByteView(bytes);
     }
+
     ByteReader reader(*index);
     if (reader.get<uint32_t>() != kSkippableMagic || reader.get<uint32_t>() != footer.index_bytes)
         return corruption_error(index_offset, "invalid skippable frame header before the index");
     const auto header = reader.get<ArchiveHeader>();
+
     frames_bytes_ = header.frames_bytes;
     topic_row_count_ = header.topic_row_count;
     summary_ = header.summary;
     summary_.describe(info_);
     info_.kind = (summary_.flags & ContentSummary::kHasOmissions) != 0 ? ArchiveKind::kept : ArchiveKind::log;
+
+    // The frames, the topic rows and the index must fill the file exactly. This also bounds the counts before memory is
+    // allocated for them.
     const bool has_rows = topic_row_count_ != 0;
     const uint64_t rows_bytes = has_rows ? kSkippableHeaderBytes + topic_row_count_ * sizeof(TimedRow) : 0;
     if (header.magic_version != footer.magic_version || rows_bytes > index_offset ||
@@ -227,6 +246,7 @@ Result<void> ArchiveReader::read_index() {
     if (footer.index_bytes != index_bytes_for(header.frame_count, topic_row_count_))
         return corruption_error(index_offset + kSkippableHeaderBytes,
                                 "the index length does not match the frame count");
+
     for (uint32_t i = 0; i < header.frame_count; ++i) frames_.push_back(reader.get<FrameRecord>());
     topic_blocks_.resize(topic_block_count(topic_row_count_));
     for (TopicBlockRecord& block : topic_blocks_) block = reader.get<TopicBlockRecord>();
@@ -238,6 +258,8 @@ Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
     if (header.content_bytes > kArchiveContentBytesMax || !can_precede(header.before, header.end) ||
         header.end.index - header.before.index > (info_.kind == ArchiveKind::kept ? kKeptRangeMax : kArchiveEntriesMax))
         return corruption_error(index_offset, "the index exceeds the limits of the archive format");
+
+    // The frames must be adjacent in the file and lead forward in the log, and add up to the sizes in the header.
     uint64_t offset = 0, content = 0;
     for (size_t i = 0; i < frames_.size(); ++i) {
         const FrameRecord& frame = frames_[i];
@@ -254,6 +276,7 @@ Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
     }
     if (offset != header.frames_bytes || content != header.content_bytes)
         return corruption_error(index_offset, "the frame lengths do not match the index header");
+
     info_.before = header.before;
     info_.end = header.end;
     info_.content_bytes = header.content_bytes;
@@ -278,6 +301,7 @@ Result<void> ArchiveReader::check_compressed_frame(size_t frame_number, ByteView
 Result<ByteView> ArchiveReader::read_frame(size_t frame_number) {
     const ArchiveCache::Key key{index_checksum_, frame_number, info_.hash};
     if (const std::optional<ByteView> cached = cache_ != nullptr ? cache_->find(key) : std::nullopt) return *cached;
+
     TRY(end, decode_frame(frame_number));
     if (end != frame_end(frame_number)) return corruption_error(frames_[frame_number].offset, kFrameEndMismatch);
     return cache_ != nullptr ? cache_->add(key, content_) : ByteView(content_);
@@ -292,6 +316,7 @@ Result<LogPoint> ArchiveReader::decode_frame(size_t frame_number) {
     if (ZSTD_isError(bytes)) return corruption_error(frame.offset, ZSTD_getErrorName(bytes));
     if (bytes != content_.size())
         return corruption_error(frame.offset, "the decompressed frame is shorter than the index specifies");
+
     LogPoint point = frame.before;
     EntryCursor cursor(content_);
     while (const EntryHeader* header = cursor.next()) {
@@ -319,6 +344,7 @@ Result<ArchiveReadResult> ArchiveReader::read(const ArchiveReadRequest& request,
     ArchiveReadResult result;
     size_t frame = 0;
     while (frame < frames_.size() && is_before_start(frame_end(frame), request)) ++frame;
+
     for (; frame < frames_.size() && frames_[frame].before.index < request.last_index; ++frame) {
         LogPoint point = frames_[frame].before;
         TRY(bytes, read_frame(frame));
@@ -327,10 +353,13 @@ Result<ArchiveReadResult> ArchiveReader::read(const ArchiveReadRequest& request,
             const LogPoint before = std::exchange(point, point_after(*header));
             if (Index{header->index} > request.last_index) return result;
             const ByteView entry = cursor.entry();
+
             if (result.bytes == 0) {
+                // Skip the entries before the start. A read by LSN starts at an entry that has records.
                 if (is_before_start(point, request) ||
                     (request.by == ArchiveReadRequest::By::lsn && header->record_count == 0))
                     continue;
+                // The first entry is returned even if it exceeds the requested size, provided that it fits the buffer.
                 result.before = before;
                 result.first = Index{header->index};
                 if (entry.size() > into.size()) {
@@ -340,6 +369,7 @@ Result<ArchiveReadResult> ArchiveReader::read(const ArchiveReadRequest& request,
             } else if (result.bytes + entry.size() > std::min<uint64_t>(request.bytes_max, into.size())) {
                 return result;
             }
+
             std::memcpy(into.data() + result.bytes, entry.data(), entry.size());
             result.bytes += static_cast<uint32_t>(entry.size());
             result.last = Index{header->index};
@@ -359,6 +389,7 @@ Result<std::vector<TimedRow>> ArchiveReader::read_topic_block(size_t block) {
     TRY_VOID(read_at(offset, bytes, "the topic index"));
     if (checksum(bytes) != topic_blocks_[block].checksum)
         return corruption_error(offset, "topic index checksum mismatch");
+
     const auto is_in_archive = [this](const TopicRow& row) {
         return row.first >= info_.first() && row.first <= row.last() && row.last() <= info_.last();
     };
@@ -374,6 +405,8 @@ Result<std::vector<TopicRow>> ArchiveReader::find_topic_rows(const std::vector<T
     std::vector<TimedRow> rows;  // These are the rows of the block `loaded`.
     auto loaded = topic_blocks_.end();
     for (const TopicQuery& query : queries) {
+        // The index has the last row of each block, which finds the first block to read. A topic's rows may continue in
+        // the following blocks.
         auto block = std::partition_point(topic_blocks_.begin(), topic_blocks_.end(),
                                           [&](const TopicBlockRecord& record) { return query.is_after(record.last); });
         for (; block != topic_blocks_.end(); ++block) {
@@ -402,10 +435,12 @@ Result<void> ArchiveReader::visit_topic_rows(const std::function<void(const Time
 Result<uint64_t> ArchiveReader::verify_topic_rows() {
     uint64_t sum = 0;
     if (topic_row_count_ == 0) return sum;
+
     uint32_t frame_header[2];
     TRY_VOID(read_at(frames_bytes_, std::as_writable_bytes(std::span(frame_header)), "the topic index"));
     if (frame_header[0] != kSkippableMagic || frame_header[1] != topic_row_count_ * sizeof(TimedRow))
         return corruption_error(frames_bytes_, "invalid skippable frame header before the topic index");
+
     for (size_t block = 0; block < topic_blocks_.size(); ++block) {
         TRY(rows, read_topic_block(block));
         sum += sum_of_checksums(rows);
@@ -426,6 +461,7 @@ Result<void> ArchiveReader::copy_with_new_index(io::Files& files, const std::str
     CHECK(cache_ == nullptr);
     const io::ScopedFile file(files, path, io::OpenMode::truncate);
     if (!file) return file_error("cannot create", path, file.error());
+
     uint64_t offset = 0;
     const auto write = [&](ByteView bytes) -> Result<void> {
         const int err = io::write_with_periodic_sync(files, file.id(), offset, bytes, io::CacheMode::keep);
@@ -433,12 +469,15 @@ Result<void> ArchiveReader::copy_with_new_index(io::Files& files, const std::str
         offset += bytes.size();
         return {};
     };
+
+    // The frames are copied unchanged. read_frame() verifies each one and leaves its compressed bytes in compressed_.
     std::deque<TimedRow> rows;
     for (size_t i = 0; i < frames_.size(); ++i) {
         TRY(content, read_frame(i));
         for (const TimedRow& row : make_topic_rows(content)) rows.push_back(row);
         TRY_VOID(write(compressed_));
     }
+
     TRY_VOID(write_archive_index(info_, summary_, frames_, rows, write));
     if (const int err = files.sync(file.id()).error; err != 0) return file_error("cannot sync", path, err);
     return {};
@@ -457,9 +496,11 @@ Result<void> ContentVerifier::finish(ArchiveReader& reader) {
         return reader.corruption_error(
             0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}", to_hex(hash),
                            to_hex(reader.info().hash)));
+
     if (summary_ != reader.summary_)
         return reader.corruption_error(reader.frames_bytes_,
                                        "the weight or the flags in the index do not match the entries");
+
     TRY(stored_sum, reader.verify_topic_rows());
     if (stored_sum == topic_rows_sum_) return {};
     return reader.corruption_error(reader.frames_bytes_, "the topic index does not match the entries");
@@ -472,6 +513,7 @@ Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, con
         return error_in_file(
             Errc::damaged,
             {path, 0, "the file name does not match its contents, which belong to archive " + reader.info().name()});
+
     TRY_VOID(reader.verify());
     return reader.info();
 }

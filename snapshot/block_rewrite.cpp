@@ -14,6 +14,7 @@ bool needs_encoding(const BlockFiles& block) {
 
 Result<bool> WasteSearch::advance(CleaningIo& io, RecordFilter& filter) {
     if (!frames_) {
+        // The first call judges the file's rows. Only the frames that they leave in doubt are read, one per later call.
         const auto is_in_doubt = [&](const TimedRow& row, Lsn frame_end) {
             using enum RecordFilter::Verdict;
             const RecordFilter::Verdict verdict = filter.judge(row, frame_end);
@@ -29,6 +30,7 @@ Result<bool> WasteSearch::advance(CleaningIo& io, RecordFilter& filter) {
             if (filter.select(*header, cursor.body()).size() < count_present(*header)) has_waste_ = true;
         }
     }
+
     return has_waste_ || frames_->empty();
 }
 
@@ -40,6 +42,7 @@ Result<bool> BlockWriter::advance(CleaningIo& io, RecordFilter& filter) {
         file_ = file;
         return true;
     }
+
     const ArchiveInfo& source = block_.files[source_];
     if (!frames_) {
         const auto can_survive = [&](const TimedRow& row, Lsn frame_end) {
@@ -51,6 +54,7 @@ Result<bool> BlockWriter::advance(CleaningIo& io, RecordFilter& filter) {
         TRY(frame, io.pop_frame(source, *frames_));
         TRY_VOID(copy_survivors(io, filter, frame));
     }
+
     if (frames_->empty()) {
         frames_.reset();
         ++source_;
@@ -67,11 +71,14 @@ Result<void> BlockWriter::copy_survivors(CleaningIo& io, RecordFilter& filter, c
         if (header->kind != EntryKind::batch) continue;
         const std::vector<BatchRecord> survivors = filter.select(*header, cursor.body());
         if (survivors.empty()) continue;
+
+        // The file starts at the first surviving batch. After that, one gap stands for each run of omitted entries.
         if (!writer_)
             writer_.emplace(io.dir(), before, compression_, ArchiveKind::kept);
         else if (before.index != last_written)
             items.put(make_gap(before));
         last_written = point.index;
+
         if (survivors.size() == count_present(*header)) {
             items.put_bytes(cursor.entry());
         } else {
@@ -79,6 +86,7 @@ Result<void> BlockWriter::copy_survivors(CleaningIo& io, RecordFilter& filter, c
             items.put_bytes(as_bytes(encode_compacted_batch(*header, survivors, base_time_ms)));
         }
     }
+
     if (items.view().empty()) return {};
     return writer_->add(io.files(), items.view());
 }

@@ -5,6 +5,7 @@
 namespace raftd::snapshot {
 
 std::vector<BlockFiles> group_by_block(std::span<const ArchiveInfo> files, const BlockLimits& limits) {
+    // With prefix sums, the weight of any block takes two binary searches.
     std::vector<uint64_t> weight_before{0};
     for (const ArchiveInfo& file : files) weight_before.push_back(weight_before.back() + file.weight);
     const auto count_before = [&](uint64_t number) {
@@ -18,6 +19,7 @@ std::vector<BlockFiles> group_by_block(std::span<const ArchiveInfo> files, const
 
     std::vector<BlockFiles> blocks;
     for (size_t first = 0; first < files.size(); first += blocks.back().files.size()) {
+        // Double the block for as long as the larger block is within the limits.
         Block block = files[first].block;
         while (block.level < Block::kLevelMax) {
             const uint32_t level = block.level + 1;

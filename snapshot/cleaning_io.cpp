@@ -10,6 +10,7 @@ constexpr uint64_t kOpenBytes = 16u << 10;  // what it costs to open a file, whi
 
 Result<FrameQueue> CleaningIo::select_frames(const ArchiveInfo& source, const RowPredicate& is_needed) {
     TRY_VOID(open(source));
+
     std::vector<bool> is_selected(reader_->frames().size());
     const Result<void> visited = reader_->visit_topic_rows([&](const TimedRow& row) {
         const size_t frame = reader_->frame_of(row.first);
@@ -17,6 +18,7 @@ Result<FrameQueue> CleaningIo::select_frames(const ArchiveInfo& source, const Ro
         index_bytes_ += sizeof row;
     });
     if (!visited) return note_failure(source, visited.error());
+
     FrameQueue frames;
     for (size_t frame = 0; frame < is_selected.size(); ++frame)
         if (is_selected[frame]) frames.push_back(frame);
@@ -37,6 +39,7 @@ bool CleaningIo::is_spent() const { return read_bytes_ + index_bytes_ >= kStepBy
 
 Result<void> CleaningIo::open(const ArchiveInfo& source) {
     if (reader_ && reader_->info() == source) return {};
+
     reader_.reset();
     Result<ArchiveReader> opened = ArchiveReader::open(files_, dir_, source);
     if (!opened) return note_failure(source, opened.error());

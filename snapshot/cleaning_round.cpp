@@ -34,6 +34,7 @@ std::vector<ArchiveInfo> list_sources(const SnapshotManifest& manifest, Index up
 bool apply_replacements(SnapshotManifest& manifest, std::span<const Replacement> replacements) {
     std::map<Index, ArchiveInfo> files;
     for (size_t at = 0; at < manifest.file_count(); ++at) files.emplace(manifest.file(at).first(), manifest.file(at));
+
     for (const Replacement& replacement : replacements) {
         for (const ArchiveInfo& source : replacement.sources) {
             const auto listed = files.find(source.first());
@@ -44,15 +45,18 @@ bool apply_replacements(SnapshotManifest& manifest, std::span<const Replacement>
         }
         if (replacement.file && !files.emplace(replacement.file->first(), *replacement.file).second) return false;
     }
+
     std::vector<ArchiveInfo> kept, archives;
     for (const auto& [first, file] : files) {
         std::vector<ArchiveInfo>& list = file.kind == ArchiveKind::kept ? kept : archives;
         list.push_back(file);
     }
+
     // The remaining archives must be the last ones, and must follow all kept files.
     if (archives.empty() || archives.size() > manifest.archives.size()) return false;
     if (!std::ranges::equal(archives, std::span(manifest.archives).last(archives.size()))) return false;
     if (!kept.empty() && kept.back().last() >= archives.front().first()) return false;
+
     manifest.kept = std::move(kept);
     manifest.archives = std::move(archives);
     return true;
@@ -94,18 +98,22 @@ public:
 
     Result<Step> step(io::Files& files, const state::Floors& applied) {
         if (failure_) return *failure_;
+
         CleaningIo io(files, options_.dir);
         step_ = {};
         is_step_over_ = false;
+
         while (phase_ != Phase::done && !is_step_over_ && !io.is_spent()) {
             const Result<void> advanced = advance(io, applied);
             if (advanced) continue;
+
             failure_ = advanced.error();
             failed_source_ = io.failed_source();
             if (!has_unpublished_) return *failure_;
             // What precedes the failure must be published first, or a round that always fails would free nothing.
             require_publishing();
         }
+
         step_.is_last = phase_ == Phase::done;
         step_.read_bytes = io.read_bytes();
         return std::move(step_);
@@ -115,10 +123,12 @@ private:
     enum class Phase : uint8_t { drop, map, filter, merge, done };
 
     Result<void> advance(CleaningIo& io, const state::Floors& applied) {
+        // Finish the work on the current block before starting on another one.
         if (phase_ == Phase::map) return map_keys(io);
         if (check_) return check_block(io, applied);
         if (writer_) return write_block(io);
         if (search_) return search_block(io);
+
         if (phase_ == Phase::drop)
             drop_dead_files(applied);
         else if (next_ < blocks_.size())
@@ -137,6 +147,7 @@ private:
             if (filter_.can_be_live(files_[at])) is_dead[at] = false;
             if (is_dead[at]) dead_end = at + 1;
         }
+
         for (size_t at = 0; at < files_.size(); ++at) {
             const ArchiveInfo& file = files_[at];
             if (is_dead[at])
@@ -146,6 +157,7 @@ private:
             else
                 results_.push_back(file);
         }
+
         begin_phase(Phase::map);
     }
 
@@ -188,6 +200,7 @@ private:
     Result<void> search_block(CleaningIo& io) {
         TRY(is_done, search_->advance(io, filter_));
         if (!is_done) return {};
+
         if (search_->has_waste())
             begin_writing();
         else
@@ -206,6 +219,7 @@ private:
     Result<void> write_block(CleaningIo& io) {
         TRY(is_done, writer_->advance(io, filter_));
         if (!is_done) return {};
+
         const std::span<const ArchiveInfo> sources = blocks_[next_].files;
         if (writer_->file()) step_.written_bytes += writer_->file()->content_bytes;
         check_.emplace(Replacement{{sources.begin(), sources.end()}, writer_->file()}, *plan_, filter_.keys());
@@ -216,6 +230,7 @@ private:
     Result<void> check_block(CleaningIo& io, const state::Floors& applied) {
         TRY(has_passed, check_->advance(io, applied));
         if (!has_passed) return {};
+
         replace(check_->replacement());
         check_.reset();
         ++next_;
@@ -238,6 +253,7 @@ private:
         phase_ = phase;
         files_ = std::exchange(results_, {});
         next_ = 0;
+
         // Without all archives, the weight of a block is unknown, so no block may grow.
         const BlockLimits limits{is_complete_ ? plan_->upto.number : 0, options_.block_weight_max};
         blocks_ = group_by_block(files_, limits);

@@ -27,6 +27,8 @@ Genesis genesis_from_json(const Json& json) {
     genesis.lsn_next = Lsn{number_from_json<uint64_t>(json.at("lsn_next"))};
     genesis.chain_before = hash_from_json(json, "chain");
     genesis.feature_level = number_from_json<uint32_t>(json.at("feature_level"));
+
+    // The remaining fields are omitted if they have no value.
     if (json.contains("min_members")) genesis.min_members = number_from_json<uint32_t>(json.at("min_members"));
     if (json.contains("max_members")) genesis.max_members = number_from_json<uint32_t>(json.at("max_members"));
     if (json.contains("replaces"))
@@ -38,6 +40,7 @@ Genesis genesis_from_json(const Json& json) {
                              .age_ms = number_from_json<uint64_t>(limits.at("age_ms")),
                              .records = number_from_json<uint64_t>(limits.at("records"))};
     }
+
     if (!genesis.is_restored()) return genesis;
     genesis.timestamp_ms = LogTime{number_from_json<uint64_t>(json.at("timestamp_ms"))};
     genesis.content_hash = content_hash_from_json(json, "content");
@@ -62,6 +65,7 @@ std::string genesis_file_name(const Genesis& genesis) { return fmt::format("mani
 std::string encode_genesis(const Genesis& genesis) {
     Json members = Json::array();
     for (const GenesisMember& member : genesis.members) members.push_back(encode_json(member));
+
     Json json = {{"format", kGenesisFormat},
                  {"cluster_id", to_hex(genesis.cluster_id)},
                  {"cluster_name", genesis.cluster_name},
@@ -71,6 +75,7 @@ std::string encode_genesis(const Genesis& genesis) {
                  {"lsn_next", raw(genesis.lsn_next)},
                  {"chain", to_hex(genesis.chain_before)},
                  {"feature_level", genesis.feature_level}};
+
     if (genesis.min_members != 0) json["min_members"] = genesis.min_members;
     if (genesis.max_members != 0) json["max_members"] = genesis.max_members;
     for (const ClusterId cluster : genesis.replaced_clusters)
@@ -81,6 +86,7 @@ std::string encode_genesis(const Genesis& genesis) {
         json["timestamp_ms"] = raw(genesis.timestamp_ms);
         json["content"] = to_hex(genesis.content_hash);
     }
+
     return json.dump(-1, ' ', true, Json::error_handler_t::replace) + "\n";
 }
 
@@ -93,12 +99,15 @@ Result<Genesis> parse_genesis(std::string_view text) {
             return error(Errc::too_new,
                          fmt::format("the manifest has format {}, but this version supports only format {}", format,
                                      kGenesisFormat));
+
         Genesis genesis = genesis_from_json(json);
         if (genesis.feature_level > feature_level_max())
             return error(Errc::too_new,
                          fmt::format("the manifest requires feature level {}, but this version supports only up to {}",
                                      genesis.feature_level, feature_level_max()),
                          "install the version that the other members run, then restart this member");
+
+        // Members compare the hash of the encoded genesis, so only the canonical encoding is accepted.
         if (encode_genesis(genesis) != text) return corrupt_genesis_error("the manifest is not in canonical form");
         return genesis;
     } catch (const std::exception& e) {

@@ -22,8 +22,10 @@ std::set<std::string> list_incoming_files(io::Files& files, const std::string& s
     if (io::read_file(files, incoming_path(snapshot_dir), kManifestBytesMax, text).error != 0) return {};
     Result<SnapshotManifest> manifest = parse_snapshot_manifest(text);
     if (!manifest) return {};
+
     std::set<std::string> names{manifest->state.name};
     for (size_t i = 0; i < manifest->file_count(); ++i) names.insert(manifest->file(i).name());
+
     int err = 0;
     for (const std::string& name : files.list(snapshot_dir, err))
         if (names.contains(std::string(strip_partial_suffix(name)))) names.insert(name);
@@ -36,6 +38,8 @@ std::vector<std::string> remove_stale_partial_files(io::Files& files, const std:
     const auto current = read_current(files, snapshot_dir);
     auto leftovers = current ? find_leftovers(files, snapshot_dir, *current) : current.error();
     if (!leftovers) return {};
+
+    // A partial download is never returned: it is removed here, or one of the two snapshots can still use it.
     std::erase_if(*leftovers, [&](const std::string& name) {
         const std::string_view final_name = strip_partial_suffix(name);
         if (final_name.empty()) return manifest.needs_file(name) || name.ends_with(".tmp") || name == kIncomingName;
@@ -50,10 +54,12 @@ std::vector<std::string> clear_incoming(io::Files& files, const std::string& sna
     const auto current = read_current(files, snapshot_dir);
     auto leftovers = current ? find_leftovers(files, snapshot_dir, *current) : current.error();
     if (!leftovers) return {};
+
     std::erase_if(*leftovers, [&](const std::string& name) {
         if (name.ends_with(".part")) (void)files.remove(snapshot_dir + "/" + name);
         return name.ends_with(".part") || name.ends_with(".tmp") || name == kIncomingName;
     });
+
     // Remove this file last, so that startup can identify the remaining files after a crash.
     (void)files.remove(incoming_path(snapshot_dir));
     return std::move(*leftovers);

@@ -51,6 +51,7 @@ Error to_error(const leveldb::Status& status, const StorePath& path) {
     // A file missing from an existing database also counts as corruption.
     bool is_corrupt = status.IsCorruption() || status.IsNotFound() || status.IsInvalidArgument();
     Error result = error(is_corrupt ? Errc::damaged : Errc::io, describe_status(status, path));
+
     // LevelDB keeps only the description of an errno value.
     for (int error_number = 1; status.IsIOError() && error_number <= EHWPOISON; ++error_number)
         if (status.ToString().ends_with(std::string(": ") + std::strerror(error_number)))
@@ -108,6 +109,7 @@ public:
             if (status.ok()) status = leveldb::WriteStringToFile(memory_env_.get(), bytes, file);
         }
         if (!status.ok()) return to_error(status, path_);
+
         options_.env = memory_env_.get();
         // Reading from memory cannot fail, so an I/O error means that a file is missing.
         if (Result<void> opened = open(false); !opened)
@@ -126,6 +128,8 @@ public:
 
     Result<void> write(const state::StoreBatch& batch) override {
         if (write_error_) return *write_error_;
+
+        // The checksum is a sum of one hash per key, so each change updates it without reading the other keys.
         leveldb::WriteBatch changes;
         for (const auto& [key, value] : batch.keys) {
             auto it = hashes_.find(key);
@@ -140,8 +144,11 @@ public:
                 changes.Delete(to_slice(key));
             }
         }
+
+        // The marker with the checksum goes into the same atomic batch as the changes.
         const MarkerRecord record = make_marker_record(batch.marker);
         changes.Put(to_slice(kMarkerKey), {reinterpret_cast<const char*>(&record), sizeof(record)});
+
         leveldb::Status status = db_->Write({}, &changes);
         if (!status.ok()) return fail(status);
         marker_ = batch.marker;
@@ -150,10 +157,12 @@ public:
 
     Result<void> flush() override {
         if (write_error_) return *write_error_;
+
         // Flush the memtable to a synced table file, because syncing the current log file would not cover the
         // previous log file. The range contains no keys, so no existing table is compacted.
         const leveldb::Slice unused_key("\xff\xff");
         db_->CompactRange(&unused_key, &unused_key);
+
         leveldb::WriteOptions write_options;
         write_options.sync = true;
         leveldb::WriteBatch empty;
@@ -168,6 +177,7 @@ public:
         leveldb::ReadOptions read_options;
         read_options.verify_checksums = true;
         read_options.fill_cache = false;
+
         std::unique_ptr<leveldb::Iterator> it(db_->NewIterator(read_options));
         for (it->SeekToFirst(); it->Valid(); it->Next())
             if (to_string_view(it->key()) != kMarkerKey) visit(to_string_view(it->key()), to_string_view(it->value()));
@@ -189,21 +199,26 @@ private:
         std::string value;
         leveldb::Status status = db_->Get(read_options, to_slice(kMarkerKey), &value);
         if (!status.ok() && !status.IsNotFound()) return to_error(status, path_);
+
         TRY_VOID(for_each([&](std::string_view key, std::string_view stored_value) {
             uint64_t hash = hash_key_value(key, stored_value);
             sum_ += hash;
             hashes_.emplace(key, hash);
         }));
+
+        // A store without a marker is valid only if it is new, and therefore empty.
         if (status.IsNotFound()) {
             if (hashes_.empty()) return {};
             return error(Errc::damaged, path_.shown + ": the store has keys but no applied-index marker");
         }
+
         ByteReader reader(as_bytes(value));
         auto record = reader.get<MarkerRecord>();
         if (!reader.is_at_end() || record.format != kMarkerFormat)
             return error(Errc::damaged, path_.shown + ": invalid applied-index marker");
         if (record.sum != sum_)
             return error(Errc::damaged, path_.shown + ": checksum mismatch: keys are missing or were modified");
+
         marker_ = {record.cluster_id, record.incarnation,
                    LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next},
                             LogTime{record.timestamp_ms}}};

@@ -72,11 +72,14 @@ void RecordFilter::map_batch(const state::PlanRow& row, const EntryHeader& batch
     const LsnSet::Range range = range_to_map(row);
     const Lsn first{batch.lsn_first};
     if (!overlap(range, {first, first + batch.record_count})) return;
+
     for (BatchReader reader(batch, body); const std::optional<BatchRecord> record = reader.next();) {
         const Lsn lsn = first + record->offset;
         if (lsn < range.first || lsn >= range.second) continue;
         const std::optional<RecordMetadata> metadata = RecordMetadata::decode(record->metadata);
         if (!metadata || !metadata->key) continue;
+
+        // The pass ends at the first key for which the map has no room. The next pass begins with this record.
         if (keys_.is_full()) {
             mapped_end_ = lsn;
             return;
@@ -90,6 +93,7 @@ RecordFilter::Verdict RecordFilter::judge(const TimedRow& row, Lsn frame_end) co
     const state::PlanRow* planned = plan_->find(row.topic);
     if (planned == nullptr || row.end <= planned->position || frame_end <= planned->lsn) return Verdict::all_dead;
     if (row.first_lsn < planned->lsn) return Verdict::some_dead;
+
     const bool may_be_trimmed = row.position < planned->position;
     const bool may_be_superseded = row.first_lsn < last_mapped_[number_of(*planned)];
     const bool may_be_swept = overlap(range_to_sweep(*planned), {row.first_lsn, frame_end});
@@ -103,9 +107,11 @@ std::vector<BatchRecord> RecordFilter::select(const EntryHeader& batch, ByteView
     state::PlanRow row = *planned;
     row.sweep_before = range_to_sweep(row).second;
     const Lsn last_mapped = last_mapped_[number_of(*planned)];
+
     for (BatchReader reader(batch, body); const std::optional<BatchRecord> record = reader.next();) {
         RecordFacts facts{.lsn = Lsn{batch.lsn_first + record->offset}};
         if (batch.topic != kNoTopic) facts.position = batch.position + record->offset;
+        // Only the records before `compact_before` are subject to compaction, so the others need no decoding.
         const auto metadata = facts.lsn < row.compact_before ? RecordMetadata::decode(record->metadata) : std::nullopt;
         if (metadata && metadata->key) {
             facts.is_tombstone = metadata->is_null;

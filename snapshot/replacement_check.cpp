@@ -34,6 +34,7 @@ std::vector<bool> find_dead_files(std::span<const ArchiveInfo> files, const stat
         ++changes[begin];
         --changes[end];
     }
+
     std::vector<bool> is_dead;
     int64_t covering = 0;
     for (size_t at = 0; at < files.size(); ++at) {
@@ -56,6 +57,8 @@ void ReplacementCheck::Entries::seek(size_t offset) {
 Result<bool> ReplacementCheck::advance(CleaningIo& io, const state::Floors& applied) {
     std::optional<ArchiveReader> reader;
     while (!io.is_spent()) {
+        // Walk through the sources and the new file side by side, in log order. The new file is read to its end even
+        // after the sources are done, so that its hash is verified too.
         if (written_.empty() && !has_read_file_) {
             const Result<void> read = read_written(io, reader);
             if (!read) return error(Errc::io, "cannot read back a cleaned file: " + read.error().message);
@@ -98,10 +101,12 @@ Result<void> ReplacementCheck::read_written(CleaningIo& io, std::optional<Archiv
         TRY(opened, ArchiveReader::open(io.files(), io.dir(), *replacement_.file));
         reader.emplace(std::move(opened));
     }
+
     TRY(frame, reader->read_frame(next_written_frame_));
     io.count_read(frame.size());
     verifier_.add(frame);
     written_.assign(frame);
+
     ++next_written_frame_;
     has_read_file_ = next_written_frame_ == reader->frames().size();
     if (!has_read_file_) return {};
@@ -115,6 +120,9 @@ Result<void> ReplacementCheck::compare_next(const state::Floors& applied) {
         written_.pop();
         return {};
     }
+
+    // A batch that was copied byte for byte has all its records. Any other batch of a live topic is compared record by
+    // record.
     const state::TopicFloor* floor = header.kind == EntryKind::batch ? applied.find(header.topic) : nullptr;
     const bool is_copied = !written_.empty() && as_text(written_.entry()) == as_text(expected_.entry());
     if (floor != nullptr && !is_copied) {
@@ -123,6 +131,7 @@ Result<void> ReplacementCheck::compare_next(const state::Floors& applied) {
             written.emplace(written_.header(), written_.body());
         TRY_VOID(compare_records(*floor, written));
     }
+
     expected_.pop();
     return {};
 }
@@ -134,12 +143,16 @@ Result<void> ReplacementCheck::compare_records(const state::TopicFloor& floor, s
     BatchReader expected(header, expected_.body());
     constexpr BatchRecord kNone{.offset = UINT32_MAX, .data = {}, .metadata = {}};
     BatchRecord found = written ? written->next().value_or(kNone) : kNone;
+
+    // Every record above the floor must be in the new file unchanged, unless compaction by key accounts for its
+    // absence.
     while (const std::optional<BatchRecord> record = expected.next()) {
         if (record->offset < dead_count) continue;
         while (found.offset < record->offset) found = written->next().value_or(kNone);
         const bool has_same_time =
             record->metadata.empty() || (written && written->base_time_ms() == expected.base_time_ms());
         if (is_same_record(found, *record) && has_same_time) continue;
+
         const Lsn lsn{header.lsn_first + record->offset};
         if (is_compacted_away(floor, *record, lsn)) continue;
         return error(Errc::failed, fmt::format("cannot replace {}: the live record with LSN {} would be lost",

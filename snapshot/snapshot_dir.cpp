@@ -31,9 +31,11 @@ bool is_snapshot_manifest(std::string_view text) { return text.starts_with("{\"a
 
 Result<CurrentManifest> resolve_current(io::Files& files, const std::string& snapshot_dir, const std::string& line) {
     const size_t space = line.find(' ');
+    // After the name come a space, 16 hex digits and a newline. The name must not lead out of the directory.
     if (space == std::string::npos || line.size() != space + 18 || line.find('/') != std::string::npos)
         return error_in_file(Errc::damaged,
                              {layout::current_file(snapshot_dir), 0, "expected a line of the form `name hash`"});
+
     CurrentManifest current;
     current.name = line.substr(0, space);
     auto manifest_text = read_snapshot_file(files, snapshot_dir, current.name);
@@ -42,6 +44,8 @@ Result<CurrentManifest> resolve_current(io::Files& files, const std::string& sna
     const std::string path = snapshot_dir + "/" + current.name;
     if (to_hex(checksum(as_bytes(text))) + "\n" != line.substr(space + 1))
         return error_in_file(Errc::damaged, {path, 0, "the hash does not match CURRENT"});
+
+    // CURRENT names either the genesis itself or a snapshot manifest, which in turn names the genesis and has its hash.
     current.genesis_name = current.name;
     if (is_snapshot_manifest(text)) {
         auto manifest = parse_snapshot_manifest(text);
@@ -54,9 +58,11 @@ Result<CurrentManifest> resolve_current(io::Files& files, const std::string& sna
                                                  "the hash does not match the snapshot manifest"});
         text = std::move(genesis);
     }
+
     auto genesis = parse_genesis(text);
     if (!genesis) return with_file_location(genesis.error(), snapshot_dir + "/" + current.genesis_name);
     current.genesis = std::move(*genesis);
+
     if (current.snapshot && current.snapshot->at.index < current.genesis.at.index)
         return error_in_file(Errc::damaged, {path, {}, "the snapshot ends before its cluster's genesis"});
     if (current.snapshot && current.snapshot->cluster_id != current.genesis.cluster_id)
@@ -74,6 +80,7 @@ std::optional<std::string> correct_current_line(io::Files& files, const std::str
         if (!is_manifest_name(name)) continue;
         auto text = read_snapshot_file(files, snapshot_dir, name);
         if (!text) continue;
+
         std::string corrected = make_current_line(name, *text);
         if (corrected.size() != line.size()) continue;
         size_t mismatches = 0;
@@ -103,6 +110,7 @@ Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::st
     TRY(line, read_snapshot_file(files, snapshot_dir, layout::kCurrentFile));
     auto current = resolve_current(files, snapshot_dir, line);
     if (current || current.error().code != Errc::damaged) return current;
+
     const std::optional<std::string> corrected = correct_current_line(files, snapshot_dir, line);
     if (!corrected) return current;
     auto retried = resolve_current(files, snapshot_dir, *corrected);
@@ -116,14 +124,17 @@ Result<void> repair_current(io::Files& files, const std::string& snapshot_dir, c
 }
 
 Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest) {
-    // The member could not start with such a manifest.
+    // Never publish a manifest that the parser would reject, because the member could not start with it.
     if (const std::optional<std::string> reason = find_kept_inconsistency(manifest))
         return error(Errc::failed, fmt::format("{}/{}: {}", snapshot_dir, manifest.name(), *reason));
+
     const std::string text = encode_snapshot_manifest(manifest);
     if (text.size() > kManifestBytesMax)
         return error(Errc::failed, fmt::format("{}/{}: there are too many archives", snapshot_dir, manifest.name()));
+
     // Writing the manifest syncs the directory, which also makes the archive and state file names durable.
     TRY_VOID(write_atomically(files, snapshot_dir, manifest.name(), as_bytes(text)));
+    // Durable: replacing CURRENT is the commit point of the snapshot (H11).
     return write_atomically(files, snapshot_dir, layout::kCurrentFile,
                             as_bytes(make_current_line(manifest.name(), text)));
 }
@@ -145,6 +156,7 @@ Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::str
         needed.insert(current.snapshot->state.name);
         for (size_t i = 0; i < current.snapshot->file_count(); ++i) needed.insert(current.snapshot->file(i).name());
     }
+
     int err = 0;
     std::vector<std::string> names = files.list(snapshot_dir, err);
     if (err != 0) return file_error("cannot list", snapshot_dir, err);

@@ -93,11 +93,13 @@ SnapshotManifest manifest_from_json(const Json& json) {
     manifest.at = point_from_json(json.at("at"));
     manifest.revision = number_from_json<uint64_t>(json.at("revision"));
     manifest.feature_level = number_from_json<uint32_t>(json.at("feature_level"));
+
     for (const Json& config : json.at("configurations")) manifest.configs.push_back(config_from_json(config));
     for (const Json& id : json.at("used_ids")) manifest.used_ids.insert(NodeId{number_from_json<uint64_t>(id)});
     manifest.archive_count = number_from_json<uint64_t>(json.at("total_archives"));
     if (json.contains("cleaning")) manifest.cleaning = progress_from_json(json.at("cleaning"));
     manifest.is_pruned = json.contains("is_pruned");
+
     const Json& state = json.at("state");
     manifest.state = {state_file_name(manifest.at.index), number_from_json<uint64_t>(state.at("bytes")),
                       content_hash_from_json(state, "sha256")};
@@ -113,12 +115,14 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
         if (archive.end.index <= archive.before.index || (i != 0 && manifest.archives[i - 1].end != archive.before))
             return "the archives are not contiguous";
     }
+
     if (manifest.archive_count < manifest.archives.size()) return "there are more archives than their total number";
     if (auto reason = find_kept_inconsistency(manifest)) return reason;
     if (manifest.cleaning.started < manifest.cleaning.finished)
         return "a round of cleaning has finished but not started";
     if (manifest.cleaning.as_of != Index{} && manifest.cleaning.as_of <= manifest.at.index)
         return "the entry as of which the files were cleaned does not follow the snapshot";
+
     if (manifest.configs.empty() || manifest.configs.back().index > manifest.at.index)
         return "there is no cluster configuration at the snapshot position";
     for (size_t i = 1; i < manifest.configs.size(); ++i)
@@ -143,6 +147,7 @@ std::string encode_after_archives(const SnapshotManifest& manifest) {
     Json configs = Json::array(), ids = Json::array();
     for (const SnapshotConfig& config : manifest.configs) configs.push_back(encode_json(config));
     for (NodeId id : manifest.used_ids) ids.push_back(raw(id));
+
     Json json = {{"format", kSnapshotFormat},
                  {"cluster_id", to_hex(manifest.cluster_id)},
                  {"cluster_name", manifest.cluster_name},
@@ -155,6 +160,7 @@ std::string encode_after_archives(const SnapshotManifest& manifest) {
                  {"total_archives", manifest.archive_count},
                  {"used_ids", std::move(ids)},
                  {"state", {{"bytes", manifest.state.bytes}, {"sha256", to_hex(manifest.state.hash)}}}};
+
     if (manifest.cleaning != CleaningProgress{}) json["cleaning"] = encode_json(manifest.cleaning);
     if (manifest.is_pruned) json["is_pruned"] = true;
     return "," + json.dump(-1, ' ', true, Json::error_handler_t::replace).substr(1) + "\n";
@@ -175,12 +181,14 @@ std::optional<std::string> find_kept_inconsistency(const SnapshotManifest& manif
         if (file.before.index < previous_last || file.end.index <= file.before.index)
             return "the kept files are out of order";
         if (file.last() > manifest.log_start().index) return "a kept file overlaps the archives";
+
         const Block& block = file.block;
         if (block.level > Block::kLevelMax || block.first % (uint64_t{1} << block.level) != 0)
             return "the block of a kept file is not aligned";
         const bool precedes_archives = block.first < block.end() && block.end() <= first_archive;  // the end can wrap
         if (block.first < previous_block_end || !precedes_archives)
             return "the blocks of the kept files are out of order";
+
         previous_last = file.last();
         previous_block_end = block.end();
     }
@@ -196,11 +204,14 @@ std::string encode_snapshot_manifest(const SnapshotManifest& manifest) {
 
 Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
     try {
+        // The lists of files come first and have a faster parser of their own. If they are not in the expected form,
+        // the entire text is still parsed, so that another format is reported as such and not as corruption.
         std::string_view rest = text.substr(std::min(text.size(), kArchivesKey.size()));
         auto archives = text.starts_with(kArchivesKey) ? parse_archives(rest, ArchiveKind::log) : std::nullopt;
         auto kept = archives ? parse_kept_files(rest) : std::nullopt;
         const bool has_archives = kept && rest.starts_with(',');
         const Json json = has_archives ? Json::parse("{" + std::string(rest.substr(1))) : Json::parse(text);
+
         const auto format = number_from_json<uint64_t>(json.at("format"));
         if (format < kSnapshotFormat) return too_old_error("the snapshot");
         if (format > kSnapshotFormat)
@@ -208,6 +219,7 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
                          fmt::format("the snapshot manifest has format {}, but this version supports only format {}",
                                      format, kSnapshotFormat));
         if (!has_archives) return corrupt_manifest_error("the manifest is not in canonical form");
+
         SnapshotManifest manifest = manifest_from_json(json);
         manifest.archives = std::move(*archives);
         manifest.kept = std::move(*kept);
@@ -216,6 +228,7 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
                          fmt::format("the snapshot requires feature level {}, but this version supports only up to {}",
                                      manifest.feature_level, feature_level_max()),
                          "install the version that the other members run, then restart this member");
+
         if (auto reason = find_inconsistency(manifest)) return corrupt_manifest_error(*reason);
         if (encode_after_archives(manifest) != rest)
             return corrupt_manifest_error("the manifest is not in canonical form");

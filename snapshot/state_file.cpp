@@ -85,6 +85,7 @@ Result<StateFileInfo> write_state_file(io::Files& files, const std::string& dir,
     const std::string name = state_file_name(at.index);
     StateFileWriter out(files, dir + "/" + name);
     out.append(bytes_view(StateFileHeader{kStateFileMagic, at, 0}));
+
     const auto iterated = store.for_each([&](std::string_view key, std::string_view value) {
         CHECK(key.size() <= kStateKeyBytesMax && value.size() <= kStateValueBytesMax);
         out.append(bytes_view(static_cast<uint32_t>(key.size())));
@@ -92,6 +93,7 @@ Result<StateFileInfo> write_state_file(io::Files& files, const std::string& dir,
         out.append(as_bytes(key));
         out.append(as_bytes(value));
     });
+
     Result<StateFileInfo> info = iterated ? out.finish(name) : iterated.error();
     if (!info) out.remove();
     return info;
@@ -103,6 +105,7 @@ Result<StateFile> StateFile::open(io::Files& files, const std::string& dir, cons
     const io::FileResult result = io::read_file(files, path, kStateFileBytesMax, content);
     if (result.error == ENOENT) return error(Errc::not_found, path + " is missing");
     if (result.error != 0) return os_error(Errc::io, "cannot read " + path, result.error);
+
     Sha256Hasher hasher;
     hasher.add(as_bytes(content));
     if (content.size() != info.bytes || std::bit_cast<ContentHash>(hasher.finish()) != info.hash)
@@ -113,6 +116,7 @@ Result<StateFile> StateFile::open(io::Files& files, const std::string& dir, cons
 Result<StateFile> StateFile::parse(std::string content, const std::string& path) {
     StateFile file;
     file.content_ = std::move(content);
+
     ByteReader reader(as_bytes(file.content_));
     const auto header = reader.get<StateFileHeader>();
     if (!reader.ok()) return corrupt_state_file_error(path, 0, "the file is too short to be a state file");
@@ -127,6 +131,8 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
     }
     if (header.reserved != 0) return corrupt_state_file_error(path, 48, "reserved bytes are not zero");
     file.at_ = header.at;
+
+    // Walk through all keys once, so that for_each() can trust the lengths and the order.
     std::optional<std::string_view> previous_key;
     while (!reader.is_at_end()) {
         const uint64_t offset = file.content_.size() - reader.remaining().size();

@@ -20,6 +20,7 @@ ClusterConfig cluster_config_at(const CurrentManifest& current, Index base) {
     ClusterConfig result = genesis_config(current.genesis);
     result.index = std::min(result.index, base);  // a new member of a restored cluster starts at index 0
     if (!current.snapshot) return result;
+
     bool has_match = false;
     for (const SnapshotConfig& config : current.snapshot->configs) {
         if (has_match && config.index > base) break;

@@ -61,6 +61,7 @@ Result<void> sync_data_dir(io::Files& files, std::string_view path) {
 Result<void> create_empty_dir(io::Files& files, const std::string& path) {
     io::FileResult result = files.create_dir(path);
     if (result.error != 0 && result.error != EEXIST) return file_error("cannot create", path, result.error);
+
     int err = 0;
     std::vector<std::string> names = files.list(path, err);
     if (err != 0) return file_error("cannot list", path, err);
@@ -84,6 +85,7 @@ Result<void> check_identity_matches_genesis(const DataDir& data_dir) {
         return error(Errc::damaged,
                      fmt::format("{}/identity.toml belongs to cluster {}, but the manifest belongs to cluster {}",
                                  data_dir.path, to_hex(identity.cluster_id), to_hex(data_dir.genesis.cluster_id)));
+
     const GenesisMember* member = find_member(data_dir.genesis, identity.id);
     if (member != nullptr && member->incarnation != identity.incarnation)
         return error(Errc::damaged,
@@ -105,10 +107,12 @@ Result<void> create_data_dir(io::Files& files, std::string_view path, const Gene
 Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis,
                              const Identity& identity) {
     TRY_VOID(begin_data_dir(files, path));
+
     const std::string snapshot_dir = join_path(path, "snapshot"), name = genesis_file_name(genesis);
     TRY_VOID(write_genesis(files, snapshot_dir, genesis));
     std::string current = name + " " + to_hex(checksum(as_bytes(encode_genesis(genesis)))) + "\n";
     TRY_VOID(write_atomically(files, snapshot_dir, layout::kCurrentFile, as_bytes(current)));
+
     return finish_data_dir(files, path, identity);
 }
 
@@ -127,6 +131,8 @@ Result<void> write_genesis(io::Files& files, const std::string& snapshot_dir, co
 Result<void> finish_data_dir(io::Files& files, std::string_view path, const Identity& identity) {
     TRY_VOID(write_boots(files, path, BootState{}));
     TRY_VOID(write_atomically(files, path, layout::kIdentityFile, as_bytes(encode_identity(identity))));
+
+    // The data directory's own name is durable only once its parent is synced.
     if (auto result = files.sync_dir(parent_dir(path)); result.error != 0)
         return file_error("cannot sync", parent_dir(path), result.error);
     return {};
@@ -135,6 +141,7 @@ Result<void> finish_data_dir(io::Files& files, std::string_view path, const Iden
 Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     DataDir data_dir;
     data_dir.path = std::string(path);
+
     int err = 0;
     std::vector<std::string> names = files.list(path, err);
     if (err == ENOENT)
@@ -152,6 +159,7 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     auto identity = parse_identity(text);
     if (!identity) return with_data_dir(identity.error(), path);
     data_dir.identity = std::move(*identity);
+
     const std::string snapshot_dir = join_path(path, "snapshot");
     TRY(current, read_and_correct_current(files, snapshot_dir));
     data_dir.current = std::move(current);
@@ -167,6 +175,7 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     auto boots = parse_boots(as_bytes(bytes));
     if (!boots) return with_data_dir(boots.error(), path);
     data_dir.boots = std::move(boots->boots);
+
     if (!data_dir.current.corrected_line.empty())
         data_dir.warnings.push_back(layout::current_file(snapshot_dir) +
                                     ": one byte is corrupt; the correct value was recovered from the manifest");
@@ -180,10 +189,13 @@ Result<DataDir> prepare_startup(io::Files& files, std::string_view path, uint64_
     TRY_VOID(sync_data_dir(files, path));
     TRY(data_dir, inspect_data_dir(files, path));
     if (data_dir.current.snapshot) update_archive_sizes(files, join_path(path, "snapshot"), *data_dir.current.snapshot);
+
+    // Remember the nonces of earlier starts, and count this one.
     if (data_dir.boots.own.number > 0)
         data_dir.boots.previous_nonces.insert(data_dir.boots.previous_nonces.begin(), data_dir.boots.own.nonce);
     if (data_dir.boots.previous_nonces.size() > BootState::kPreviousNoncesMax)
         data_dir.boots.previous_nonces.resize(BootState::kPreviousNoncesMax);
+    // The upper half of the nonce identifies the directory and never changes. The lower half is new for each start.
     const uint64_t directory_nonce = data_dir.boots.own.number > 0 ? data_dir.boots.own.nonce : nonce;
     data_dir.boots.own = {data_dir.boots.own.number + 1, directory_nonce >> 32 << 32 | (nonce & UINT32_MAX)};
     return data_dir;
@@ -194,6 +206,8 @@ Result<void> check_not_overwritten(io::Files& files, const std::string& path, co
     // Any other member can have fetched a later snapshot.
     const bool is_only_member = config.infos.size() == 1 && config.infos.contains(self);
     if (!is_only_member || is_installing(files, path)) return {};
+
+    // Copying old files over a directory replaces CURRENT, but leaves the newer manifest behind as a leftover.
     const std::string snapshot_dir = join_path(path, "snapshot");
     const auto leftovers = find_leftovers(files, snapshot_dir, current);
     if (!leftovers) return {};  // then they cannot be removed either
@@ -217,14 +231,18 @@ Result<void> check_not_overwritten(io::Files& files, const std::string& path, co
 Result<void> commit_startup(io::Files& files, DataDir& dir) {
     const std::string snapshot_dir = join_path(dir.path, "snapshot");
     TRY_VOID(repair_current(files, snapshot_dir, dir.current));
+
+    // The files of an interrupted installation are not leftovers, so that the transfer can resume.
     const std::set<std::string> incoming = list_incoming_files(files, snapshot_dir);
     dir.was_installing = !incoming.empty();
     // A state file is written under its final name, and an installation reuses it without another sync.
     // If the file cannot be opened, the installation fetches it again.
     for (const std::string& name : incoming)
         if (is_state_file_name(name)) (void)sync_and_drop_cache(files, join_path(snapshot_dir, name));
+
     if (auto removed = remove_leftovers(files, snapshot_dir, dir.current, incoming); !removed)
         dir.warnings.push_back(removed.error().message);  // leftovers only waste space
+
     // The boot number must be durable, because a peer that has seen it rejects all lower numbers.
     return write_boots(files, dir.path, dir.boots);
 }

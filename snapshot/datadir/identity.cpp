@@ -32,6 +32,7 @@ Result<KeyValues> parse_key_values(std::string_view text) {
         std::string_view line = text.substr(0, end);
         text.remove_prefix(end + 1);
         if (line.empty() || line.front() == '#') continue;
+
         size_t equals = line.find(" = ");
         if (equals == std::string_view::npos)
             return corrupt_identity_error("expected a line of the form `key = value`");
@@ -80,15 +81,19 @@ std::string encode_identity(const Identity& identity) {
 
 Result<Identity> parse_identity(std::string_view text) {
     TRY(values, parse_key_values(text));
+
+    // The checksum is verified first, so that a corrupt format number is not mistaken for another version.
     size_t last = text.rfind(kChecksumKey);
     TRY(sum, get_string(values, "checksum"));
     if (last == std::string_view::npos || sum != to_hex(checksum(as_bytes(text.substr(0, last)))))
         return corrupt_identity_error("checksum mismatch");
+
     TRY(format, get_number(values, "format"));
     if (format < kIdentityFormat) return too_old_error("the data directory");
     if (format > kIdentityFormat)
         return error(Errc::too_new, fmt::format("identity.toml has format {}, but this version supports only format {}",
                                                 format, kIdentityFormat));
+
     TRY(cluster_id, get_uuid(values, "cluster_id"));
     TRY(cluster_name, get_string(values, "cluster_name"));
     TRY(id, get_number(values, "id"));
@@ -113,6 +118,7 @@ Result<void> check_owner(const Identity& identity, const std::string& path, std:
 Result<void> check_certificate(const Identity& identity, const Principal& principal, const std::string& dir) {
     if (!principal.hosts.empty()) return {};  // a certificate from another CA has no IDs; see check_own_host()
     if (principal.cluster == identity.cluster_id && principal.member == identity.id) return {};
+
     const bool is_client = principal.member == NodeId{};
     const std::string owner =
         is_client ? "client " + principal.name : fmt::format("the member with id {}", principal.member);
