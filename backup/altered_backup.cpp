@@ -84,6 +84,7 @@ std::optional<Error> explain_altered_start(const std::string& path, std::string_
 std::optional<Error> explain_altered_start(io::Files& files, const std::string& path) {
     const io::ScopedFile file(files, path, io::OpenMode::read);
     if (!file) return std::nullopt;
+
     std::vector<std::byte> start(kExaminedBytes);
     const io::FileResult result = files.read(file.id(), 0, start);
     if (result.error != 0) return std::nullopt;

@@ -68,6 +68,7 @@ Result<void> check_backup_continues(const std::string& location, const snapshot:
                         "snapshot ends at entry {} (LSN {})",
                         location, old_end.index, raw(old_end.lsn_next) - 1, new_end.index, raw(new_end.lsn_next) - 1),
             kOtherBackupHint);
+
     // All members end their archives at the same entries (H13), so the previous backup ends at an archive
     // boundary of the new snapshot, unless that part of the log has been trimmed or cleaned.
     const snapshot::ArchiveInfo* archive = snapshot::find_archive(next.archives, old_end.index + 1);
@@ -81,6 +82,7 @@ Result<void> check_backup_continues(const std::string& location, const snapshot:
                         "up to entry {} differs",
                         location, old_end.index),
             kOtherBackupHint);
+
     if (next.cleaning.finished >= previous.cleaning.finished) return {};
     return error(Errc::unavailable,
                  fmt::format("the backup in {} has finished round {} of cleaning, but the member only round {}",
@@ -99,6 +101,7 @@ Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) 
     std::string text;
     if (const int err = io::read_file(files, path, kLabelBytesMax, text).error; err != 0)
         return io::file_error("read", path, err);
+
     if (text.starts_with(kLabelStart)) {
         BackupLabel label{text.substr(kLabelStart.size(), kLabelIdDigits), text.ends_with("on\n")};
         if (encode_label(label) == text) return label;
@@ -108,6 +111,7 @@ Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) 
         if (format > 2)
             return error(Errc::too_new, dir + " was written by a newer version of raftctl", "upgrade raftctl");
     }
+
     return error(Errc::damaged, path + " is corrupt or does not belong to a backup",
                  "copy BACKUP from another backup directory of the same cluster, or save to a new directory");
 }
@@ -117,9 +121,12 @@ Result<BackupReader> open_backup_dir(io::Files& files, const std::string& dir) {
     if (!has_dir_entry(files, dir, layout::kCurrentFile))
         return error(Errc::not_found, dir + " does not contain a complete backup: CURRENT is missing",
                      "raftctl snapshot save --into " + shell_quote(dir));
+
     TRY(backup, BackupReader::open_directory(files, dir));
     if (label.cluster_id != to_hex(backup.snapshot().cluster_id))
         return error(Errc::damaged, dir + ": BACKUP and CURRENT belong to different clusters");
+
+    // Only the presence of the files is checked here. BackupReader::verify() reads them.
     std::vector<std::string> names{backup.snapshot().state.name};
     for (size_t i = 0; i < backup.snapshot().file_count(); ++i) names.push_back(backup.snapshot().file(i).name());
     for (const std::string& name : names)
@@ -137,12 +144,15 @@ Result<void> BackupDirWriter::check_ownership(const std::optional<ClusterId>& cl
     int err = 0;
     const std::vector<std::string> names = files_.list(dir_, err);
     if (err != 0) return io::file_error("list", dir_, err);
+
+    // Without the label, a file of raftd shows that the directory has another purpose. A save would remove such files.
     const bool has_label = std::ranges::find(names, kLabelName) != names.end();
     for (const std::string& name : names)
         if (!has_label && is_raftd_file_name(name))
             return error(Errc::conflict, fmt::format("{} is not a backup directory: it contains {}", dir_, name),
                          kOtherBackupHint);
     if (!has_label) return {};
+
     TRY(label, read_backup_label(files_, dir_));
     label_ = std::move(label);
     return cluster_id ? check_cluster(*cluster_id) : Result<void>();
@@ -159,6 +169,7 @@ Result<void> BackupDirWriter::check_cluster(const ClusterId& cluster_id) const {
 Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
                                    const std::function<bool()>& should_continue) {
     TRY_VOID(check_ownership(cluster_id));
+
     if (has_dir_entry(files_, dir_, layout::kCurrentFile)) {
         auto current = snapshot::read_current(files_, dir_);
         // Without the previous manifest, it is impossible to tell whether the save would replace a newer backup.
@@ -171,6 +182,9 @@ Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
         previous_ = std::move(current->snapshot);
         genesis_index_ = current->genesis.at.index;
     }
+
+    // Every archive is verified, because a corrupt one that is reused would stay in all later backups (decision 0031).
+    // The save downloads the corrupt ones again.
     int err = 0;
     for (const std::string& name : files_.list(dir_, err)) {
         if (!snapshot::is_archive_name(name)) continue;
@@ -189,9 +203,13 @@ Result<void> BackupDirWriter::begin_file(std::string_view name, uint64_t bytes) 
     size_ = bytes;
     offset_ = 0;
     text_.clear();
+    // The names and sizes come from the member, so they are checked before anything is created.
     if (bytes > snapshot::backup_file_bytes_max(name)) return invalid_download_error(name_);
+
+    // CURRENT and the manifests are collected in memory. Any other file must be listed in the manifest.
     if (!snapshot::is_archive_name(name) && !snapshot::is_state_file_name(name)) return {};
     if (!manifest_ || !manifest_->needs_file(name)) return invalid_download_error(name_);
+
     files_.remove(temp_path());  // A killed save may have left the file behind.
     int err = 0;
     file_ = files_.open(temp_path(), io::OpenMode::create_new, err);
@@ -210,6 +228,8 @@ Result<void> BackupDirWriter::write(ByteView bytes) {
     }
     offset_ += bytes.size();
     if (offset_ < size_) return {};
+
+    // The file is complete. Of the files in memory, CURRENT arrives first, then the manifest, and then the genesis.
     if (has_temp_file_) return accept_data_file();
     if (name_ != layout::kCurrentFile) return manifest_ ? accept_genesis() : accept_manifest();
     current_line_ = text_;
@@ -220,7 +240,11 @@ Result<void> BackupDirWriter::write(ByteView bytes) {
 /// that check_backup_continues() compares, and the save would then delete the only copy of another history.
 Result<void> BackupDirWriter::check_not_created_again() const {
     const LogPoint& old_end = previous_->at;
+    // A backup without entries of its own has nothing to lose, and one with the same end has already been compared.
     if (old_end.index == genesis_index_ || old_end == manifest_->at) return {};
+
+    // A file with a boundary from the time of the previous backup proves the cluster's age. So does a member that has
+    // been running since then.
     const auto is_as_old = [&](const LogPoint& point) {
         return point.index > genesis_index_ && point.index <= old_end.index &&
                point.timestamp_ms <= old_end.timestamp_ms;
@@ -228,6 +252,7 @@ Result<void> BackupDirWriter::check_not_created_again() const {
     for (size_t i = 0; i < manifest_->file_count(); ++i)
         if (is_as_old(manifest_->file(i).before) || is_as_old(manifest_->file(i).end)) return {};
     if (checks_.was_running_at(old_end.timestamp_ms)) return {};
+
     return error(Errc::conflict,
                  fmt::format("cannot confirm that {} contains a backup of this history: the log no longer has that "
                              "backup's end, and no member is known to have been running since",
@@ -242,13 +267,17 @@ Result<void> BackupDirWriter::check_not_created_again() const {
 Result<void> BackupDirWriter::accept_manifest() {
     TRY(manifest, parse_downloaded_manifest(current_line_, name_, text_));
     manifest_ = std::move(manifest);
+
     TRY_VOID(check_cluster(manifest_->cluster_id));
     if (previous_) TRY_VOID(check_backup_continues(dir_, *previous_, *manifest_));
     if (previous_) TRY_VOID(check_not_created_again());
+
+    // Only the files that the directory lacks need space.
     uint64_t bytes = text_.size() + manifest_->state.bytes;
     for (size_t i = 0; i < manifest_->file_count(); ++i)
         if (!has_file(manifest_->file(i).name())) bytes += manifest_->file(i).file_bytes;
     TRY_VOID(checks_.check_space(bytes));
+
     // The label must be durable before any snapshot file, or the next save would refuse the directory.
     const BackupLabel label{to_hex(manifest_->cluster_id), has_tls_};
     return label == label_ ? Result<void>() : write_small_file(kLabelName, encode_label(label));
@@ -259,6 +288,7 @@ Result<void> BackupDirWriter::accept_genesis() {
         return invalid_download_error(name_);
     TRY(genesis, snapshot::parse_genesis(text_));
     if (genesis.cluster_id != manifest_->cluster_id || name_ == manifest_->name()) return invalid_download_error(name_);
+
     if (!previous_ || previous_->genesis_name != name_) TRY_VOID(write_small_file(name_, text_));
     has_genesis_ = true;
     return {};
@@ -270,6 +300,7 @@ Result<void> BackupDirWriter::accept_data_file() {
     int err = files_.sync(file_).error;
     files_.close(std::exchange(file_, io::kNoFile));
     if (err != 0) return io::file_error("sync", temp_path(), err);
+
     std::optional<snapshot::ArchiveInfo> archive;
     if (name_ == manifest_->state.name) {
         snapshot::StateFileInfo info = manifest_->state;
@@ -282,10 +313,12 @@ Result<void> BackupDirWriter::accept_data_file() {
         TRY_VOID(reader.verify());
         archive = reader.info();
     }
+
     err = files_.rename(temp_path(), dir_ + "/" + name_).error;
     if (err != 0) return io::file_error("rename", temp_path(), err);
     has_temp_file_ = false;
     written_bytes_ += size_;
+
     if (archive) {
         archives_.emplace(name_, *archive);
         ++fetched_archives_;
@@ -302,6 +335,7 @@ Result<void> BackupDirWriter::write_small_file(const std::string& name, const st
 
 Result<void> BackupDirWriter::finish() {
     if (!has_genesis_ || !has_state_) return error(Errc::damaged, "the member did not send all backup files");
+
     // 1. Record the sizes of the local archives. Another member may have compressed them differently.
     for (size_t i = 0; i < manifest_->file_count(); ++i) {
         snapshot::ArchiveInfo& archive = manifest_->file(i);
@@ -309,13 +343,16 @@ Result<void> BackupDirWriter::finish() {
         if (local == archives_.end() || local->second != archive) return invalid_download_error(archive.name());
         archive.file_bytes = local->second.file_bytes;
     }
+
     // 2. Never change the manifest that CURRENT references, because CURRENT contains the manifest's hash.
     if (previous_ && previous_->name() == manifest_->name() &&
         snapshot::encode_snapshot_manifest(*previous_) != snapshot::encode_snapshot_manifest(*manifest_))
         ++manifest_->revision;
+
     // 3. Durable: publish() syncs the directory both before and after it renames CURRENT.
     TRY_VOID(snapshot::publish(files_, dir_, *manifest_));
     written_bytes_ += snapshot::encode_snapshot_manifest(*manifest_).size() + current_line_.size();
+
     // 4. Remove the obsolete files. If a crash undoes a removal, the next save repeats the removal.
     TRY(current, snapshot::read_current(files_, dir_));
     TRY_VOID(snapshot::remove_leftovers(files_, dir_, current));

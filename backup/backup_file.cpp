@@ -35,12 +35,15 @@ Error BackupFile::already_exists_error() const {
 
 Result<void> BackupFile::open(bool force) {
     if (files_ == nullptr) return {};
+
+    // Refuse an existing destination now, before the download. finish() checks again when it renames the file.
     int err = 0;
     const io::FileId existing = files_->open(path_, io::OpenMode::read, err);
     if (existing != io::kNoFile) files_->close(existing);
     if (existing != io::kNoFile && !force) return already_exists_error();
     if (existing == io::kNoFile && err != ENOENT && !force) return io::file_error("create", path_, err);
     force_ = force;
+
     file_ = files_->open(temp_path_, io::OpenMode::create_new, err);
     if (file_ == io::kNoFile) return io::file_error("create", temp_path_, err);
     has_temp_file_ = true;
@@ -59,6 +62,7 @@ Result<void> BackupFile::write(ByteView bytes) { return tar_.add(bytes); }
 Result<void> BackupFile::write_bytes(ByteView bytes) {
     hasher_.add(bytes);
     if (files_ == nullptr) return write_(bytes);
+
     const io::FileResult result = files_->write(file_, offset_, bytes);
     if (result.error == EFBIG)
         return os_error(Errc::io, "cannot write " + temp_path_, EFBIG,
@@ -73,17 +77,22 @@ Result<void> BackupFile::write_bytes(ByteView bytes) {
 Result<void> BackupFile::finish() {
     TRY_VOID(tar_.finish());
     if (files_ == nullptr) return {};
+
     int err = files_->sync(file_).error;
     files_->close(std::exchange(file_, io::kNoFile));
     if (err != 0) return io::file_error("sync", temp_path_, err);
+
+    // Read the whole file back, so that only a usable backup gets the final name and replaces an older one.
     {
         TRY(backup, BackupReader::open(*files_, temp_path_));
         TRY_VOID(backup.verify());
     }
+
     err = (force_ ? files_->rename(temp_path_, path_) : files_->rename_no_replace(temp_path_, path_)).error;
     if (err == EEXIST && !force_) return already_exists_error();  // The file appeared after open() checked.
     if (err != 0) return io::file_error("rename", temp_path_, err);
     has_temp_file_ = false;
+
     err = files_->sync_dir(io::parent_dir(path_)).error;
     if (err != 0) return io::file_error("sync", io::parent_dir(path_), err);
     return {};

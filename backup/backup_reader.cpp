@@ -70,6 +70,8 @@ Result<void> BackupReader::check_file_list() const {
     auto corrupt = [this](const std::string& reason) { return error(Errc::damaged, path_ + ": " + reason); };
     for (const std::string& name : {std::string(layout::kCurrentFile), current_.name, current_.genesis_name})
         present.erase(name);  // already verified by read_current()
+
+    // Cross off each file that the manifest lists. Whatever remains does not belong in the backup.
     std::map<std::string, uint64_t> listed{{snapshot().state.name, snapshot().state.bytes}};
     for (size_t i = 0; i < snapshot().file_count(); ++i)
         listed.emplace(snapshot().file(i).name(), snapshot().file(i).file_bytes);
@@ -87,7 +89,9 @@ Result<void> BackupReader::check_file_list() const {
 Result<snapshot::ArchiveReader> BackupReader::open_archive(const snapshot::ArchiveInfo& expected) const {
     const std::string path = path_ + "/" + expected.name();
     if (has_corrupt_index(expected)) return snapshot::ArchiveReader::open_without_index(files(), path, expected);
+
     TRY(reader, snapshot::ArchiveReader::open(files(), path));
+    // Only a kept file may omit entries.
     const bool omits_needed_entries =
         expected.kind == snapshot::ArchiveKind::log && reader.info().kind == snapshot::ArchiveKind::kept;
     if (reader.info() == expected && !omits_needed_entries) return reader;
@@ -129,6 +133,7 @@ Result<void> BackupReader::verify_files(
     const LogPoint first = snapshot::genesis_point(genesis());
     if (!genesis().is_restored() && begin.index == Index{} && begin != first)
         return error(Errc::damaged, path_ + ": the first archive does not start at the genesis");
+
     for (size_t i = 0; i < snapshot().file_count(); ++i) {
         if (!should_continue(i)) return error(Errc::failed, "interrupted");
         auto reader = open_archive(snapshot().file(i));
@@ -150,8 +155,10 @@ bool looks_like_backup(io::Files& files, const std::string& path) {
 
 bool starts_with_backup_file(io::Files& files, const std::string& path) {
     if (!looks_like_backup(files, path)) return false;
+
     const io::ScopedFile file(files, path, io::OpenMode::read);
     if (!file) return false;
+
     char name[snapshot::kBackupNameBytesMax + 1] = {};
     // A tar header starts with the name, which is padded with zeros.
     const io::FileResult result =

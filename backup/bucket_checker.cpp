@@ -35,6 +35,7 @@ Result<LogPoint> BucketChecker::adopt(const BucketCatalog& catalog, const SavedS
     std::erase_if(log, [&](const BackupObject& object) { return lost_.contains(object.info.name); });
     std::vector<const BackupObject*> objects = follow_log(log, snapshot.object.after);
     LogPoint end = snapshot.current.snapshot->at;
+
     // The writer of the last object may have been killed before it could read that object back.
     for (; !objects.empty(); objects.pop_back()) {
         TRY(contents, fetch_objects(bucket_, std::array{objects.back()}));
@@ -44,10 +45,14 @@ Result<LogPoint> BucketChecker::adopt(const BucketCatalog& catalog, const SavedS
             end = point_after(*header);
         break;
     }
+
+    // A snapshot that lacks a part, or the log that completes it, is no restorable point.
     if (end.index < snapshot.object.last || catalog.find_missing(snapshot.manifest.parts) != nullptr) {
         point_.reset();
         return end;
     }
+
+    // The evidence is issued only after the point has passed a check.
     Point point{PointEvidence(end), snapshot.manifest.parts, snapshot.object.after};
     point.needed.push_back(snapshot.object);
     for (const BackupObject* object : objects) point.needed.push_back(*object);
@@ -65,15 +70,19 @@ Result<void> BucketChecker::check() {
 
 Result<void> BucketChecker::check(Point& point) {
     const Instant started_at = clock_.now();
+
     std::vector<Index> log_starts;
     for (const BackupObject& object : point.needed) {
         if (lost_.contains(object.info.name)) return lost_object_error(bucket_, object);
         if (object.kind == BackupObject::Kind::log) log_starts.push_back(object.after);
     }
+
+    // Only the newest part of a long log is listed, which bounds the cost of a check.
     const Index log_start = log_starts.size() > kListedLogMax ? *(log_starts.end() - kListedLogMax) : point.log_start;
     TRY_VOID(check_listing(BackupObject::Kind::manifest, Index{}, point.needed));
     TRY_VOID(check_listing(BackupObject::Kind::part, Index{}, point.needed));
     TRY_VOID(check_listing(BackupObject::Kind::log, log_start, point.needed));
+
     TRY_VOID(read_sample(point.needed));
     point.evidence.checked_at_ = started_at;
     return {};
@@ -86,6 +95,9 @@ Result<void> BucketChecker::check_listing(BackupObject::Kind kind, Index after, 
     for (const BackupObject& object : needed) {
         const bool is_in_range = object.kind == kind && (kind != BackupObject::Kind::log || object.last > after);
         if (!is_in_range || is_listed(listed, object)) continue;
+
+        // An object is lost if a complete listing lacks it, or if it is listed with another size or as cold. A listing
+        // that was cut short says nothing about the names after its end.
         if (listed.size() < kListedMax || find_listed(listed, object) != nullptr)
             return lost_object_error(bucket_, object, listed);
         if (NameOrder()(listed.back(), object)) break;
@@ -99,6 +111,7 @@ Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed)
         if (object.kind == BackupObject::Kind::log || object.info.bytes > kSmallObjectBytes) return false;
         return object.kind == BackupObject::Kind::manifest || !snapshot::is_archive_name(object.file());
     };
+
     std::vector<const BackupObject*> chosen, others;
     for (const BackupObject& object : needed) {
         if (is_always_read(object))
@@ -106,6 +119,9 @@ Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed)
         else
             others.push_back(&object);
     }
+
+    // Add the next objects of the rotation while the credit lasts. A large object leaves a debt, which the following
+    // checks pay off by reading nothing extra.
     order_for_rotation(others, rotation_name_);
     others.resize(std::min<size_t>(others.size(), kRotationObjects));
     rotation_credit_ = std::min<int64_t>(rotation_credit_, 0) + kRotationBytes;
@@ -116,6 +132,8 @@ Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed)
         last_name = object->info.name;
         chosen.push_back(object);
     }
+
+    // The position moves only after a success, so that the next check finds the same damage.
     TRY_VOID(read(chosen));
     rotation_name_ = std::move(last_name);
     return {};
@@ -249,6 +267,8 @@ Result<void> BucketChecker::read_in_batches(std::span<const BackupObject* const>
 
 Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
     TRY_VOID(bucket_.put(objects));
+
+    // A server or a proxy can acknowledge what it has not stored, so only a read proves the upload (decision 0059).
     std::vector<ObjectInfo> infos;
     for (const Bucket::Upload& object : objects) infos.push_back({object.name, object.content.size()});
     TRY(contents, bucket_.get(infos));
@@ -267,6 +287,7 @@ Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
 Result<void> BucketChecker::store_log(const BackupObject& object, std::string content, const LogPoint& end) {
     const Bucket::Upload upload{object.info.name, std::move(content)};
     TRY_VOID(store({&upload, 1}));
+
     if (!point_ || point_->evidence.end_.index != object.after) return {};
     point_->needed.insert(std::ranges::upper_bound(point_->needed, object, NameOrder()), object);
     point_->evidence.end_ = end;
@@ -275,6 +296,7 @@ Result<void> BucketChecker::store_log(const BackupObject& object, std::string co
 
 Result<void> BucketChecker::read(std::span<const BackupObject* const> objects) {
     TRY(contents, fetch_objects(bucket_, objects));
+
     Result<void> result;
     for (size_t i = 0; i < objects.size(); ++i) {
         const BackupObject& object = *objects[i];
@@ -293,6 +315,8 @@ Result<void> BucketChecker::read(std::span<const BackupObject* const> objects) {
 // If a part that all earlier snapshots need is corrupt, deleting those snapshots loses nothing. The cost is therefore
 // proportional to what has changed, and not to the size of the backup.
 Result<BaseEvidence> BucketChecker::read_base(BucketCatalog& catalog, const SavedSnapshot& base) {
+    // A part that was first uploaded for the base must be read. An older part must be read if any earlier snapshot can
+    // do without it.
     std::vector<const BackupObject*> unread, shared;
     for (const BackupObject& part : base.manifest.parts)
         (part.after < base.object.after ? shared : unread).push_back(&part);
@@ -301,6 +325,7 @@ Result<BaseEvidence> BucketChecker::read_base(BucketCatalog& catalog, const Save
         Result<SavedSnapshot> earlier = catalog.read_snapshot(manifest);
         if (!earlier && earlier.error().code != Errc::damaged) return earlier.error();
         if (!earlier) continue;
+
         std::vector<BackupObject>& parts = earlier->manifest.parts;
         std::ranges::sort(parts, NameOrder());
         const auto is_shared = [&](const BackupObject* part) { return is_listed(parts, *part); };
@@ -309,9 +334,11 @@ Result<BaseEvidence> BucketChecker::read_base(BucketCatalog& catalog, const Save
         shared.erase(added, shared.end());
         TRY_VOID(keep_up_());
     }
+
     TRY(log, find_completing_log(catalog, base.object));
     if (!log) return lost_object_error(bucket_, base.object);
     for (const BackupObject& object : *log) unread.push_back(&object);
+
     TRY_VOID(read_in_batches(unread));
     return BaseEvidence(base.object.after);
 }
@@ -320,6 +347,7 @@ Result<std::optional<std::vector<BackupObject>>> BucketChecker::find_completing_
                                                                                     const BackupObject& manifest) {
     std::optional<std::vector<BackupObject>> needed(std::in_place);
     if (manifest.last == manifest.after) return needed;
+
     TRY(log, catalog.list_log(manifest.after, manifest.last));
     std::erase_if(log, [&](const BackupObject& object) { return lost_.contains(object.info.name); });
     for (const BackupObject* object : follow_log(log, manifest.after)) needed->push_back(*object);

@@ -94,6 +94,7 @@ std::optional<BackupObject> parse_object(ObjectInfo info) {
     BackupObject object{.info = std::move(info)};
     std::string_view text = object.info.name, file;
     const std::string directory = std::string(pop_field(text, '/')) + "/";
+
     uint64_t bytes_max = snapshot::kManifestBytesMax;
     if (directory == directory_of(ObjectKind::part)) {
         file = pop_field(text, '/');
@@ -107,15 +108,19 @@ std::optional<BackupObject> parse_object(ObjectInfo info) {
         object.time_ms = pop_number(text);
     }
     if (object.kind == ObjectKind::log) {
+        // The name of a log object starts with its last entry, so that a listing can begin at any entry.
         std::swap(object.after, object.last);
         object.is_based = pop_number(text) != 0;
         bytes_max = kLogObjectBytesMax;
     }
     object.history = pop_number(text, '-', 16);
+
+    // Formatting the fields again must give the same name, which rejects every malformed field at once.
     const bool is_hash = text.size() == kObjectHashDigits && text.find_first_not_of("0123456789abcdef") == text.npos;
     if (!is_hash || format_object_name(object, file, text) != object.info.name || bytes_max == 0) return std::nullopt;
     if (object.kind != ObjectKind::part && (object.last < object.after || object.lsn_next == Lsn{}))
         return std::nullopt;
+
     // An object of an impossible size counts as corrupt, and must not exhaust the reader's memory.
     object.info.bytes = std::clamp<uint64_t>(object.info.bytes, 1, bytes_max + 1);
     return object;
@@ -126,6 +131,7 @@ Result<std::vector<std::optional<std::string>>> fetch_objects(Bucket& bucket,
     std::vector<ObjectInfo> infos;
     for (const BackupObject* object : objects) infos.push_back(object->info);
     TRY(contents, bucket.get(infos));
+
     for (size_t i = 0; i < objects.size(); ++i)
         if (contents[i] && (contents[i]->size() != infos[i].bytes || hash_object(*contents[i]) != objects[i]->hash()))
             contents[i].reset();
@@ -158,6 +164,8 @@ std::optional<std::string> decompress_entries(const BackupObject& object, std::s
     if (bytes > kLogObjectBytesMax) return std::nullopt;  // The values for errors are also too large.
     std::string entries(bytes, '\0');
     if (ZSTD_decompress(entries.data(), bytes, content.data(), content.size()) != bytes) return std::nullopt;
+
+    // The entry before the first one is unknown here, so the chain is verified only from the first entry on.
     EntryCursor cursor(as_bytes(entries));
     const EntryHeader* first = cursor.next();
     if (first == nullptr || Index{first->index} != object.after + 1 ||
@@ -165,6 +173,8 @@ std::optional<std::string> decompress_entries(const BackupObject& object, std::s
         return std::nullopt;
     const std::optional<LogPoint> end = continue_log(point_after(*first), as_bytes(entries).subspan(cursor.offset()));
     if (!end) return std::nullopt;
+
+    // The name must describe these entries, because restores are planned from names alone.
     if (end->index != object.last || end->lsn_next != object.lsn_next || raw(end->timestamp_ms) != object.time_ms)
         return std::nullopt;
     return entries;
@@ -202,10 +212,12 @@ std::string BucketManifest::encode() const {
 std::optional<BucketManifest> parse_bucket_manifest(const std::string_view content) {
     std::string_view text = content;
     BucketManifest manifest;
+    // The fixed text of the header is skipped here. Encoding the result again verifies it.
     pop_field(text, '\n');
     pop_field(text, ' ');
     manifest.predecessor = pop_field(text, '\n');
     manifest.has_tls = pop_field(text, '\n').ends_with("on");
+
     while (!text.empty()) {
         std::optional<BackupObject> part = parse_object({std::string(pop_field(text, ' ')), pop_number(text, '\n')});
         if (!part || part->kind != ObjectKind::part) return std::nullopt;
@@ -245,10 +257,12 @@ Result<std::vector<BackupObject>> BucketCatalog::list(ObjectKind kind, Index aft
     std::optional<BackupObject> foreign;
     Result<void> kept_up;
     uint64_t visited = 0;
+    // The name of a log object starts with its last entry, so the server can skip the objects that end too early.
     const std::string start = kind == ObjectKind::log ? fmt::format("{:020}", raw(after) + 1) : "";
     TRY_VOID(bucket_->list(directory_of(kind), start, [&](ObjectInfo info) {
         ++visited;
         if (keep_up_ && visited % 1000 == 0) kept_up = keep_up_();
+        // Objects with other names are ignored. A catalog without a cluster takes that of the first object.
         std::optional<BackupObject> object = parse_object(std::move(info));
         if (!object || object->kind != kind) return kept_up.has_value();
         if (!history_) history_ = object->history;
@@ -258,6 +272,7 @@ Result<std::vector<BackupObject>> BucketCatalog::list(ObjectKind kind, Index aft
     }));
     TRY_VOID(kept_up);
     if (foreign) return other_cluster_error(*foreign);
+
     std::vector<BackupObject> ordered;
     while (!objects.empty()) ordered.push_back(std::move(objects.extract(objects.begin()).value()));
     return ordered;
@@ -333,19 +348,25 @@ Result<SavedSnapshot> BucketCatalog::read_snapshot(const BackupObject& object) {
     if (format > 2)
         return error(Errc::too_new, bucket_->location() + " was written by a newer version of raftctl",
                      "upgrade raftctl");
+
     std::optional<BucketManifest> manifest = parse_bucket_manifest(text);
     if (!manifest) return lost_object_error(*bucket_, object);
+
+    // The first file is the snapshot manifest, which names the genesis and the other files.
     auto files = manifest->files();
     const std::string name(manifest->parts.front().file());
     TRY(snapshot_text, read_parts(files[name]));
     TRY(saved, snapshot::parse_snapshot_manifest(snapshot_text));
     TRY(genesis_text, read_parts(files[saved.genesis_name]));
     TRY(genesis, snapshot::parse_genesis(genesis_text));
+
+    // The name of the object must agree with what it contains, because restores are planned from names alone.
     const bool has_valid_end = object.last != object.after ||
                                (object.lsn_next == saved.at.lsn_next && object.time_ms == raw(saved.at.timestamp_ms));
     const bool has_valid_start = snapshot::genesis_hash(genesis) == object.history && saved.at.index == object.after;
     if (!has_valid_start || !has_valid_end || !files.contains(saved.state.name))
         return lost_object_error(*bucket_, object);
+
     // A reused archive may come from a member that compressed it differently.
     for (size_t i = 0; i < saved.file_count(); ++i) {
         saved.file(i).file_bytes = 0;

@@ -52,12 +52,14 @@ Result<std::unique_ptr<BucketReader>> BucketReader::open(Bucket& bucket) {
         return error(
             Errc::not_found, bucket.location() + " does not contain a complete backup",
             "check the prefix, or create a backup with raftctl snapshot save --into " + shell_quote(bucket.location()));
+
     TRY(log, catalog.list_log(catalog.manifests().front().after));
     return std::unique_ptr<BucketReader>(new BucketReader(bucket, std::move(catalog), std::move(log)));
 }
 
 BucketReader::BucketReader(Bucket& bucket, BucketCatalog catalog, std::vector<BackupObject> log)
     : bucket_(bucket), catalog_(std::move(catalog)), log_(std::move(log)) {
+    // A log object that was written before its snapshot was never reported as restorable, so it does not count.
     const auto add = [this](const BackupObject& object) {
         if (!object.is_based) return;
         end_ = std::max(end_, object.last);
@@ -79,6 +81,9 @@ const BackupObject& BucketReader::log_end(const BackupObject& manifest) const {
 /// Serves the files of `manifest` from now on. Returns false if it lacks a part or the log that completes it.
 Result<bool> BucketReader::mount(const BackupObject& manifest) {
     if (!first_choice_) first_choice_ = manifest.after;
+
+    // A snapshot that cannot be used is not an error, because another one may do. `damage_` keeps the reason in case
+    // none does.
     if (manifest.is_cold()) {
         damage_ = lost_object_error(bucket_, manifest).message;
         return false;
@@ -88,17 +93,20 @@ Result<bool> BucketReader::mount(const BackupObject& manifest) {
                       .value_or(fmt::format("{} lacks log entries after entry {}", bucket_.location(), manifest.after));
         return false;
     }
+
     Result<SavedSnapshot> saved = catalog_.read_snapshot(manifest);
     if (!saved && saved.error().code != Errc::damaged) return saved.error();
     if (!saved) {
         damage_ = saved.error().message;
         return false;
     }
+
     for (const BackupObject& part : saved->manifest.parts) {
         if (catalog_.find_missing({&part, 1}) == nullptr && !lost_.contains(part.info.name)) continue;
         damage_ = lost_object_error(bucket_, part, catalog_.parts()).message;
         return false;
     }
+
     mounted_ = std::move(*saved);
     files_ = mounted_->manifest.files();
     parts_.clear();
@@ -115,14 +123,19 @@ BackupReader BucketReader::mounted_backup() {
 /// std::nullopt if the snapshot cannot be cut off, because it is pruned or has no records.
 Result<std::optional<RestorablePeriod>> BucketReader::find_archived_period(const BackupObject& manifest) {
     if (manifest.last != manifest.after) return std::optional<RestorablePeriod>();
+
     const RestorablePeriod period = make_period(manifest, log_end(manifest));
     const BackupReader backup = mounted_backup();
     const Result<Lsn> first = read_gapless_lsn(backup);
     if (!first) return explain(first.error());
+
+    // The period starts with the entry that has the first gapless record. Only that entry tells the period's first
+    // time.
     for (const snapshot::ArchiveInfo& info : backup.snapshot().archives) {
         if (info.end.lsn_next <= *first) continue;
         auto archive = backup.open_archive(info);
         if (!archive) return explain(archive.error());
+
         size_t frame = 0;
         while (archive->frame_end(frame).lsn_next <= *first) ++frame;
         const Result<ByteView> entries = archive->read_frame(frame);
@@ -140,15 +153,19 @@ Result<std::vector<RestorablePeriod>> BucketReader::periods() {
     std::optional<Index> end;  // This is the last entry of the last period.
     bool is_extended = false;  // This is true if the last period starts with the first record of a snapshot.
     for (const BackupObject& manifest : catalog_.manifests()) {
+        // Reading a snapshot is expensive, so skip one that cannot add anything to the last period.
         const bool is_pruned = manifest.last != manifest.after, is_covered = end && manifest.last <= *end;
         const bool may_be_redundant = is_covered && (is_extended || is_pruned);
         if (may_be_redundant && starts_by(periods.back(), manifest)) continue;
+
         TRY(is_usable, mount(manifest));
         if (!is_usable) continue;
         const Result<std::optional<RestorablePeriod>> archived = find_archived_period(manifest);
         if (!archived && archived.error().code != Errc::damaged) return archived.error();
         failure_.reset();
         if (!archived) continue;
+
+        // Merge the period with the earlier ones that it overlaps or touches.
         RestorablePeriod period = archived->value_or(make_period(manifest, log_end(manifest)));
         for (; !periods.empty() && period.first_time_ms <= periods.back().last_time_ms &&
                period.first_lsn <= periods.back().last_lsn + 1;
@@ -156,6 +173,7 @@ Result<std::vector<RestorablePeriod>> BucketReader::periods() {
             period.first_lsn = std::min(period.first_lsn, periods.back().first_lsn);
             period.first_time_ms = std::min(period.first_time_ms, periods.back().first_time_ms);
         }
+
         periods.push_back(period);
         end = log_end(manifest).last;
         is_extended = !is_pruned;
@@ -169,13 +187,18 @@ Result<std::optional<BucketReader::Selection>> BucketReader::try_replay(const st
                                                                         bool accepts_last_lsn) {
     for (size_t i = catalog_.manifests().size(); i-- > 0;) {
         const BackupObject& manifest = catalog_.manifests()[i];
+        // The snapshot must not be after the target, and its log must reach the target or, without one, the end of the
+        // backup.
         if (target && is_before_period(*target, make_period(manifest, manifest))) continue;
         const bool targets_lsn = target && target->by == RestoreTarget::By::lsn;
         if (targets_lsn && reaches_target(manifest, *target) && !accepts_last_lsn) continue;
         const BackupObject& end = log_end(manifest);
         if (end.last >= manifest.last && (target ? !reaches_target(end, *target) : end.last < end_)) continue;
+
         TRY(is_usable, mount(manifest));
         if (!is_usable) continue;
+
+        // The restore needs the log only up to the first object that goes beyond the target.
         Selection selection{mounted_backup(), mounted_->manifest.has_tls, manifest.last, end.last};
         for (const BackupObject* object : follow_log(log_, manifest.after))
             if (target && object->last >= manifest.last && reaches_target(*object, {target->by, target->value + 1}))
@@ -187,7 +210,10 @@ Result<std::optional<BucketReader::Selection>> BucketReader::try_replay(const st
 
 Result<BucketReader::Selection> BucketReader::select(const std::optional<RestoreTarget>& target) {
     failure_.reset();
+
+    // Prefer a snapshot before the target, from which the log is replayed.
     TRY(selection, try_replay(target, false));
+
     // Otherwise the oldest snapshot after the target is cut off, because it has lost the fewest records to trims.
     for (const BackupObject& manifest : catalog_.manifests()) {
         if (selection || !target) break;
@@ -198,13 +224,18 @@ Result<BucketReader::Selection> BucketReader::select(const std::optional<Restore
         if (!period || is_before_period(*target, *period)) break;
         selection = Selection{mounted_backup(), mounted_->manifest.has_tls, Index{}, manifest.after};
     }
+
+    // The last resort is a snapshot that ends exactly with the target LSN.
     if (!selection && target) {
         TRY(last_choice, try_replay(target, true));
         selection = std::move(last_choice);
     }
+
+    // Find out why no snapshot fits: it may have expired meanwhile, or the log may have a gap.
     if (!selection && !damage_.empty()) TRY_VOID(check_not_expired());
     if (!selection && damage_.empty()) damage_ = find_log_gap(target);
     if (!selection) return unrestorable_error(target, std::string(damage_));
+
     if (std::optional<std::string> warning = find_gap_warning()) selection->warnings.push_back(std::move(*warning));
     if (!damage_.empty()) selection->warnings.push_back(damage_ + "; the restore does not need that object");
     if (!target && !log_.empty() && log_.back().last > selection->last)
@@ -252,6 +283,7 @@ Error BucketReader::unrestorable_error(const std::optional<RestoreTarget>& targe
     const Result<std::vector<RestorablePeriod>> found = periods();
     if (!found) return found.error();
     if (found->empty()) return error(Errc::damaged, damage + "; no point can be restored", "try another backup");
+
     const RestorablePeriod& newest = found->back();
     const std::string inspect = "raftctl snapshot inspect " + shell_quote(bucket_.location());
     const std::string point = fmt::format("the newest restorable point is LSN {} at {}", newest.last_lsn,
@@ -260,6 +292,7 @@ Error BucketReader::unrestorable_error(const std::optional<RestoreTarget>& targe
         return error(Errc::damaged, damage + "; " + point,
                      fmt::format("restore with --to @{}, or list all restorable periods with {}",
                                  format_log_time(newest.last_time_ms), inspect));
+
     const std::string what =
         target->by == RestoreTarget::By::lsn ? fmt::format("LSN {}", target->value) : format_log_time(target->value);
     // For a target in a gap, the newest point would include the trim that the restore may be meant to undo.
@@ -276,22 +309,28 @@ Error BucketReader::unrestorable_error(const std::optional<RestoreTarget>& targe
 Result<void> BucketReader::read_log(LogPoint point, Index last, const EntryVisitor& visit) {
     std::vector<const BackupObject*> objects = follow_log(log_, point.index);
     std::erase_if(objects, [&](const BackupObject* object) { return object->after >= last; });
+
     for (size_t i = 0; i < objects.size() && point.index < last; ++i) {
         TRY(content, fetch(std::span(objects).subspan(i)));
         const std::optional<std::string> entries = decompress_entries(*objects[i], *content);
         if (!entries) return mark_lost(*objects[i]);
+
+        // Objects may overlap, and the last one may go too far, so cut out the entries after `point` up to `last`.
         uint64_t begin = 0, end = 0;
         for (EntryCursor cursor(as_bytes(*entries)); const EntryHeader* header = cursor.next();) {
             if (Index{header->index} <= point.index) begin = cursor.offset();
             if (Index{header->index} <= last) end = cursor.offset();
         }
         const ByteView needed = as_bytes(*entries).subspan(begin, end - begin);
+
         const std::optional<LogPoint> next = continue_log(point, needed);
         if (!next) return mark_lost(*objects[i]);
         point = *next;
+
         TRY_VOID(state::check_supported(needed));
         TRY_VOID(visit(needed));
     }
+
     if (point.index == last) return {};
     return error(Errc::damaged, fmt::format("{} lacks log entries after entry {}", bucket_.location(), point.index));
 }
@@ -302,9 +341,11 @@ Result<void> BucketReader::verify_snapshot(const BackupObject& manifest, std::se
     if (!is_usable) return error(Errc::damaged, damage_);
     const std::string missing = catalog_.find_missing_predecessor(mounted_->manifest);
     if (!missing.empty()) return error(Errc::damaged, missing);
+
     const BackupReader backup = mounted_backup();
     TRY_VOID(backup.open_state());
     for (size_t i = 0; i < backup.snapshot().file_count(); ++i) {
+        // Snapshots share most of their files. The name of its first part identifies a file that was already verified.
         if (!verified.insert(files_.at(backup.snapshot().file(i).name()).front().info.name).second) continue;
         TRY(archive, backup.open_archive(backup.snapshot().file(i)));
         TRY_VOID(archive.verify());
@@ -321,6 +362,8 @@ Result<void> BucketReader::verify_log(const BackupObject& manifest, std::vector<
         for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) verified = point_after(*header);
         return Result<void>();
     };
+
+    // Each corrupt object is dropped from the log, and the read continues with the objects that remain.
     for (;;) {
         const size_t lost = lost_.size();
         const Result<void> result = read_log(verified, last, advance);
@@ -342,6 +385,7 @@ Result<std::vector<std::string>> BucketReader::verify() {
     std::vector<std::string> warnings;
     std::string damage = find_log_gap(catalog_.manifests().front().after);
     Index log_verified{};
+
     for (const BackupObject& manifest : catalog_.manifests()) {
         Result<void> result = verify_snapshot(manifest, verified);
         if (result && log_end(manifest).last > log_verified) {
@@ -350,6 +394,8 @@ Result<std::vector<std::string>> BucketReader::verify() {
             if (result) log_verified = last;
         }
         if (result) continue;
+
+        // Only the first damage is reported. A snapshot that has expired since the listing is no damage.
         const Error cause = explain(result.error());
         failure_.reset();
         if (cause.code != Errc::damaged) return cause;
@@ -357,6 +403,7 @@ Result<std::vector<std::string>> BucketReader::verify() {
         TRY(is_expired, has_expired(manifest));
         if (!is_expired) damage = cause.message;
     }
+
     if (!damage.empty()) return unrestorable_error(std::nullopt, damage);
     return warnings;
 }
@@ -377,6 +424,7 @@ Result<SavedSnapshot> BucketReader::newest_snapshot() {
 Result<const std::string*> BucketReader::fetch(std::span<const BackupObject* const> objects) {
     const BackupObject& wanted = *objects.front();
     if (const auto cached = cache_.find(wanted.info.name); cached != cache_.end()) return &cached->second;
+
     std::vector<const BackupObject*> batch;
     uint64_t bytes = 0;
     for (const BackupObject* object : objects.first(std::min<size_t>(objects.size(), kTransferObjects))) {
@@ -384,8 +432,11 @@ Result<const std::string*> BucketReader::fetch(std::span<const BackupObject* con
         batch.push_back(object);
         bytes += object->info.bytes;
     }
+
+    // Make room by evicting the oldest objects.
     for (; !cache_order_.empty() && cache_bytes_ + bytes > kBucketCacheBytes; cache_order_.pop_front())
         cache_bytes_ -= cache_.extract(cache_order_.front()).mapped().size();
+
     TRY(contents, fetch_objects(bucket_, batch));
     on_progress(fetched_bytes_ += bytes);
     for (size_t i = 0; i < batch.size(); ++i) {
@@ -393,6 +444,8 @@ Result<const std::string*> BucketReader::fetch(std::span<const BackupObject* con
         cache_order_.push_back(batch[i]->info.name);
         cache_bytes_ += batch[i]->info.bytes;
     }
+
+    // Only the wanted object counts as lost. One that was read ahead is tried again when it is needed.
     if (!contents.front()) return mark_lost(wanted);
     return &cache_.at(wanted.info.name);
 }
@@ -417,6 +470,7 @@ io::FileId BucketReader::open(std::string_view path, io::OpenMode mode, int& err
 io::FileResult BucketReader::read(io::FileId file, uint64_t offset, MutableBytes into) {
     const size_t first = static_cast<uint32_t>(file) - 1, end = first + files_.at(parts_[first]->file()).size();
     uint64_t done = 0;
+    // `offset` is relative to part `i`, and becomes 0 once the read has reached its first part.
     for (size_t i = first; i < end && done < into.size(); offset -= std::min(offset, parts_[i++]->info.bytes)) {
         if (offset >= parts_[i]->info.bytes) continue;
         const Result<const std::string*> content = fetch(std::span(parts_).subspan(i));
@@ -424,6 +478,7 @@ io::FileResult BucketReader::read(io::FileId file, uint64_t offset, MutableBytes
             failure_ = content.error();
             return {EIO};
         }
+
         const uint64_t count = std::min<uint64_t>(into.size() - done, (*content)->size() - offset);
         std::memcpy(into.data() + done, (*content)->data() + offset, count);
         done += count;

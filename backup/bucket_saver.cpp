@@ -68,8 +68,12 @@ public:
 
     Result<void> write(ByteView bytes) override {
         if (name_ == layout::kCurrentFile) return {};
+
+        // The manifest is the first file after CURRENT. Nothing is uploaded until all of it has been accepted.
         if (!snapshot_) manifest_text_ += as_text(bytes);
         if (!snapshot_ && bytes.size() == remaining_) TRY_VOID(accept_manifest());
+
+        // Cut the stream into parts. A part ends when it is full or its file ends.
         const uint64_t part_bytes = saver_.options_.part_bytes;
         while (!bytes.empty()) {
             if (part_.empty()) part_.reserve(std::min(part_bytes, remaining_));
@@ -86,6 +90,8 @@ public:
     Result<BackupObject> commit() {
         TRY_VOID(upload_parts());
         if (!snapshot_) return invalid_download_error("the manifest");
+
+        // Each file that the snapshot needs was either downloaded now or is reused from the previous snapshot.
         BucketManifest manifest{contents_.newest ? contents_.newest->object.info.name : "", saver_.origin_.has_tls()};
         std::vector<std::string> names{snapshot_->name(), snapshot_->genesis_name, snapshot_->state.name};
         for (size_t i = 0; i < snapshot_->file_count(); ++i) names.push_back(snapshot_->file(i).name());
@@ -94,6 +100,7 @@ public:
             const std::span<const BackupObject> parts = files_.contains(name) ? files_[name] : previous_files_[name];
             manifest.parts.insert(manifest.parts.end(), parts.begin(), parts.end());
         }
+
         Bucket::Upload upload{{}, manifest.encode()};
         object_.set_content(upload.content);
         upload.name = object_.info.name;
@@ -110,6 +117,9 @@ private:
             TRY_VOID(check_backup_continues(saver_.bucket_.location(), *contents_.newest->current.snapshot, manifest));
             if (saver_.is_overtaken_) TRY_VOID(saver_.mark_gap_unless_verified());
         }
+
+        // The manifest's name states the entry from which on the snapshot can be restored. For a pruned snapshot, that
+        // is a later entry, and the log up to it is uploaded first.
         const LogPoint at = manifest.at;
         object_ = {BackupObject::Kind::manifest, {}, at.index, at.index, at.lsn_next, raw(at.timestamp_ms), true,
                    manifest.genesis_hash};
@@ -135,10 +145,12 @@ private:
     Result<void> end_part() {
         BackupObject part{.after = object_.after, .history = object_.history};
         if (!snapshot_) return invalid_download_error(name_);
+
         part.set_content(part_, name_);
         if (const BackupObject* earlier = find_earlier(part)) part = *earlier;
         files_[name_].push_back(part);
         queued_bytes_ += part_.size();
+
         // A listed part may be corrupt, for example if the save that uploaded it was killed before reading it back.
         const bool is_in_listing = is_listed(contents_.catalog.parts(), part);
         const Result<void> read =
@@ -146,6 +158,7 @@ private:
         if (!read && read.error().code == Errc::damaged) saver_.warn_of_repair(read.error());
         if (!is_in_listing || !read) queued_.push_back({part.info.name, std::move(part_)});
         part_.clear();
+
         return queued_bytes_ + kPartBytes > kTransferBytes || queued_.size() >= kTransferObjects ? upload_parts()
                                                                                                  : Result<void>();
     }
@@ -231,13 +244,16 @@ void BucketSaver::warn_of_cold_objects(const BucketCatalog& catalog) {
 Duration BucketSaver::follow() {
     is_following_ = true;
     const bool has_work = !is_log_still_empty();
+    // Without a position, the saver must first find out what the bucket has.
     if (has_work && !position_ && can_retry()) {
         const Result<Contents> loaded = load();
         record(Task::check, loaded ? Result<void>() : loaded.error());
         if (!loaded) back_off();
     }
+
     advance_log();
     if (has_work && can_retry() && is_maintenance_due()) maintain();
+
     (void)check_and_report();  // There is no operation to abort.
     return std::max(log_due_at_, clock_.now()) - clock_.now();
 }
@@ -276,11 +292,14 @@ bool BucketSaver::is_log_still_empty() {
 
 bool BucketSaver::is_maintenance_due() const {
     if (needs_snapshot()) return true;
+
     // Until the log has reached the member's snapshot, saving that snapshot would leave a gap. But a log that cannot be
     // uploaded must not hold up expiry, because the bucket may be full.
     if (raw(position_->index) < member_.snapshot_index() && !problems_.contains(Task::log)) return false;
+
     // Until the bucket has a manifest of a raised level, version 0.4.0 would restore entries that it may misread.
     if (member_.snapshot_feature_level() > saved_feature_level_) return true;
+
     return clock_.now() >= maintenance_due_at_ || log_bytes_ >= options_.snapshot_log_bytes;
 }
 
@@ -288,10 +307,14 @@ bool BucketSaver::is_maintenance_due() const {
 void BucketSaver::record(Task task, const Result<void>& result) {
     const auto previous = problems_.extract(task);
     if (result) return;
+
     const Error& failure = result.error();
     problems_.emplace(task, failure);
+    // An error that merely repeats is not shown again.
     if (!previous || previous.mapped().message != failure.message)
         origin_.warn(failure.message + "; retrying" + (failure.hint.empty() ? "" : " (" + failure.hint + ")"));
+
+    // What the saver knows about the bucket is void if the bucket has another backup, or has lost a part of this one.
     const bool is_foreign = failure.code == Errc::conflict || failure.code == Errc::too_new;
     const bool has_lost_point = task == Task::check && failure.code == Errc::damaged;
     if (task != Task::report && (is_foreign || has_lost_point)) start_over();
@@ -312,6 +335,7 @@ void BucketSaver::start_over() {
 /// Lists the bucket, and continues from the end of its newest snapshot and log. That also replaces lost log objects.
 Result<BucketSaver::Contents> BucketSaver::load() {
     for (;;) {
+        // An attempt that has found a lost object is repeated without that object. Any other failure is final.
         const uint64_t losses = checker_.losses();
         Result<Contents> contents = try_load();
         if (contents || checker_.losses() == losses) return contents;
@@ -323,28 +347,36 @@ Result<BucketSaver::Contents> BucketSaver::try_load() {
     TRY(member, origin_.read_entries(Index{UINT64_MAX}));
     if (position_ && member.genesis() != member_.genesis()) return replaced_cluster_error();
     member_ = std::move(member);
+
     TRY(catalog, checker_.load(member_.genesis()));
     warn_of_cold_objects(catalog);
     Contents contents{std::move(catalog)};
     TRY_VOID(find_newest(contents));
+
     if (!contents.newest) {
         if (checker_.evidence()) start_over();  // The backup was deleted.
         return contents;
     }
+
     saved_feature_level_ = contents.newest->current.snapshot->feature_level;
     TRY(end, checker_.adopt(contents.catalog, *contents.newest));
     check_due_at_ = clock_.now() + options_.check_interval;
+
     // After a gap, the log in the bucket is ahead of the newest snapshot's until the next snapshot has been saved.
     const bool is_after_gap = is_overtaken_ || contents.newest->object.after < log_start_;
     if (position_ && end.index <= position_->index && is_after_gap) return contents;
+
     log_start_ = contents.newest->object.after;
     if (end == position_) return contents;
+
+    // Continue from the end of the bucket's log only if the cluster's log continues that end.
     LogPoint compared = end;
     const Result<pb::LogEntries> log = read_after(compared);
     if (!log) {
         start_over();  // The evidence may be for another history.
         return log.error();
     }
+
     position_ = end;
     is_overtaken_ = log->is_trimmed();
     return contents;
@@ -359,6 +391,7 @@ Result<void> BucketSaver::find_newest(Contents& contents) {
         const bool is_complete = catalog.find_missing(saved.manifest.parts) == nullptr;
         return std::pair(is_complete, saved.current.snapshot->cleaning.finished);
     };
+
     for (size_t i = catalog.manifests().size(); i-- > 0;) {
         const BackupObject& object = catalog.manifests()[i];
         if (newest && (object.after != newest->object.after || object.last != newest->object.last)) break;
@@ -378,6 +411,9 @@ Result<void> BucketSaver::find_newest(Contents& contents) {
 Result<pb::LogEntries> BucketSaver::read_after(LogPoint& point) {
     TRY(log, origin_.read_entries(point.index));
     if (log.genesis() != member_.genesis()) return replaced_cluster_error();
+
+    // A log that ends before the backup belongs to another history, unless it comes from a member that lags or was
+    // deposed. A saver that follows the log therefore waits for several such responses from a leader.
     const Index commit{log.commit_index()};
     shorter_logs_ = commit < point.index && log.is_leader() ? shorter_logs_ + 1 : 0;
     if (commit < point.index) {
@@ -386,6 +422,8 @@ Result<pb::LogEntries> BucketSaver::read_after(LogPoint& point) {
         if (shorter_logs_ >= (is_following_ ? kShorterLogsMax : 1)) return other_history_error(bucket_, reason);
         return error(Errc::unavailable, reason, "raftctl status");
     }
+
+    // The chain shows whether the entries continue this backup. If there are none, the chain at the commit index does.
     const std::optional<LogPoint> end = continue_log(point, as_bytes(log.entries()));
     if (!end || (end->index == commit && end->chain != log.commit_chain()))
         return other_history_error(
@@ -406,6 +444,7 @@ void BucketSaver::advance_log() {
 /// missing before the last one means corruption.
 Result<void> BucketSaver::save_entries() {
     const Instant started_at = clock_.now();
+    // Collect entries until the object is full, or up to the commit index of the first response.
     std::string entries;
     std::optional<pb::LogEntries> first;
     LogPoint end = *position_;
@@ -417,6 +456,7 @@ Result<void> BucketSaver::save_entries() {
         if (!first) first = std::move(log);
         if (!has_entries) break;
     }
+
     if (!entries.empty()) {
         BackupObject object{BackupObject::Kind::log, {},         position_->index, end.index, end.lsn_next,
                             raw(end.timestamp_ms),   is_based(), member_.genesis()};
@@ -427,6 +467,9 @@ Result<void> BucketSaver::save_entries() {
         position_ = end;
         log_bytes_ += entries.size();
     }
+
+    // A saver that is behind continues at once. Only a leader's commit index proves that the backup was complete at
+    // that time.
     is_overtaken_ = member_.is_trimmed();
     const bool is_caught_up = raw(end.index) >= first->commit_index();
     log_due_at_ = is_caught_up || entries.empty() ? started_at + options_.log_interval : started_at;
@@ -461,11 +504,13 @@ Result<void> BucketSaver::keep_up() {
 /// Renews the evidence if that is due, and reports. Fails if the saver has no position, as after start_over().
 Result<void> BucketSaver::check_and_report() {
     if (!is_following_) return {};
+
     if (position_ && clock_.now() >= check_due_at_) {
         const Result<void> checked = checker_.check();
         record(Task::check, checked);
         check_due_at_ = clock_.now() + (checked ? options_.check_interval : options_.log_interval);
     }
+
     report(problems_.contains(Task::check) ? std::nullopt : checker_.evidence());
     if (position_) return {};
     return error(Errc::unavailable, bucket_.location() + " has changed unexpectedly during the save");
@@ -479,6 +524,7 @@ void BucketSaver::report(const std::optional<PointEvidence>& evidence) {
         progress.complete_until_ms =
             std::max(raw(evidence->end().timestamp_ms), evidence->end().index >= caught_up_at_ ? caught_up_ms_ : 0);
     }
+
     if (position_) progress.saved_lsn_next = position_->lsn_next;
     if (!problems_.empty()) progress.problem = problems_.begin()->second;
     progress.has_gap = clock_.now() < gap_until_;
@@ -489,12 +535,14 @@ void BucketSaver::maintain() {
     record(Task::snapshot, update_snapshot());
     // Only a log that continues the backup shows that the backup belongs to this cluster.
     if (position_ && !is_overtaken_) record(Task::expiry, delete_expired());
+
     if (problems_.contains(Task::snapshot) || problems_.contains(Task::expiry)) {
         back_off();
         maintenance_due_at_ = {};
         check_due_at_ = {};  // The cause may be damage that also affects the reported point.
         return;
     }
+
     retry_delay_ = {};
     maintenance_due_at_ = clock_.now() + maintenance_interval();
 }
@@ -504,6 +552,9 @@ Result<void> BucketSaver::update_snapshot() {
     TRY(contents, load());  // Another saver may have done the work.
     const SavedSnapshot* newest = contents.newest ? &*contents.newest : nullptr;
     const Index saved = newest != nullptr ? newest->object.after : Index{};
+
+    // Normally the saver takes the snapshot that the cluster has anyway. It requests one only if there is none, or if
+    // the log has grown for too long without one.
     const bool is_needed = needs_snapshot();
     const bool is_old = !is_needed && position_->index > saved &&
                         member_.time_ms() >= newest->object.time_ms + to_millis(options_.snapshot_age_max);
@@ -512,10 +563,12 @@ Result<void> BucketSaver::update_snapshot() {
         TRY(taken, origin_.take_snapshot());
         offered = taken;
     }
+
     if (offered == Index{} && newest == nullptr) {
         empty_at_ = Index{member_.commit_index()};
         return {};
     }
+
     // An idle cluster takes only one snapshot after an erasure, so it must come from a member that has erased.
     const uint64_t finished_min = is_needed ? 0 : member_.finished_round();
     if (is_needed || offered > saved) TRY_VOID(save_snapshot(contents, std::max(offered, saved), finished_min));
@@ -525,13 +578,16 @@ Result<void> BucketSaver::update_snapshot() {
 
 /// Uploads a snapshot, and then looks for it as a restore would.
 Result<pb::BackupStarted> BucketSaver::save_snapshot(const Contents& contents, Index index_min, uint64_t finished_min) {
+    // A backup never goes back to an earlier round of cleaning, which could bring back erased records.
     if (contents.newest) finished_min = std::max(finished_min, contents.newest->current.snapshot->cleaning.finished);
     TRY(info, origin_.begin_backup(index_min, finished_min));
     if (contents.damage) warn_of_repair(*contents.damage);
+
     SnapshotUpload upload(*this, contents, info);
     client::BackupFetcher fetcher(info, upload);
     TRY_VOID(origin_.download(fetcher));
     TRY(manifest, upload.commit());
+
     TRY(stored, load());
     const std::optional<PointEvidence> evidence = checker_.evidence();
     if (evidence && stored.newest->object.after >= manifest.after && evidence->end().index >= manifest.last)
@@ -562,6 +618,7 @@ Result<bool> BackupOrigin::was_running_at(LogTime time) {
 Result<void> BucketSaver::mark_gap_unless_verified() {
     TRY(is_verified, origin_.was_running_at(position_->timestamp_ms));
     if (is_verified) return {};
+
     const Bucket::Upload marker{kUnverifiedGapName, describe_unverified_gap(bucket_) + "\n"};
     TRY_VOID(put({&marker, 1}));
     origin_.warn(describe_unverified_gap(bucket_));
@@ -570,6 +627,8 @@ Result<void> BucketSaver::mark_gap_unless_verified() {
 
 /// Uploads the log from the snapshot point `at` up to `complete_at`, unless the bucket has it.
 Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
+    // The saved log is continued if it leads to the snapshot, or if a following saver can extend it that far. Otherwise
+    // the log starts again at the snapshot, which may leave a gap.
     const bool can_continue = position_ && !is_overtaken_ && at.index >= log_start_ &&
                               (at.index <= position_->index || (is_following_ && is_based()));
     if (!can_continue) {
@@ -579,26 +638,31 @@ Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
         is_overtaken_ = false;
         TRY_VOID(check_and_report());
     }
+
     return save_log_until(complete_at);
 }
 
 // No snapshot from the base on, listed or not, needs the deleted entries. See find_expired_parts() for the files.
 Result<void> BucketSaver::delete_expired() {
     if (!options_.keep) return {};
+
     TRY(catalog, checker_.load(member_.genesis()));
     TRY(expiry, find_expiry(catalog));
     if (!expiry) return {};
     const Index base = expiry->base.object.after;
+
     // Manifests go first and in order, so that an interruption leaves none without its parts or its successor.
     std::vector<std::string> manifests;
     for (const BackupObject& manifest : catalog.manifests())
         if (manifest.after < base) manifests.push_back(manifest.info.name);
+
     TRY(parts, find_expired_parts(catalog, *expiry));
     std::vector<std::string> others(parts.begin(), parts.end());
     TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
     for (const BackupObject& object : log)
         if (object.last <= base) others.push_back(object.info.name);
     if (manifests.empty() && others.empty()) return {};
+
     // The marker is stored before the manifest that follows its gap, so it must be read after the listing.
     TRY(is_suspended, has_unverified_gap(bucket_));
     if (is_suspended && is_following_)
@@ -608,9 +672,12 @@ Result<void> BucketSaver::delete_expired() {
         origin_.warn(describe_unverified_gap(bucket_));
         return {};
     }
+
+    // Nothing is deleted until the base has been read back, because no older snapshot will remain.
     TRY(evidence, checker_.read_base(catalog, expiry->base));
     TRY_VOID(remove(evidence, manifests, 1));
     TRY_VOID(remove(evidence, others, kDeletionsPerCall));
+
     std::set<std::string> deleted(manifests.begin(), manifests.end());
     deleted.insert(others.begin(), others.end());
     return check_deleted(deleted, base);
@@ -621,14 +688,17 @@ Result<void> BucketSaver::delete_expired() {
 Result<void> BucketSaver::check_deleted(const std::set<std::string>& names, Index base) {
     TRY(catalog, checker_.load(member_.genesis()));
     TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
+
     std::vector<ObjectInfo> listed;
     for (const std::vector<BackupObject>* objects : {&catalog.manifests(), &catalog.parts(), &std::as_const(log)})
         for (const BackupObject& object : *objects)
             if (names.contains(object.info.name)) listed.push_back({object.info.name, 1});
     if (listed.empty()) return {};
+
     // A listing may be outdated, so only a read shows that an object exists.
     TRY(contents, bucket_.get(std::span(listed).first(std::min(listed.size(), kDeletionsPerCall))));
     if (std::ranges::none_of(contents, [](const auto& content) { return content.has_value(); })) return {};
+
     deleted_objects_ -= listed.size();
     const Error failure =
         error(Errc::unavailable,
@@ -648,6 +718,7 @@ Result<std::set<std::string>> BucketSaver::find_expired_parts(BucketCatalog& cat
     const auto files = expiry.bound.manifest.files();
     for (const BackupObject& part : catalog.parts())
         if (part.after < expiry.bound.object.after && !files.contains(part.file())) expired.insert(part.info.name);
+
     if (member_.round() == 0) return expired;
     for (const BackupObject& object : catalog.manifests()) {
         if (object.after < expiry.base.object.after || expired.empty()) continue;
@@ -670,10 +741,13 @@ Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalo
     if (!clocks.decode(member_.clock_history())) return error(Errc::damaged, "the member's clock history is invalid");
     const WallTime now = std::min(WallTime{member_.trusted_time_ms()}, clock_.wall());
     const LogTime cutoff = clocks.expired_before(now, to_millis(*options_.keep));
+
+    // Search from the newest manifest backward, first for the base and then for the bound.
     std::optional<SavedSnapshot> base;
     for (size_t i = catalog.manifests().size(); i-- > 0;) {
         const BackupObject& object = catalog.manifests()[i];
         if (base ? object.last > base->object.after : LogTime{object.time_ms} >= cutoff) continue;
+
         Result<SavedSnapshot> saved = catalog.read_snapshot(object);
         if (!saved && saved.error().code != Errc::damaged) return saved.error();
         if (!saved || catalog.find_missing(saved->manifest.parts) != nullptr) continue;
@@ -687,6 +761,7 @@ Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalo
 /// Deletes objects that begin before `base`. No other function deletes anything.
 Result<void> BucketSaver::remove(const BaseEvidence& base, std::span<const std::string> names, size_t count_per_call) {
     for (const std::string& name : names) CHECK(parse_object({name, 1}).value().after < base.index());
+
     for (size_t count = 0; !names.empty(); names = names.subspan(count)) {
         count = std::min(names.size(), count_per_call);
         TRY_VOID(bucket_.remove(names.first(count)));

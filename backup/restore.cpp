@@ -64,14 +64,17 @@ Result<void> check_within_backup(const BackupReader& backup, const RestoreTarget
 /// Copies an archive or a kept file from the backup to `dir` and syncs the copy.
 Result<void> copy_archive(io::Files& files, const BackupReader& backup, const snapshot::ArchiveInfo& archive,
                           const std::string& dir, const RestorePlan& plan) {
+    // A member that was already restored has local copies, which saves reading a remote backup again.
     const bool has_sibling = !plan.sibling_dir.empty();
     io::Files& source_files = has_sibling ? files : backup.files();
     const std::string from = (has_sibling ? plan.sibling_dir + "/snapshot" : backup.path()) + "/" + archive.name();
     const std::string to = dir + "/" + archive.name();
+
     if (!has_sibling && backup.has_corrupt_index(archive)) {
         TRY(reader, backup.open_archive(archive));
         return reader.copy_with_new_index(files, to);
     }
+
     int err = 0;
     const io::FileId source = source_files.open(from, io::OpenMode::read, err);
     if (source == io::kNoFile) return snapshot::file_error("cannot read", from, err);
@@ -80,6 +83,7 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const sn
         source_files.close(source);
         return snapshot::file_error("cannot create", to, err);
     }
+
     std::vector<std::byte> buffer(kCopyBufferBytes);
     bool keep_going = true;
     for (uint64_t offset = 0; err == 0 && keep_going;) {
@@ -93,11 +97,13 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const sn
         offset += read_result.bytes;
         keep_going = plan.should_continue();
     }
+
     if (err == 0 && keep_going) err = files.sync(file).error;
     files.close(file);
     source_files.close(source);
     if (err != 0) return snapshot::file_error(fmt::format("cannot copy {} to", from), to, err);
     if (!keep_going) return error(Errc::failed, "interrupted; nothing was created");
+
     // The source may have been truncated since it was verified. The index is at the end of an archive, so
     // opening the copy detects truncation.
     const auto copied = snapshot::ArchiveReader::open(files, dir, archive);
@@ -112,6 +118,7 @@ Result<snapshot::ArchiveInfo> write_partial_archive(io::Files& files, const Back
     const RestorePoint& point = *plan.restore_point;
     TRY(source, backup.open_archive(backup.snapshot().archives[point.complete_archives]));
     snapshot::ArchiveWriter writer(dir, source.info().before, plan.compression_level);
+
     for (size_t frame = 0; frame < source.frames().size() && writer.end().index < point.at.index; ++frame) {
         TRY(content, source.read_frame(frame));
         EntryCursor cursor(content);
@@ -120,6 +127,7 @@ Result<snapshot::ArchiveInfo> write_partial_archive(io::Files& files, const Back
             if (Index{header->index} > point.at.index) break;
             kept_bytes = cursor.offset();
         }
+
         TRY_VOID(writer.add(files, content.first(kept_bytes)));
         if (!plan.should_continue()) return error(Errc::failed, "interrupted; nothing was created");
     }
@@ -131,6 +139,7 @@ Result<std::vector<snapshot::ArchiveInfo>> restore_archives(io::Files& files, co
     std::vector<snapshot::ArchiveInfo> archives = backup.snapshot().archives;
     if (plan.restore_point) archives.resize(plan.restore_point->complete_archives);
     for (const snapshot::ArchiveInfo& archive : archives) TRY_VOID(copy_archive(files, backup, archive, dir, plan));
+
     if (!plan.restore_point || !plan.restore_point->has_partial_archive) return archives;
     TRY(partial_archive, write_partial_archive(files, backup, plan, dir));
     archives.push_back(partial_archive);
@@ -183,6 +192,7 @@ snapshot::SnapshotManifest make_snapshot_manifest(const BackupReader& backup, co
     manifest.genesis_hash = snapshot::genesis_hash(genesis);
     manifest.at = snapshot::genesis_point(genesis);
     manifest.revision = 1;  // the genesis uses the file name of revision 0
+
     const snapshot::SnapshotManifest& saved = backup.snapshot();
     manifest.kept = saved.kept;
     manifest.archive_count = plan.restore_point ? count_archives(saved, *plan.restore_point) : saved.archive_count;
@@ -228,6 +238,7 @@ Result<NodeId> next_member_id(const BackupReader& backup, const state::State& sa
     for (const snapshot::SnapshotConfig& config : backup.snapshot().configs)
         for (const snapshot::GenesisMember& member : config.infos) highest = std::max(highest, member.id);
     for (NodeId id : saved.used_ids()) highest = std::max(highest, id);
+
     if (raw(highest) >= uint64_t{1} << 52) return error(Errc::damaged, backup.path() + ": a member ID is out of range");
     return highest + 1;
 }
@@ -241,6 +252,8 @@ bool is_within_target(const RestoreTarget& target, const EntryHeader& header) {
 Result<RestorePoint> find_restore_point(const BackupReader& backup, const RestoreTarget& target) {
     TRY(saved, load_saved_state(backup));
     TRY_VOID(check_within_backup(backup, target));
+
+    // Search backward, because the point is the last entry within the target.
     const snapshot::SnapshotManifest& snapshot = backup.snapshot();
     for (size_t i = snapshot.archives.size(); i-- > 0;) {
         const snapshot::ArchiveInfo& archive = snapshot.archives[i];
@@ -248,9 +261,11 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
                                          ? raw(archive.before.lsn_next) > target.value
                                          : archive.before.timestamp_ms > LogTime{target.value};
         if (is_after_target) continue;
+
         TRY(reader, backup.open_archive(archive));
         TRY(at, find_last_kept_entry(reader, target));
         if (!at) continue;
+        // The new cluster needs a log without gaps up to its end, so the point must lie after the gapless point.
         if (at->lsn_next <= saved.gapless_lsn() || at->index < saved.gapless_index()) break;
         if (*at == archive.end) return RestorePoint{i + 1, *at, false};
         return RestorePoint{i, *at, true};
@@ -270,9 +285,13 @@ Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data
     auto member = std::ranges::find(plan.members, self, &snapshot::GenesisMember::id);
     if (member == plan.members.end())
         return error(Errc::bad_input, fmt::format("member {} is not in the restore plan", self));
+
     TRY_VOID(snapshot::begin_data_dir(files, data_dir));
     const std::string dir = data_dir + "/snapshot";
     TRY(archives, restore_archives(files, backup, plan, dir));
+
+    // The genesis includes a hash of the files and the state, so that members that were restored from different data
+    // reject each other.
     LogPoint at = plan.restore_point ? plan.restore_point->at : backup.snapshot().at;
     RestoreResult result{make_genesis(backup, plan, at), {}};
     const pb::TokenTable& saved_tokens = restored.state.gateways().contents(backup.genesis().cluster_id).tokens();
@@ -280,12 +299,15 @@ Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data
         restored.state.keep_revocations(plan.newest_tokens ? *plan.newest_tokens : saved_tokens, plan.cluster_id);
     const state::StoreBatch content = encode_initial_state(std::move(restored.state), plan, result.genesis);
     result.genesis.content_hash = compute_content_hash(backup.snapshot().kept, archives, content);
+
     result.snapshot = make_snapshot_manifest(backup, plan, result.genesis);
     result.snapshot.archives = std::move(archives);
     for (const snapshot::ArchiveInfo& kept : result.snapshot.kept)
         TRY_VOID(copy_archive(files, backup, kept, dir, plan));
     TRY(file, snapshot::write_state_file(files, dir, result.snapshot.at, state::ContentView(content)));
     result.snapshot.state = std::move(file);
+
+    // The identity file comes last, because it marks the directory as complete.
     TRY_VOID(snapshot::write_genesis(files, dir, result.genesis));
     TRY_VOID(snapshot::publish(files, dir, result.snapshot));
     TRY_VOID(snapshot::finish_data_dir(files, data_dir,

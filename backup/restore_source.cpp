@@ -74,10 +74,12 @@ Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
     member.warnings = member.dir.warnings;
     member.first_lsn = member.dir.base.lsn_next;
     member.gapless_lsn = member.first_lsn;
+
     const auto warn_of_loss = [&](const std::string& loss) {
         if (!loss.empty())
             member.warnings.push_back(loss + "; the new cluster will lack any later records and will reuse their LSNs");
     };
+
     const auto walk = open_member_log(files, member.dir);
     if (!walk && walk.error().code == Errc::not_found) {  // Only the snapshot is left.
         member.last = member.dir.base;
@@ -86,6 +88,7 @@ Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
         return member;
     }
     if (!walk) return walk.error();
+
     member.last = walk->recovery_result().last;
     member.warnings.insert(member.warnings.end(), walk->warnings().begin(), walk->warnings().end());
     warn_of_loss(walk->recovery_result().lost_end);
@@ -171,6 +174,7 @@ Result<RestoreSource> open_backup_source(io::Files& files, const std::string& pa
     const bool is_dir = is_backup_dir(files, path);
     TRY(backup, is_dir ? open_backup_dir(files, path) : BackupReader::open(files, path));
     RestoreSource source = describe_backup(backup);
+
     source.backup_has_tls = backup.has_tls();
     if (is_dir) {
         TRY(label, read_backup_label(files, path));
@@ -182,12 +186,15 @@ Result<RestoreSource> open_backup_source(io::Files& files, const std::string& pa
 
 Result<RestoreSource> open_bucket_source(BucketReader& bucket, const std::optional<RestoreTarget>& upto) {
     TRY(selection, bucket.select(upto));
+
     RestoreSource source = describe_backup(selection.backup);
     source.bucket = &bucket;
     source.backup_has_tls = selection.has_tls;
     source.complete_at = selection.complete_at;
     source.warnings = std::move(selection.warnings);
     TRY_VOID(attach_backup(std::move(selection.backup), source));
+
+    // Read the log once now. That verifies it, and finds its end and its membership entries.
     source.has_log = selection.last != source.last.index;
     const auto scan = [&](ByteView entries) -> Result<void> {
         for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
@@ -205,8 +212,10 @@ Result<RestoreSource> open_member_source(io::Files& files, const std::string& da
     if (dir.genesis.is_restored() && !dir.current.snapshot)
         return error(Errc::conflict, data_dir + ": the member never received the restored data, so it has no log",
                      "use the data directory of a member that had caught up");
+
     TRY(member, read_member_log(files, std::move(dir)));
     TRY_VOID(check_still_member(member));
+
     if (!member.dir.current.snapshot) return member;
     auto backup = BackupReader::of_directory(files, data_dir + "/snapshot", member.dir.current);
     TRY_VOID(attach_backup(std::move(backup), member));
@@ -217,9 +226,12 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                 const std::function<Result<void>(ByteView entries)>& visit) {
     if (!source.has_log_entries()) return {};
     if (source.bucket != nullptr) return source.bucket->read_log(source.dir.base, source.last.index, visit);
+
     TRY(walk, open_member_log(files, source.dir));
     walk.seek_after(source.dir.base.index);  // Earlier entries are in the archives.
     walk.set_last_index(source.last.index);
+
+    // `next` follows the last record that was read, so that an error can say how much is still usable.
     for (Lsn next = source.dir.base.lsn_next;;) {
         Result<Slice> entries = walk.next(kLogChunkBytes);
         if (!entries && entries.error().code == Errc::damaged && next > source.gapless_lsn)
@@ -229,6 +241,7 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                           raw(next) - 1));
         if (!entries) return entries.error();
         if (entries->empty()) return {};
+
         TRY_VOID(state::check_supported(entries->view()));
         TRY_VOID(visit(entries->view()));
         EntryCursor cursor(entries->view());
@@ -239,6 +252,7 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
 void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn) {
     std::optional<LogPoint> end;
     if (source.has_log && lsn < source.dir.base.lsn_next) end = source.dir.base;
+
     // If this fails before it reaches `lsn`, verify_source() reports the error.
     const Result<void> read = for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
@@ -269,17 +283,20 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const Rest
                              "snapshot",
                          "restore the full log, start the new cluster, back it up, and restore that backup with --to");
     }
+
     const bool is_lsn = upto.by == RestoreTarget::By::lsn;
     if (source.has_log && is_lsn && upto.value >= raw(source.last.lsn_next))
         return error(Errc::not_found,
                      fmt::format("record {} is beyond the end of the member's log; the last record is {}", upto.value,
                                  raw(source.last.lsn_next) - 1));
+
     // A target after the member's snapshot keeps that snapshot, even if it keeps no later entry.
     const LogPoint& base = source.dir.base;
     std::optional<LogPoint> last_kept;
     const bool is_after_snapshot =
         !source.backup || upto.value >= (is_lsn ? raw(base.lsn_next) : raw(base.timestamp_ms));
     if (source.complete_at != Index{} || (source.has_log && is_after_snapshot)) last_kept = base;
+    // Find the last entry to keep in the log. The entries that complete a pruned snapshot are kept in any case.
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
         while (const EntryHeader* header = cursor.next())
@@ -287,19 +304,24 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const Rest
                 last_kept = point_after(*header);
         return Result<void>();
     }));
+
     if (last_kept && last_kept->lsn_next <= source.first_lsn && source.bucket == nullptr)
         return explain_early_target(
             source, error(Errc::not_found,
                           fmt::format("no complete batch ends at or before the restore target; the first record in the "
                                       "member's log is {}",
                                       source.first_lsn)));
+
     const Index last = last_kept ? last_kept->index : Index{};
     if (source.backup && last < source.backup->snapshot().cleaning.as_of)
         return files_ahead_of_log_error(*source.backup);
+
     if (last_kept) {
         source.last = *last_kept;
         return {};
     }
+
+    // The target is within the archives, so the log is dropped altogether.
     const Result<RestorePoint> truncation = find_restore_point(*source.backup, upto);
     if (!truncation) return explain_early_target(source, truncation.error());
     source.truncation = *truncation;
@@ -312,12 +334,14 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
                                               const std::function<bool()>& should_continue) {
     TRY(base, load_base_state(source, should_continue));
     state::State& replayed = base.state;
+
     SourceRetention retention;
     retention.topic_losses = std::move(base.losses);
     retention.has_had_policy = replayed.retention().policy().is_bounded();
     const pb::GatewayState& gateways = replayed.gateways().contents(source.dir.genesis.cluster_id);
     retention.has_token_command = !gateways.tokens().tokens().empty();
     retention.has_kafka_groups = !gateways.groups().empty();
+
     const auto on_command = [&](const EntryHeader& header, const pb::Request& request,
                                 const state::ApplyResult& effects) {
         if (is_deletion(request, effects)) retention.last_deletion = header;
@@ -327,6 +351,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
     };
     TRY_VOID(replay_log(files, source, replayed, on_command));
     if (source.backup) TRY_VOID(check_log_explains_files(*source.backup, replayed));
+
     retention.first_lsn = replayed.trim_point();
     retention.gapless_lsn = replayed.gapless_lsn();
     retention.policy = replayed.retention().policy();

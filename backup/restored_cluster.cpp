@@ -47,6 +47,7 @@ RestorePlan make_restore_plan(const RestoreSource& source, const RestoredCluster
     plan.newest_tokens = source.newest_tokens;
     plan.compression_level = cluster.compression_level;
     plan.should_continue = cluster.should_continue;
+
     // Derive the incarnations, and therefore the genesis, from the end of the log. Members that were restored
     // from different logs then reject each other.
     const ClusterId id{cluster.spec.id.high, cluster.spec.id.low ^ source.last.chain};
@@ -64,6 +65,7 @@ Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::
         TRY(restored, restore_data_dir(files, data_dir, *source.backup, plan, self));
         return std::move(restored.genesis);
     }
+
     snapshot::Genesis genesis = source.dir.genesis;
     genesis.cluster_id = plan.cluster_id;
     genesis.cluster_name = plan.cluster_name;
@@ -102,12 +104,14 @@ Result<Index> end_copied_log(wal::OfflineWriter& writer, const snapshot::Genesis
     TRY_VOID(append_restore_entry(writer, EntryKind::membership,
                                   snapshot::encode_cluster_config(config.membership, config.infos)));
     const Index config_index = writer.end().index;
+
     pb::Command turn_off, pause;
     pb::RetentionChange& change = *turn_off.mutable_request()->mutable_change_retention();
     change.set_bytes(0);
     change.set_age_ms(0);
     change.set_records(0);
     pause.mutable_request()->mutable_change_rule()->set_op(pb::RuleChange::PAUSE);
+
     if (retention.has_had_policy)
         TRY_VOID(append_restore_entry(writer, EntryKind::command, as_bytes(turn_off.SerializeAsString())));
     if (retention.needs_pause)
@@ -123,19 +127,23 @@ Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, 
                                  const snapshot::Genesis& genesis, const RestoredCluster& cluster, NodeId self,
                                  const SourceRetention& retention) {
     auto member = std::ranges::find_if(genesis.members, [self](const auto& candidate) { return candidate.id == self; });
+
     wal::Options options;
     options.dir = data_dir + "/wal";
     options.cluster_id = genesis.cluster_id;
     options.incarnation = member->incarnation;
     options.base = snapshot::genesis_point(genesis);
     options.salt_seed = cluster.salt_seed + raw(self);
+
     wal::OfflineWriter writer(files, options, {source.last.term, NodeId{}});
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) -> Result<void> {
         if (!cluster.should_continue()) return error(Errc::failed, "interrupted; nothing was created");
         return writer.append(entries);
     }));
+
     if (writer.end().index != source.last.index)
         return error(Errc::conflict, source.dir.path + " changed while it was being read");
+
     const auto& tokens = source.newest_tokens ? source.newest_tokens : retention.tokens;
     TRY(config_index, source.has_log_entries() ? end_copied_log(writer, genesis, retention, *tokens)
                                                : Result<Index>(writer.end().index));
@@ -175,14 +183,19 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
     TRY_VOID(check_restore_dirs(cluster));
     RestorePlan plan = make_restore_plan(source, cluster);
     TRY(retention, source.has_log_entries() ? read_source_retention(files, source) : SourceRetention{});
+
+    // Everything is built in a staging directory, which gets its final name last. A crash therefore never leaves an
+    // incomplete cluster under that name.
     TRY_VOID(io::create_staging_dir(files, cluster.dir, "restore", kNoOverwriteHint));
     cluster.on_staging_created();
     const std::string staging = io::staging_dir_path(cluster.dir);
+
     snapshot::Genesis genesis;
     conf::ClusterSpec spec = cluster.spec;
     std::vector<std::string> dirs;
     for (const conf::MemberSpec& member : spec.members) {
         if (member.data.empty()) continue;
+
         const std::string member_dir = dirs.emplace_back(staging + "/" + member.data), data = member_dir + "/data";
         TRY_VOID(io::create_dir(files, member_dir));
         TRY_VOID(io::write_text_file(files, member_dir, layout::kSettingsFile,
@@ -190,9 +203,11 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
         TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id, retention));
         genesis = std::move(member_genesis);
+        // The next member copies its archives from this one.
         plan.sibling_dir = data;
         spec.config_index = raw(config_index);
     }
+
     for (const auto& [path, text] : cluster.member_files)
         TRY_VOID(write_member_file(files, staging + "/" + path, text, dirs));
 

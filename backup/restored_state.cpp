@@ -71,6 +71,7 @@ Result<RestoredState> load_restored_state(const BackupReader& backup, const std:
     TRY(saved, load_saved_state(backup));
     TRY_VOID(check_against_manifest(backup, saved));
     if (!point) return RestoredState{std::move(saved), {}};
+
     TRY(later, read_later_entries(backup, *point, should_continue));
     Result<state::TopicLosses> losses = saved.cut_off(later, count_archives(backup.snapshot(), *point));
     if (!losses) return corrupt_state_error(backup, losses.error().message);

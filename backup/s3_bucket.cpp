@@ -83,10 +83,12 @@ Result<std::string> send_credential_request(S3Process& process, const S3Config& 
     const curl_xferinfo_callback must_abort = [](void* owner, auto...) -> int {
         return static_cast<S3Process*>(owner)->is_interrupted();
     };
+
     CURL* easy = libcurl().easy_init();
     CHECK(easy != nullptr);
     // libcurl omits a header without a value.
     curl_slist* headers = libcurl().slist_append(nullptr, ("Authorization: " + request.authorization).c_str());
+
     const auto set = [&](CURLoption option, auto value) { libcurl().easy_setopt(easy, option, value); };
     set_common_options(easy, config);
     set(CURLOPT_URL, request.url.c_str());
@@ -99,10 +101,12 @@ Result<std::string> send_credential_request(S3Process& process, const S3Config& 
     set(CURLOPT_XFERINFODATA, &process);
     set(CURLOPT_NOPROGRESS, 0L);
     set(CURLOPT_TIMEOUT_MS, long{timeout.ns / milliseconds(1).ns});
+
     const CURLcode outcome = libcurl().easy_perform(easy);
     libcurl().easy_getinfo(easy, CURLINFO_RESPONSE_CODE, &status);
     libcurl().easy_cleanup(easy);
     libcurl().slist_free_all(headers);
+
     if (outcome != CURLE_OK) return error(Errc::unavailable, libcurl().easy_strerror(outcome));
     if (status == 200) return response;
     // The response may quote the token, so only the well-known codes of STS are printed.
@@ -138,10 +142,12 @@ struct S3Transfer {
     S3Transfer(CURLM* owner, S3Request& sent, const S3Config& config, const S3Credentials& key, Duration stall)
         : multi(owner), request(sent) {
         CHECK(easy != nullptr);
+
         S3RequestHead& head = request.head;
         if (!head.headers.contains("x-amz-content-sha256")) add_body_hashes(head, request.body);
         for (const auto& [name, value] : sign_s3_request(head, config, key, ::time(nullptr)))
             headers = libcurl().slist_append(headers, (name + ": " + value).c_str());
+
         const auto set = [&](CURLoption option, auto value) { libcurl().easy_setopt(easy, option, value); };
         const std::string url = config.scheme + "://" + config.host + head.path;
         set(CURLOPT_URL, (head.query.empty() ? url : url + "?" + head.query).c_str());
@@ -154,15 +160,18 @@ struct S3Transfer {
             set(CURLOPT_POSTFIELDS, request.body.data());
         }
         set_common_options(easy, config);
+
         set(CURLOPT_WRITEFUNCTION, &S3Transfer::receive);
         set(CURLOPT_WRITEDATA, this);
         set(CURLOPT_ERRORBUFFER, failure);
         set(CURLOPT_BUFFERSIZE, 256L << 10);  // Larger buffers need fewer system calls.
         set(CURLOPT_UPLOAD_BUFFERSIZE, 256L << 10);
+
         const long stall_seconds = stall.ns / seconds(1).ns;
         set(CURLOPT_CONNECTTIMEOUT, stall_seconds);
         set(CURLOPT_LOW_SPEED_TIME, stall_seconds);
         set(CURLOPT_LOW_SPEED_LIMIT, 1024L);  // The unit is bytes per second.
+
         CHECK(libcurl().multi_add_handle(multi, easy) == CURLM_OK);
     }
     S3Transfer(const S3Transfer&) = delete;
@@ -191,6 +200,7 @@ struct S3Transfer {
         curl_off_t announced = 0;
         libcurl().easy_getinfo(transfer.easy, CURLINFO_CONTENT_LENGTH_DOWNLOAD_T, &announced);
         transfer.response.reserve(std::min<size_t>(limit, std::clamp<curl_off_t>(announced, 0, 64 << 20)));
+
         const size_t accepted = std::min(bytes, limit - transfer.response.size());
         transfer.response.append(data, accepted);
         transfer.is_cut = accepted < bytes;
@@ -220,6 +230,7 @@ public:
         if (is_encryption_in_doubt_)
             TRY_VOID(upload(std::array{Upload{kS3EncryptionTestName, "This object tests the option --sse.\n"}}));
         is_encryption_in_doubt_ = false;
+
         const Result<void> result = upload(objects);
         for (const Upload& object : objects) {
             if (result) unencrypted_.erase(object.name);
@@ -236,6 +247,7 @@ public:
             request.response_bytes_max = object.bytes;
         }
         TRY_VOID(send(requests));
+
         std::vector<std::optional<std::string>> contents;
         for (size_t i = 0; i < objects.size(); ++i)
             contents.push_back(unencrypted_.contains(objects[i].name) ? "" : std::move(requests[i].content));
@@ -252,12 +264,15 @@ public:
             const std::string query = (token.empty() ? "" : "continuation-token=" + encode_uri(token) + "&") +
                                       "encoding-type=url&list-type=2&prefix=" + encode_uri(prefix) +
                                       (token.empty() && !after.empty() ? "&start-after=" + encode_uri(start) : "");
+
             TRY(page, fetch_page(directory, query));
             if (!page.objects.empty() && first_keys.insert(page.objects.front().name).second) empty_pages = 0;
+
             for (const ObjectInfo& object : page.objects) {
                 if (object.name <= start) continue;
                 if (!visit({object.name.substr(config_.prefix.size()), object.bytes, object.cold_class})) return {};
             }
+
             token = page.next_token;
             if (token.empty()) return {};
         }
@@ -317,7 +332,9 @@ private:
         for (int64_t done = 0;;) {
             const Result<void> sent = send_once(requests);
             if (sent) return {};
+
             Error failure = sent.error();
+            // Rejected credentials may merely be outdated. If a refresh yields other ones, retry at once.
             if (failure.code == Errc::denied && !has_refreshed) {
                 const S3Credentials rejected = credentials_.current();
                 const Result<void> refreshed = credentials_.refresh();
@@ -326,11 +343,14 @@ private:
                 if (credentials_.current() != rejected) continue;
             }
             if (failure.code != Errc::unavailable) return failure;
+
+            // The time for retries starts again whenever a request has succeeded.
             const int64_t done_before = std::exchange(done, std::ranges::count(requests, true, &S3Request::is_done));
             if (done > done_before) {
                 progress_at = process_.now();
                 backoff.reset();
             }
+
             // One retry is allowed, however long the first attempt took.
             if (backoff.failures() > 0 && process_.now() >= progress_at + timeouts_.retry) return failure;
             process_.pause(backoff.fail({milliseconds(100), seconds(2)}));
@@ -346,8 +366,10 @@ private:
             next = std::find_if(next, requests.end(), [](const S3Request& request) { return !request.is_done; });
             const bool can_start = result && next != requests.end() && transfers.size() < kS3TransfersMax;
             if (!can_start && transfers.empty()) return result;
+
             if (process_.is_interrupted()) return error(Errc::failed, "interrupted while waiting for " + location());
             process_.notify_watchdog();
+
             // Starting one transfer per iteration lets the others send while the next body is hashed.
             int count = 0;
             if (can_start)
@@ -356,6 +378,9 @@ private:
                 libcurl().multi_poll(multi_, nullptr, 0, 100, nullptr);
             if (libcurl().multi_perform(multi_, &count) != CURLM_OK)
                 return error(Errc::unavailable, "libcurl cannot run the requests for " + location());
+
+            // A permanent failure aborts the other transfers. After a temporary one, they may finish, and need no
+            // retry.
             while (const CURLMsg* message = libcurl().multi_info_read(multi_, &count)) {
                 const auto transfer = std::ranges::find(transfers, message->easy_handle, &S3Transfer::easy);
                 if (const Result<void> finished = finish(*transfer, message->data.result); !finished) result = finished;
@@ -372,6 +397,7 @@ private:
         const std::string code = status >= 300 ? xml_text(transfer.response, "Code") : "";
         // A server that rejects an upload may close the connection, so its response takes precedence.
         if (outcome != CURLE_OK && !transfer.is_cut && code.empty()) return connection_error(transfer, outcome);
+
         const bool is_download = request.head.method == "GET" && !request.is_listing();
         const bool is_missing = status == 404 && code == "NoSuchKey";
         const bool is_accepted = status == 200 || status == 201 || status == 204;
@@ -390,10 +416,12 @@ private:
             return response_error(transfer, code);
         } else if (request.head.headers.contains(kS3EncryptionHeader) &&
                    transfer.header(kS3EncryptionHeader) != storage_.encryption) {
+            // The upload has succeeded, but only the response shows whether the server has encrypted the object.
             is_encryption_in_doubt_ = true;
             return request_error(request, Errc::bad_input, "stored the object without confirming its encryption",
                                  "enable encryption in the server and delete the object, or omit --sse");
         }
+
         request.is_done = true;
         return {};
     }
@@ -402,10 +430,12 @@ private:
         const std::string_view details = transfer.failure;
         const std::string what =
             fmt::format("failed: {}", details.empty() ? libcurl().easy_strerror(outcome) : details);
+
         if (outcome == CURLE_PEER_FAILED_VERIFICATION || outcome == CURLE_SSL_CACERT_BADFILE)
             return request_error(
                 transfer.request, Errc::bad_input, what,
                 "set AWS_CA_BUNDLE to a file with the certificate of the server's certificate authority");
+
         // libcurl quotes the URL of a proxy, including its password, if the syntax or the scheme is invalid.
         const bool may_quote_proxy = outcome == CURLE_COULDNT_RESOLVE_PROXY || details.find("://") != details.npos;
         if (may_quote_proxy)
@@ -423,10 +453,12 @@ private:
         const auto fail_with = [&](Errc errc, std::string hint) {
             return request_error(transfer.request, errc, what, hint);
         };
+
         const bool is_busy = status >= 500 || status == 429 || code == "OperationAborted";
         const bool has_timed_out = status == 408 || code == "RequestTimeout";
         const bool is_garbled = code == "BadDigest" || code == "XAmzContentSHA256Mismatch" || code == "IncompleteBody";
         if (is_busy || has_timed_out || is_garbled) return fail_with(Errc::unavailable, "");
+
         if (code == "RequestTimeTooSkewed") return fail_with(Errc::denied, "correct the clock of this machine");
         if (code == "InvalidObjectState") {
             what += "; the object's storage class or tier cannot be read directly";
@@ -434,6 +466,8 @@ private:
         }
         if (code == "ExpiredToken" || code == "InvalidToken" || code == "TokenRefreshRequired")
             return fail_with(Errc::denied, "renew the temporary credentials, including AWS_SESSION_TOKEN");
+
+        // Any other failure is probably a mistake in the settings, so the hint names the most likely one.
         const Errc errc = status == 401 || status == 403 ? Errc::denied : Errc::bad_input;
         std::string region = transfer.header("x-amz-bucket-region");
         if (region.empty()) region = xml_text(transfer.response, "Region");
@@ -486,11 +520,13 @@ Result<std::unique_ptr<Bucket>> open_s3_bucket(S3Process& process, std::string_v
     if (!libcurl().is_complete)
         return error(Errc::bad_input, "cannot load libcurl.so.4, which is needed for S3",
                      "install libcurl 7.87 or newer; on Debian, run: apt-get install libcurl4");
+
     const CredentialSender sender =
         std::bind_front(send_credential_request, std::ref(process), config, timeouts.credentials);
     CredentialCache credentials(
         [=, &process] { return fetch_s3_credentials(process, config.region, sender, timeouts.credentials); },
         [] { return ::time(nullptr); });
+    // Only a wrong setting is fatal here. Any other failure may pass, and the first request tries again.
     if (const Result<void> first = credentials.refresh(); !first && first.error().code == Errc::bad_input)
         return first.error();
     return std::unique_ptr<Bucket>(

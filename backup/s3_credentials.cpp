@@ -53,8 +53,10 @@ Result<S3Credentials> fetch_for_web_identity(AwsProfile& profile, const std::str
     const std::string file = variable_or("AWS_WEB_IDENTITY_TOKEN_FILE", profile["web_identity_token_file"]);
     const std::string session = variable_or("AWS_ROLE_SESSION_NAME", profile["role_session_name"]);
     if (role.empty() || file.empty()) return error(Errc::bad_input, "both a role and a token file must be set");
+
     TRY(url, find_custom_endpoint("sts", "AWS_ENDPOINT_URL_STS", profile));
     TRY(token, read_token_file(file));
+
     const std::string form = fmt::format(
         "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleArn={}&RoleSessionName={}&WebIdentityToken={}",
         encode_uri(role), session.empty() ? "raftctl" : encode_uri(session), encode_uri(token));
@@ -71,8 +73,10 @@ Result<S3Credentials> fetch_from_process(S3Process& process, const std::string& 
 /// Returns true if `url` uses TLS, or leads to this machine or to the agent of ECS or EKS.
 bool is_trusted_container_url(const std::string& url) {
     if (!url.starts_with("http://")) return url.starts_with("https://");
+
     const std::string authority = url.substr(7, url.find('/', 7) - 7);
     if (encode_uri(authority, ":[]") != authority) return false;  // In 127.0.0.1:80@HOST, the address is a user name.
+
     const std::string host = authority.substr(0, authority.ends_with(']') ? authority.npos : authority.rfind(':'));
     for (const char* trusted : {"localhost", "[::1]", "169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"})
         if (host == trusted) return true;
@@ -83,6 +87,7 @@ bool is_trusted_container_url(const std::string& url) {
 Result<S3Credentials> fetch_from_container(const std::string& url, const CredentialSender& send) {
     if (!is_trusted_container_url(url))
         return error(Errc::bad_input, "the URI needs https://, a loopback address or the address of the agent");
+
     const std::string file = variable_or("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
     TRY(token, file.empty() ? variable_or("AWS_CONTAINER_AUTHORIZATION_TOKEN") : read_token_file(file));
     if (escape_unprintable(token) != token) return error(Errc::unavailable, "the token has an unprintable character");
@@ -102,10 +107,13 @@ Result<S3Credentials> explain(const Result<S3Credentials>& fetched, const char* 
 
 Result<S3Credentials> fetch_s3_credentials(S3Process& process, const std::string& region, const CredentialSender& send,
                                            Duration timeout) {
+    // The first source that is configured is the only one that is tried. Falling back, or skipping an unsupported
+    // setting, would access the bucket under an identity that the operator did not choose (decision 0060).
     S3Credentials key{variable_or("AWS_ACCESS_KEY_ID"), variable_or("AWS_SECRET_ACCESS_KEY"),
                       variable_or("AWS_SESSION_TOKEN")};
     if (!key.id.empty() || !key.secret.empty())
         return explain(check_key(key, Errc::bad_input), "variables", "check AWS_ACCESS_KEY_ID and its secret");
+
     TRY(profile, read_aws_profile());
     const bool has_token_variable = !variable_or("AWS_WEB_IDENTITY_TOKEN_FILE").empty();
     for (const char* name : {"source_profile", "credential_source", "sso_session", "sso_start_url", "login_session",
@@ -115,22 +123,27 @@ Result<S3Credentials> fetch_s3_credentials(S3Process& process, const std::string
                          "set AWS_PROFILE to a new profile with: credential_process = aws configure "
                          "export-credentials --profile " +
                              variable_or("AWS_PROFILE", "default"));
+
     const bool has_role = !variable_or("AWS_ROLE_ARN", profile["role_arn"]).empty();
     if (has_token_variable || has_role || !profile["web_identity_token_file"].empty())
         return explain(fetch_for_web_identity(profile, region, send), "STS",
                        "check AWS_WEB_IDENTITY_TOKEN_FILE, AWS_ROLE_ARN, the role's trust policy and the network");
+
     key = {profile["aws_access_key_id"], profile["aws_secret_access_key"], profile["aws_session_token"]};
     if (!key.id.empty() || !key.secret.empty())
         return explain(check_key(key, Errc::bad_input), "the profile", "check aws_access_key_id and its secret");
+
     if (!profile["credential_process"].empty())
         return explain(fetch_from_process(process, profile["credential_process"], timeout), "credential_process",
                        "to see the command's messages, run it as the same user");
+
     const std::string path = variable_or("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     const std::string url =
         path.empty() ? variable_or("AWS_CONTAINER_CREDENTIALS_FULL_URI") : "http://169.254.170.2" + path;
     if (!url.empty())
         return explain(fetch_from_container(url, send), "the container endpoint",
                        "check the AWS_CONTAINER_* variables, and that the task or pod has a role");
+
     return error(Errc::bad_input, "there are no credentials for S3",
                  "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or put the key in ~/.aws/credentials; for instance "
                  "roles and single sign-on, set credential_process in ~/.aws/config");
@@ -142,6 +155,8 @@ Result<void> CredentialCache::refresh() {
     if (fetched && fetched->expires_at_s <= now_s)
         fetched = error(Errc::unavailable, "the newest credentials for S3 have expired", "check this machine's clock");
     if (fetched) current_ = *fetched;
+
+    // Refresh ahead of the expiry, but pause between attempts. The pause shrinks as the expiry comes closer.
     const int64_t pause_s = std::min(kRefreshPauseSeconds, (current_.expires_at_s - now_s) / 2);
     refresh_at_s_ = std::max(current_.expires_at_s - kRefreshMarginSeconds, now_s + pause_s);
     if (fetched) return {};

@@ -23,6 +23,7 @@ namespace {
 /// Adds the settings of a section of an AWS file to `profile`. A nested setting gets a name such as s3.endpoint_url.
 Result<void> read_aws_section(const std::filesystem::path& path, const std::string& section, AwsProfile& profile) {
     if (std::error_code ignored; !std::filesystem::exists(path, ignored)) return {};
+
     std::ifstream file(path);
     std::string current, parent;
     size_t parent_indent = 0;
@@ -32,10 +33,13 @@ Result<void> read_aws_section(const std::filesystem::path& path, const std::stri
             current = strip_blanks(text.substr(1, text.find(']') - 1));
             parent.clear();
         }
+
         const size_t equals = text.find('='), indent = line.find_first_not_of(" \t");
         if (current != section || equals == text.npos) continue;
         const bool is_comment = text[0] == '#' || text[0] == ';';
         if (is_comment) continue;
+
+        // A setting without a value opens a group, to which the settings that are indented further belong.
         const std::string name = strip_blanks(text.substr(0, equals)), value = strip_blanks(text.substr(equals + 1));
         if (!parent.empty() && indent > parent_indent) {
             profile[parent + name] = value;
@@ -45,6 +49,7 @@ Result<void> read_aws_section(const std::filesystem::path& path, const std::stri
         parent = value.empty() ? name + "." : "";
         parent_indent = indent;
     }
+
     if (!file.eof()) return os_error(Errc::bad_input, "cannot read " + path.string(), errno);
     return {};
 }
@@ -52,10 +57,12 @@ Result<void> read_aws_section(const std::filesystem::path& path, const std::stri
 /// Sets the scheme, the host and the path of `config`.
 Result<void> locate_s3_endpoint(S3Config& config, const std::string& bucket, AwsProfile& profile) {
     TRY(url, find_custom_endpoint("s3", "AWS_ENDPOINT_URL_S3", profile));
+
     // The wildcard certificates of AWS do not cover a bucket name that contains a dot.
     const bool is_label = bucket.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == bucket.npos;
     const std::string& style = profile["s3.addressing_style"];
     const bool is_virtual = style == "virtual" || (style != "path" && url.empty() && is_label);
+
     if (url.empty()) url = aws_endpoint("s3", config.region);
     config.scheme = url.substr(0, url.find(':'));
     url.erase(0, config.scheme.size() + 3);
@@ -129,12 +136,15 @@ std::string variable_or(const char* name, const std::string& fallback) {
 Result<AwsProfile> read_aws_profile() {
     const std::string name = variable_or("AWS_PROFILE", "default"), dir = variable_or("HOME") + "/.aws/";
     const std::string config_file = variable_or("AWS_CONFIG_FILE", dir + "config");
+
+    // The default profile may be called [default] or [profile default]. Later sections override earlier ones.
     AwsProfile profile;
     if (name == "default") TRY_VOID(read_aws_section(config_file, name, profile));
     TRY_VOID(read_aws_section(config_file, "profile " + name, profile));
     TRY_VOID(read_aws_section(variable_or("AWS_SHARED_CREDENTIALS_FILE", dir + "credentials"), name, profile));
     if (profile.empty() && name != "default")
         return error(Errc::bad_input, "the AWS profile " + name + " does not exist", "check AWS_PROFILE");
+
     if (profile.contains("services"))
         TRY_VOID(read_aws_section(config_file, "services " + profile["services"], profile));
     return profile;
@@ -143,6 +153,7 @@ Result<AwsProfile> read_aws_profile() {
 Result<std::string> find_custom_endpoint(const std::string& service, const char* variable, AwsProfile& profile) {
     std::string url = profile[profile.contains(service + ".endpoint_url") ? service + ".endpoint_url" : "endpoint_url"];
     url = variable_or(variable, variable_or("AWS_ENDPOINT_URL", url));
+
     for (const std::string& variant :
          {variable_or("AWS_USE_FIPS_ENDPOINT", profile["use_fips_endpoint"]),
           variable_or("AWS_USE_DUALSTACK_ENDPOINT", profile["use_dualstack_endpoint"]),
@@ -151,6 +162,7 @@ Result<std::string> find_custom_endpoint(const std::string& service, const char*
             return error(Errc::bad_input, "the settings for FIPS, dual-stack and accelerated endpoints are unsupported",
                          fmt::format("set {} to the URL of that endpoint", variable));
     if (url.empty()) return url;
+
     while (url.ends_with('/')) url.pop_back();
     if (!(url.starts_with("http://") || url.starts_with("https://")) || encode_uri(url, ":/[]") != url)
         return error(Errc::bad_input, "the endpoint is not a URL of the form http[s]://HOST[:PORT][/PATH]",
@@ -169,6 +181,7 @@ Result<S3Config> load_s3_config(std::string_view location) {
     const std::string rest = is_bucket_location(location) ? config.location.substr(5) + "/" : "/";
     const std::string bucket = rest.substr(0, rest.find('/'));
     config.prefix = rest.substr(bucket.size() + 1);
+
     // An invalid location is not printed, because it may have the form s3://KEY:SECRET@BUCKET.
     if (bucket.empty() || bucket[0] == '.' || encode_uri(bucket) != bucket)
         return error(Errc::bad_input, "the S3 location does not have the form s3://BUCKET/PREFIX",
@@ -224,12 +237,16 @@ std::map<std::string, std::string> sign_s3_request(S3RequestHead head, const S3C
     }
     const std::string canonical = fmt::format("{}\n{}\n{}\n{}\n{}\n{}", head.method, head.path, head.query, lines,
                                               names, head.headers.at("x-amz-content-sha256"));
+
+    // The signing key is derived from the secret through the date, the region and the service. The last step signs the
+    // text.
     const std::string date(timestamp, 8), scope = date + "/" + config.region + "/s3/aws4_request";
     const std::string text = fmt::format("AWS4-HMAC-SHA256\n{}\n{}\n{}", timestamp, scope, sha256_hex_of(canonical));
     const std::string secret = "AWS4" + key.secret;
     Sha256 mac = hmac_sha256_of(std::as_bytes(std::span(secret)), date);
     for (const char* part : {config.region.c_str(), "s3", "aws4_request", text.c_str()})
         mac = hmac_sha256_of(mac, part);
+
     head.headers["authorization"] = fmt::format("AWS4-HMAC-SHA256 Credential={}/{},SignedHeaders={},Signature={}",
                                                 key.id, scope, names, to_hex(mac));
     return std::move(head.headers);
@@ -241,6 +258,7 @@ std::string xml_text(std::string_view xml, std::string_view name) {
     const std::string_view raw = pop_xml_element(xml, name).value_or("");
     std::string text;
     for (size_t i = 0; i < raw.size(); ++i) {
+        // A reference is a name or a number between `&` and `;`. Anything else is copied as it is.
         const size_t length = raw[i] == '&' ? raw.substr(i + 1, 8).find(';') : raw.npos;
         const std::string_view entity = length == raw.npos ? "" : raw.substr(i + 1, length);
         uint8_t code = kEntities.contains(entity) ? kEntities.at(entity) : 0;
@@ -255,10 +273,13 @@ std::string xml_text(std::string_view xml, std::string_view name) {
 
 std::optional<S3Page> parse_s3_page(std::string_view xml, std::string_view prefix) {
     if (xml.find("<ListBucketResult") == xml.npos || xml.find("</ListBucketResult>") == xml.npos) return std::nullopt;
+
+    // A page must either say that it is the last or name the next one. Otherwise a listing could end early unnoticed.
     S3Page page;
     const std::string truncated = xml_text(xml, "IsTruncated");
     if (truncated == "true") page.next_token = xml_text(xml, "NextContinuationToken");
     if (truncated != "false" && page.next_token.empty()) return std::nullopt;
+
     const bool is_encoded = xml_text(xml, "EncodingType") == "url";
     while (const auto entry = pop_xml_element(xml, "Contents")) {
         ObjectInfo& object = page.objects.emplace_back(ObjectInfo{xml_text(*entry, "Key")});
@@ -267,7 +288,9 @@ std::optional<S3Page> parse_s3_page(std::string_view xml, std::string_view prefi
         if (!parse_digits(xml_text(*entry, "Size"), 10, object.bytes)) return std::nullopt;
         object.cold_class = parse_cold_class(*entry);
     }
+    // An element that remains is malformed, and skipping it would hide an object.
     if (xml.find("<Contents") != xml.npos) return std::nullopt;
+
     // Servers that store objects in directories list `a/b` before `a-b`.
     std::sort(page.objects.begin(), page.objects.end(), [](const auto& a, const auto& b) { return a.name < b.name; });
     return page;

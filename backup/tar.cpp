@@ -79,6 +79,7 @@ TarHeader make_tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_
                           std::string_view group) {
     CHECK(!name.empty() && name.find('/') == std::string_view::npos && bytes <= kTarFileBytesMax);
     CHECK_EQ(dir.find('/'), std::string_view::npos);
+
     TarHeader header{};
     set_field(header, kNameField, name);
     set_field(header, kPrefix, dir);
@@ -90,6 +91,8 @@ TarHeader make_tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_
     set_octal_field(header, kTime, std::min(mtime_s, kTarFileBytesMax));
     set_field(header, kType, "0");
     set_field(header, {kMagic.offset, kMagic.bytes + kVersion.bytes}, kPosixMagic);
+
+    // The checksum covers all other fields, so it is set last.
     set_octal_field(header, {kChecksum.offset, kChecksum.bytes - 1},
                     header_checksum(header));  // six digits, a NUL and a space
     set_field(header, {kChecksum.offset + kChecksum.bytes - 1, 1}, " ");
@@ -114,6 +117,7 @@ Result<void> TarWriter::add(ByteView bytes) {
     CHECK_LE(bytes.size(), remaining_);
     TRY_VOID(emit(bytes));
     remaining_ -= bytes.size();
+
     if (remaining_ != 0 || padding_ == 0) return {};
     constexpr std::array<std::byte, kTarBlockBytes> kZeros{};
     return emit(ByteView(kZeros).first(std::exchange(padding_, 0)));
@@ -161,16 +165,19 @@ Result<void> TarFiles::read_headers(const SizeLimitFn& size_limit) {
     const io::FileResult size = files_.size(file_);
     if (size.error != 0) return os_error(Errc::io, path_, size.error);
     bytes_ = size.bytes;
+
     for (uint64_t offset = 0;;) {
         TarHeader header{};
         const io::FileResult result = files_.read(file_, offset, header);
         if (result.error != 0) return read_error(offset, result.error);
+
         const bool is_complete = result.bytes == header.size();
         if (is_complete && offset != 0 && is_zero(header)) return check_end(offset);
         if (offset == 0 && (!is_complete || !has_magic(header)))
             return error(Errc::bad_input, path_ + " is not a backup: it does not start with a tar header",
                          "create a backup with raftctl snapshot save FILE");
         if (!is_complete) return truncation_error(offset, "the tar file");
+
         TRY(next, parse_header(offset, header, size_limit));
         if (offset == 0) group_ = get_field_text(header, kGroupName);
         offset = next;
@@ -182,6 +189,8 @@ Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header
     if (!has_magic(header)) return corruption_error(offset, "invalid tar header");
     if (get_octal_field(header, kChecksum) != header_checksum(header))
         return corruption_error(offset, "tar header checksum mismatch");
+
+    // A backup has only regular files with known names, so every other feature of tar is refused.
     const char type = static_cast<char>(header[kType.offset]);
     if (type != '0' && type != '\0')
         return unsupported_entry_error(offset, fmt::format("the tar entry is not a regular file (type {})",
@@ -191,11 +200,13 @@ Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header
     const std::string name(get_field_text(header, kNameField));
     const uint64_t bytes_max = size_limit(name);
     if (bytes_max == 0) return unsupported_entry_error(offset, "unexpected file name in a backup");
+
     const std::optional<uint64_t> bytes = get_octal_field(header, kSize);
     const uint64_t data_offset = offset + kTarBlockBytes;
     if (!bytes || *bytes > bytes_max)
         return corruption_error(offset, name + " has a size that is invalid or too large");
     if (data_offset > bytes_ || *bytes > bytes_ - data_offset) return truncation_error(offset, name);
+
     if (!entries_.emplace(name, Entry{data_offset, *bytes}).second)
         return corruption_error(offset, name + " appears twice");
     return data_offset + *bytes + tar_padding(*bytes);
