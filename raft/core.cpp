@@ -224,8 +224,8 @@ Core::AppendResult Core::State::on(const ev::Message& event) {
 
 bool Core::State::apply_term_rule(const ev::Message& event) {
     const MessageTerm message_term = term_of_message(event.message);
-    // A pre-vote request or grant names a term that nobody has started, so it must not change this member's term
-    // (thesis 9.6).
+    // A pre-vote request or grant names a term that the candidate has not started, so it must not change this member's
+    // term (thesis 9.6).
     if (!message_term.is_actual) return false;
 
     if (message_term.term < hard.term) {
@@ -361,7 +361,6 @@ void Core::State::collect_output(Output& output) {
     output.reads.swap(reads_done);
     output.reads_failed.swap(reads_failed);
 
-    // The configuration and the role are reported only when they have changed.
     if (reported_config_version != log.config_version()) {
         reported_config_version = log.config_version();
         output.membership = log.active_config();

@@ -52,7 +52,7 @@ void Core::State::become_follower(Term term, NodeId leader_id) {
     if (is_leader()) step_down();
     if (leader_id != NodeId{}) is_vote_needed = false;
 
-    // A new term comes with a new vote, and both must be durable before any message carries the term (thesis 3.8; H4).
+    // A new term clears the vote. The change must be durable before any message carries the term (thesis 3.8; H4).
     if (term > hard.term) {
         hard = {term, NodeId{}};
         hard_dirty = true;
