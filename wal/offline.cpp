@@ -3,6 +3,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/check.h"
 #include "base/checksum.h"
 #include "base/format.h"
 #include "wal/create.h"
@@ -126,6 +127,7 @@ bool OfflineWriter::has_space_for(uint64_t group_bytes) const {
 Result<void> OfflineWriter::write_group(ByteView entries) {
     const uint64_t bytes = round_up_to_block(kGroupHeaderBytes + entries.size());
     if (segment_.key.id == 0 || !has_space_for(bytes)) TRY_VOID(begin_segment(bytes));
+    CHECK_LE(segment_.end_offset + bytes, segment_.file_bytes);
 
     GroupHeader header = make_empty_group(segment_, next_hard_state());
     header.group_bytes = static_cast<uint32_t>(bytes);
@@ -137,6 +139,7 @@ Result<void> OfflineWriter::write_group(ByteView entries) {
         offset += encoded_bytes(*entry);
         ++header.entry_count;
     }
+    CHECK_EQ(offset, header.file_offset + kGroupHeaderBytes + entries.size());  // no partial entry
     header.chain_after = end_.chain;
     set_checksum(header, segment_.key);
 

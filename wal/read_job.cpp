@@ -188,6 +188,7 @@ bool ReadJob::append_entry(const EntryHeader& header, ByteView entry) {
         return false;
     }
 
+    CHECK_IMPLIES(bytes != 0, header.index == raw(last) + 1);
     std::memcpy(buffer.data() + bytes, entry.data(), entry.size());
     bytes += static_cast<uint32_t>(entry.size());
     last = Index{header.index};

@@ -4,6 +4,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/check.h"
 #include "base/checksum.h"
 #include "base/format.h"
 #include "wal/create.h"
@@ -264,6 +265,7 @@ void Recovery::split_off_obsolete() {
 /// Removes the obsolete segments oldest first, syncing each removal so that a crash never leaves a gap.
 Result<void> Recovery::remove_obsolete() {
     for (const SegmentFile* file : obsolete_files_) {
+        CHECK_LT(file->id, segment_files_.front()->id);
         if (int err = files_.remove(file->path).error; err != 0) return io_error(file->path, "remove", err);
         if (int err = files_.sync_dir(options_.dir).error; err != 0) return io_error(options_.dir, "sync", err);
     }
@@ -462,6 +464,7 @@ Result<void> Recovery::finish_rolls() {
     for (size_t i = 0; i + 1 < segment_files_.size(); ++i) {
         if (!segment_files_[i]->needs_seal) continue;
         Segment& segment = log_files_.segments[i];
+        CHECK_EQ(segment.key.id, segment_files_[i]->id);
         io::ScopedFile file(files_, segment_files_[i]->path, io::OpenMode::read_write);
         if (!file) return io_error(segment_files_[i]->path, "open", file.error());
 
@@ -505,6 +508,7 @@ Result<void> Recovery::remove_leftovers() {
     }
 
     if (paths_to_remove_.empty()) return {};
+    for (const SegmentFile* file : segment_files_) CHECK(std::ranges::count(paths_to_remove_, file->path) == 0);
     for (const std::string& path : paths_to_remove_)
         if (int err = files_.remove(path).error; err != 0) {
             if (path.ends_with(kRepairSuffix) || path.ends_with(io::kUnfinishedSuffix))

@@ -235,6 +235,7 @@ Result<void> RepairJob::fill_hole(io::Files& files) {
     for (const uint64_t from = offset_; next_slice_ < entries.size() && offset_ - from < kStepBytes; ++next_slice_) {
         TRY_VOID(write_at(files, offset_, entries[next_slice_].view()));
         offset_ += entries[next_slice_].size();
+        CHECK_LE(offset_, hole.end_offset);
     }
     return {};
 }

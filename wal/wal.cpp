@@ -202,6 +202,9 @@ NumberedHardState Wal::next_hard_state() {
 }
 
 void Wal::submit_group(bool is_closing_marker) {
+    CHECK(disk_write_.is_idle() && !roll_);
+    CHECK_IMPLIES(is_closing_marker, group_.runs.empty() && unsynced_.empty());
+
     GroupHeader& header = group_.header;
     header = make_empty_group(active(), next_hard_state());
     group_.is_closing_marker = is_closing_marker;
@@ -212,6 +215,7 @@ void Wal::submit_group(bool is_closing_marker) {
     uint64_t bytes = kGroupHeaderBytes;
     group_.end = active().end;
     for (const EntryRun& run : group_.runs) {
+        CHECK(run.before == group_.end);  // recovery rejects a group that does not continue the segment
         header.entry_count += run.entry_count;
         bytes += run.bytes.size();
         group_.end = run.after;
@@ -220,6 +224,7 @@ void Wal::submit_group(bool is_closing_marker) {
 
     CHECK_LE(round_up_to_block(bytes), UINT32_MAX);
     header.group_bytes = static_cast<uint32_t>(round_up_to_block(bytes));
+    CHECK_IMPLIES(!is_closing_marker, header.file_offset + header.group_bytes <= active().file_bytes);
     header.chain_after = group_.end.chain;
     set_checksum(header, active().key);
     std::memcpy(header_buffer_.data(), &header, sizeof header);
@@ -234,6 +239,7 @@ void Wal::submit_group(bool is_closing_marker) {
 }
 
 void Wal::submit_write(Op op, io::FileId file, uint64_t offset) {
+    CHECK(!disk_write_.is_in_flight);  // recovery relies on only the last write being torn
     disk_write_.is_in_flight = true;
     disk_write_.retry_at = kNever;
     disk_write_.op = op;
@@ -285,6 +291,8 @@ void Wal::on_group_done() {
     }
 
     Segment& segment = active();
+    CHECK_EQ(header.segment_id, segment.key.id);
+    CHECK_EQ(header.file_offset, segment.end_offset);
     segment.end = group_.end;
     segment.end_offset = header.file_offset + header.group_bytes;
     segment.last_group = header.group_number;

@@ -124,6 +124,8 @@ void Wal::advance_repair() {
         return;
     }
 
+    CHECK_NE(segment->key.id, active().key.id);  // the rename would take the file away from later writes
+
     // The job runs on another thread, so it owns everything that it needs.
     auto job = std::make_unique<RepairJob>();
     job->dir = options_.dir;
@@ -147,6 +149,7 @@ void Wal::repair(std::unique_ptr<RepairJob> job) {
 void Wal::on_repair_done(std::unique_ptr<RepairJob> returned_job) {
     if (!returned_job->is_finished) return repair(std::move(returned_job));
     RepairJob& job = *returned_job;
+    CHECK(is_repairing_segment(job.segment.key.id));
 
     // After a failed sync, nothing is known about the file on disk, and a retry could falsely succeed.
     if (job.is_in_doubt) fatal(ExitCode::sync_failed, job.error_message);

@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <cerrno>
 
+#include "base/check.h"
 #include "base/checksum.h"
 #include "base/log.h"
 #include "base/os_error.h"
@@ -26,6 +27,7 @@ Slice make_block(const T& value) {
 /// Starts a roll to a segment of at least `file_bytes_min` bytes. The disk must be idle, so that every group
 /// is synced.
 void Wal::begin_roll(uint64_t file_bytes_min) {
+    CHECK(disk_write_.is_idle() && !roll_);
     roll_ = Roll{};
     roll_->file_bytes_min = file_bytes_min;
     continue_roll();
@@ -50,6 +52,7 @@ void Wal::continue_roll() {
 /// Removes the spare. This must finish before another spare is created, or recovery could mistake the old
 /// spare for the next segment.
 void Wal::discard_spare() {
+    CHECK(find_segment(spare_.id) == nullptr);
     spare_.state = SpareSegment::State::discarding;
     spare_retry_at_ = kNever;
     world_.disk.remove(segment_path(options_.dir, spare_.id), make_token(Op::discard));
@@ -62,6 +65,7 @@ void Wal::write_roll_header() {
     next.key = {spare_.id, derive_salt(active().key.salt, spare_.id)};
     next.file_bytes = spare_.bytes;
     next.base = next.end = next.logical_end = pending_.begin();
+    CHECK(next.base == (truncation_ ? truncation_->point : active().end));
     roll_->is_reset = truncation_ && truncation_->is_reset;
     truncation_.reset();  // the new segment's base now records the truncation
 
@@ -89,6 +93,8 @@ void Wal::write_seal() {
 }
 
 void Wal::finish_roll() {
+    CHECK(spare_.state == SpareSegment::State::ready && spare_.id == roll_->next.key.id);
+
     Segment& previous = active();
     previous.is_sealed = true;
     previous.footer = roll_->footer;
@@ -155,6 +161,8 @@ void Wal::preallocate_spare() {
     // syncs of a file that was only allocated were 10 times slower under load (ext4, 3 members, 250 KiB per group).
     if (can_recycle(spare_.bytes)) {
         spare_.recycled_id = recycled_.front().id;
+        CHECK(find_segment(spare_.recycled_id) == nullptr);
+        CHECK(!is_stale(spare_.recycled_id));  // a recycled file keeps old entries, which must be erased
         recycled_.pop_front();
         world_.disk.recycle(segment_path(options_.dir, spare_.recycled_id), path, spare_.bytes, kFirstGroupOffset,
                             make_token(Op::create));
@@ -167,6 +175,8 @@ void Wal::preallocate_spare() {
 
 void Wal::on_spare_created(io::Completed& completion) {
     const uint64_t recycled_id = std::exchange(spare_.recycled_id, 0);
+    CHECK_IMPLIES(recycled_id != 0, dropping_id_ == 0);  // files leave the directory one at a time
+
     if (completion.error != 0) {
         if (recycled_id != 0) dropping_id_ = recycled_id;  // if the file still exists, remove it before newer files
         if (completion.error != preallocation_errno_)
@@ -276,6 +286,7 @@ void Wal::drop_next_file() {
         recycled_.pop_front();
     }
 
+    CHECK(find_segment(dropping_id_) == nullptr && !is_repairing_segment(dropping_id_));
     is_dropping_ = true;
     world_.disk.remove(segment_path(options_.dir, dropping_id_), make_token(Op::drop));
 }
