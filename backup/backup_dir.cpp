@@ -5,6 +5,7 @@
 #include <cstdlib>
 
 #include "backup/altered_backup.h"
+#include "base/check.h"
 #include "base/checksum.h"
 #include "base/features.h"
 #include "base/format.h"
@@ -199,6 +200,7 @@ Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
 }
 
 Result<void> BackupDirWriter::begin_file(std::string_view name, uint64_t bytes) {
+    CHECK(offset_ == size_ && !has_temp_file_);  // The previous file is complete.
     name_ = name;
     size_ = bytes;
     offset_ = 0;
@@ -219,6 +221,7 @@ Result<void> BackupDirWriter::begin_file(std::string_view name, uint64_t bytes) 
 }
 
 Result<void> BackupDirWriter::write(ByteView bytes) {
+    CHECK_LE(offset_ + bytes.size(), size_);
     if (has_temp_file_) {
         const io::FileResult result = files_.write(file_, offset_, bytes);
         if (result.error != 0 || result.bytes != bytes.size())
@@ -335,6 +338,8 @@ Result<void> BackupDirWriter::write_small_file(const std::string& name, const st
 
 Result<void> BackupDirWriter::finish() {
     if (!has_genesis_ || !has_state_) return error(Errc::damaged, "the member did not send all backup files");
+    CHECK_IMPLIES(previous_, previous_->at.index <= manifest_->at.index);
+    CHECK_IMPLIES(previous_, previous_->cleaning.finished <= manifest_->cleaning.finished);
 
     // 1. Record the sizes of the local archives. Another member may have compressed them differently.
     for (size_t i = 0; i < manifest_->file_count(); ++i) {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/check.h"
 #include "base/format.h"
 #include "base/random.h"
 #include "snapshot/archive.h"
@@ -69,6 +70,7 @@ Result<void> BucketChecker::check() {
 }
 
 Result<void> BucketChecker::check(Point& point) {
+    DCHECK(std::ranges::is_sorted(point.needed, NameOrder()));
     const Instant started_at = clock_.now();
 
     std::vector<Index> log_starts;
@@ -285,6 +287,7 @@ Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
 }
 
 Result<void> BucketChecker::store_log(const BackupObject& object, std::string content, const LogPoint& end) {
+    CHECK(object.last == end.index && object.info.bytes == content.size());
     const Bucket::Upload upload{object.info.name, std::move(content)};
     TRY_VOID(store({&upload, 1}));
 

@@ -131,6 +131,7 @@ Result<std::vector<std::optional<std::string>>> fetch_objects(Bucket& bucket,
     std::vector<ObjectInfo> infos;
     for (const BackupObject* object : objects) infos.push_back(object->info);
     TRY(contents, bucket.get(infos));
+    CHECK_EQ(contents.size(), objects.size());
 
     for (size_t i = 0; i < objects.size(); ++i)
         if (contents[i] && (contents[i]->size() != infos[i].bytes || hash_object(*contents[i]) != objects[i]->hash()))
@@ -192,6 +193,7 @@ std::optional<LogPoint> continue_log(LogPoint point, ByteView entries) {
 }
 
 std::vector<const BackupObject*> follow_log(const std::vector<BackupObject>& log, Index after) {
+    DCHECK(std::ranges::is_sorted(log, {}, &BackupObject::after));
     std::vector<const BackupObject*> sequence;
     for (const BackupObject& object : log) {
         if (object.after > after) break;

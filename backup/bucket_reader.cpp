@@ -4,6 +4,7 @@
 #include <cstring>
 
 #include "backup/restored_state.h"
+#include "base/check.h"
 #include "base/format.h"
 #include "base/shell_quote.h"
 #include "state/command.h"
@@ -326,6 +327,7 @@ Result<void> BucketReader::read_log(LogPoint point, Index last, const EntryVisit
         const std::optional<LogPoint> next = continue_log(point, needed);
         if (!next) return mark_lost(*objects[i]);
         point = *next;
+        CHECK_LE(point.index, last);
 
         TRY_VOID(state::check_supported(needed));
         TRY_VOID(visit(needed));
@@ -479,6 +481,7 @@ io::FileResult BucketReader::read(io::FileId file, uint64_t offset, MutableBytes
             return {EIO};
         }
 
+        CHECK_EQ((*content)->size(), parts_[i]->info.bytes);
         const uint64_t count = std::min<uint64_t>(into.size() - done, (*content)->size() - offset);
         std::memcpy(into.data() + done, (*content)->data() + offset, count);
         done += count;

@@ -67,6 +67,7 @@ public:
     }
 
     Result<void> write(ByteView bytes) override {
+        CHECK_LE(bytes.size(), remaining_);
         if (name_ == layout::kCurrentFile) return {};
 
         // The manifest is the first file after CURRENT. Nothing is uploaded until all of it has been accepted.
@@ -101,6 +102,7 @@ public:
             manifest.parts.insert(manifest.parts.end(), parts.begin(), parts.end());
         }
 
+        CHECK(part_.empty() && queued_.empty());  // The manifest must be stored after all of its parts.
         Bucket::Upload upload{{}, manifest.encode()};
         object_.set_content(upload.content);
         upload.name = object_.info.name;
@@ -146,6 +148,7 @@ private:
         BackupObject part{.after = object_.after, .history = object_.history};
         if (!snapshot_) return invalid_download_error(name_);
 
+        CHECK_LE(part_.size(), kPartBytes);  // A reader takes a larger part for corrupt.
         part.set_content(part_, name_);
         if (const BackupObject* earlier = find_earlier(part)) part = *earlier;
         files_[name_].push_back(part);
@@ -517,6 +520,7 @@ Result<void> BucketSaver::check_and_report() {
 }
 
 void BucketSaver::report(const std::optional<PointEvidence>& evidence) {
+    CHECK_IMPLIES(evidence, position_);
     SaverProgress progress;
     progress.restorable = evidence;
     if (evidence) {
@@ -556,6 +560,7 @@ Result<void> BucketSaver::update_snapshot() {
     // Normally the saver takes the snapshot that the cluster has anyway. It requests one only if there is none, or if
     // the log has grown for too long without one.
     const bool is_needed = needs_snapshot();
+    CHECK(is_needed || newest != nullptr);
     const bool is_old = !is_needed && position_->index > saved &&
                         member_.time_ms() >= newest->object.time_ms + to_millis(options_.snapshot_age_max);
     Index offered{member_.snapshot_index()};
@@ -650,6 +655,7 @@ Result<void> BucketSaver::delete_expired() {
     TRY(expiry, find_expiry(catalog));
     if (!expiry) return {};
     const Index base = expiry->base.object.after;
+    CHECK_LE(expiry->bound.object.last, base);
 
     // Manifests go first and in order, so that an interruption leaves none without its parts or its successor.
     std::vector<std::string> manifests;
@@ -657,6 +663,7 @@ Result<void> BucketSaver::delete_expired() {
         if (manifest.after < base) manifests.push_back(manifest.info.name);
 
     TRY(parts, find_expired_parts(catalog, *expiry));
+    for (const BackupObject& part : expiry->bound.manifest.parts) CHECK(!parts.contains(part.info.name));
     std::vector<std::string> others(parts.begin(), parts.end());
     TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
     for (const BackupObject& object : log)
@@ -760,7 +767,11 @@ Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalo
 
 /// Deletes objects that begin before `base`. No other function deletes anything.
 Result<void> BucketSaver::remove(const BaseEvidence& base, std::span<const std::string> names, size_t count_per_call) {
-    for (const std::string& name : names) CHECK(parse_object({name, 1}).value().after < base.index());
+    for (const std::string& name : names) {
+        const BackupObject object = parse_object({name, 1}).value();
+        CHECK(object.after < base.index());
+        CHECK_IMPLIES(object.kind == BackupObject::Kind::log, object.last <= base.index());
+    }
 
     for (size_t count = 0; !names.empty(); names = names.subspan(count)) {
         count = std::min(names.size(), count_per_call);

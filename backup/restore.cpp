@@ -5,6 +5,7 @@
 #include <cerrno>
 
 #include "backup/restored_state.h"
+#include "base/check.h"
 #include "base/format.h"
 #include "base/sha256.h"
 #include "proto/control.pb.h"
@@ -279,6 +280,7 @@ uint64_t count_archives(const snapshot::SnapshotManifest& manifest, const Restor
 
 Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir, const BackupReader& backup,
                                        const RestorePlan& plan, NodeId self) {
+    CHECK_IMPLIES(plan.restore_point, plan.log_end == Index{});  // A log cannot follow a shortened snapshot.
     if (plan.log_end < backup.snapshot().cleaning.as_of) return files_ahead_of_log_error(backup);
     TRY(restored, load_restored_state(backup, plan.restore_point, plan.should_continue));
     TRY_VOID(check_member_ids(backup, restored.state, plan));
@@ -293,6 +295,7 @@ Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data
     // The genesis includes a hash of the files and the state, so that members that were restored from different data
     // reject each other.
     LogPoint at = plan.restore_point ? plan.restore_point->at : backup.snapshot().at;
+    CHECK_EQ(archives.back().last(), at.index);
     RestoreResult result{make_genesis(backup, plan, at), {}};
     const pb::TokenTable& saved_tokens = restored.state.gateways().contents(backup.genesis().cluster_id).tokens();
     if (plan.log_end == Index{})

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "base/check.h"
 #include "base/checksum.h"
 #include "base/format.h"
 #include "base/layout.h"
@@ -202,6 +203,10 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
                                      render_member_settings(member, cluster.settings)));
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
         TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id, retention));
+
+        // All members must get the same genesis, or they would reject each other.
+        CHECK_IMPLIES(!plan.sibling_dir.empty(),
+                      snapshot::genesis_hash(member_genesis) == snapshot::genesis_hash(genesis));
         genesis = std::move(member_genesis);
         // The next member copies its archives from this one.
         plan.sibling_dir = data;

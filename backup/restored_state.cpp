@@ -1,5 +1,6 @@
 #include "backup/restored_state.h"
 
+#include "base/check.h"
 #include "base/format.h"
 
 namespace raftd::backup {
@@ -72,6 +73,7 @@ Result<RestoredState> load_restored_state(const BackupReader& backup, const std:
     TRY_VOID(check_against_manifest(backup, saved));
     if (!point) return RestoredState{std::move(saved), {}};
 
+    CHECK_LE(point->complete_archives + (point->has_partial_archive ? 1 : 0), backup.snapshot().archives.size());
     TRY(later, read_later_entries(backup, *point, should_continue));
     Result<state::TopicLosses> losses = saved.cut_off(later, count_archives(backup.snapshot(), *point));
     if (!losses) return corrupt_state_error(backup, losses.error().message);

@@ -108,6 +108,7 @@ Result<void> TarWriter::emit(ByteView bytes) {
 
 Result<void> TarWriter::begin_file(std::string_view name, uint64_t bytes) {
     CHECK_EQ(remaining_, 0u);
+    CHECK_EQ(bytes_ % kTarBlockBytes, 0u);
     remaining_ = bytes;
     padding_ = tar_padding(bytes);
     return emit(make_tar_header(name, bytes, mtime_s_, directory_, group_));
