@@ -159,6 +159,8 @@ snapshot::ContentHash compute_content_hash(std::span<const snapshot::ArchiveInfo
     }
     for (const snapshot::ArchiveInfo& archive : archives)
         hasher.add({reinterpret_cast<const std::byte*>(archive.hash.data()), archive.hash.size()});
+
+    // The sizes are hashed too, so that the boundary between a key and its value is unambiguous.
     for (const auto& [key, value] : content.keys) {
         const uint32_t sizes[2] = {static_cast<uint32_t>(key.size()), static_cast<uint32_t>(value->size())};
         hasher.add({reinterpret_cast<const std::byte*>(sizes), sizeof sizes});

@@ -267,6 +267,8 @@ Core::AppendResult Core::State::dispatch(const ev::Message& event) {
         if (append->last >= kIndexMax) return {log.last(), log.last()};
         return on_append_entries(event, *append);
     }
+
+    // No other message changes the log.
     if (const auto* ack = std::get_if<msg::AppendAck>(&event.message)) on_append_ack(from, *ack);
     if (const auto* reject = std::get_if<msg::AppendReject>(&event.message)) on_append_reject(from, *reject);
     if (const auto* vote = std::get_if<msg::RequestVote>(&event.message)) on_request_vote(from, *vote);

@@ -162,6 +162,7 @@ private:
     }
 
     Result<void> map_keys(CleaningIo& io) {
+        // Each call reads the rows of a file or one frame. The phase ends after the last file or when the map is full.
         if (next_ == files_.size() || filter_.is_partial()) {
             filter_.end_mapping();
             frames_.reset();

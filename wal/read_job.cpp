@@ -145,7 +145,6 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
 
             position_ = point_after(header);
             offset += encoded_bytes(header);
-
             if (is_skipped) continue;
             after = position_;
             file_bytes += encoded_bytes(header);

@@ -217,6 +217,7 @@ Result<void> check_not_overwritten(io::Files& files, const std::string& path, co
         if (!is_manifest_name(name) || io::read_file(files, file, kManifestBytesMax, text).error != 0) continue;
         const auto later = parse_snapshot_manifest(text);
         if (!later || later->cluster_id != current.genesis.cluster_id || later->at.index <= last) continue;
+
         return error(Errc::conflict,
                      fmt::format("an old copy has overwritten newer data: the log ends at entry {}, but {} is a "
                                  "snapshot at entry {}",
