@@ -66,6 +66,7 @@ struct InDoubtRange {
     uint64_t records = 0, producer = 0, first = 0, last = 0;
     void add(uint64_t count, uint64_t producer_id, uint64_t from, uint64_t to) {
         records += count;
+        // Without a producer, a batch has no sequence number.
         if (from == 0) return;
         producer = producer_id;
         first = first == 0 ? from : std::min(first, from);
@@ -107,12 +108,15 @@ public:
             append_stream(STDIN_FILENO, "-");
         else
             for (const std::string& file : options_.files) append_file(file);
+
         const bool has_read_all_input = !should_stop() && !input_error_;
+        // With --resume, the input must have at least as many records as the producer has already appended.
         if (skipper_.remaining() > 0 && has_read_all_input)
             on_input_mismatch(error(
                 Errc::bad_input, fmt::format("the input ends after {}; it does not match the input of the previous run",
                                              describe_shortfall())));
 
+        // Send the last partial batch, and wait for the outcome of every batch.
         flush_batch();
         while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
@@ -133,6 +137,7 @@ private:
     /// Looks up the topic of --topic. It may be missing if the first record can create it.
     Result<void> find_topic() {
         const Result<Scope> found = find_scope(context_, client_, options_.topic, options_.topic_id);
+        // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.
         const bool may_create = options_.expect_position <= Position{1} && options_.topic_id == kNoTopic;
         if (!found && found.error().reason == Reason::no_topic && may_create) return {};
         if (!found) return explain_failure(found.error(), "nothing was appended: ");
@@ -146,6 +151,7 @@ private:
     Result<TopicId> find_topic_id(std::string_view name) {
         if (name.empty()) return kNoTopic;
         if (const auto known = topic_ids_.find(name); known != topic_ids_.end()) return known->second;
+
         TRY(topic, client_.topic(name));
         topic_ids_[topic.name] = topic.id;
         return topic.id;
@@ -154,8 +160,10 @@ private:
     /// Sends the following records to the topic `name`, or sets `failure_`. Creates a missing topic, so this happens
     /// only once there is a record to append.
     void switch_topic(const std::string& name) {
+        // A batch belongs to one topic.
         flush_batch();
         if (should_stop()) return;
+
         if (!name.empty() && !topic_ids_.contains(name)) {
             const auto topics = client_.create_topics({name});
             if (!topics && !is_interrupted()) failure_ = topics.error();
@@ -163,6 +171,7 @@ private:
             topic_ids_[name] = topics->front().id;
             if (topics->front().is_new) print_note(context_, "created topic " + name);
         }
+
         const Scope topic = name.empty() ? Scope() : Scope(name, topic_ids_.at(name));
         if (scope_.is_topic()) scope_ = topic;
         batcher_.set_topic(topic);
@@ -172,7 +181,9 @@ private:
     Result<void> open_producer() {
         const auto info = client_.open_producer();
         if (!info) return explain_failure(info.error(), fmt::format("cannot open producer {}: ", options_.producer));
+
         if (options_.resume) return resume(*info);
+        // Reusing a producer without --resume is allowed, but appends duplicates if the input is the same.
         if (info->records > 0)
             print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input "
                                              "after the existing records (use --resume to skip those records)",
@@ -182,6 +193,7 @@ private:
 
     /// Prepares to skip the records that the producer has already appended.
     Result<void> resume(const ProducerInfo& info) {
+        // Skipping a wrong number of records would lose or duplicate some.
         if (info.is_uncertain)
             return error(Errc::conflict,
                          fmt::format("cannot resume: the cluster no longer knows how many records {} "
@@ -190,6 +202,7 @@ private:
                                      options_.producer),
                          "raftctl tail");
 
+        // The checksums of the latest batches will show whether this run has the same input.
         std::vector<client::BatchInfo> batches;
         if (info.records > 0) {
             if (is_topic_missing()) return explain_failure(no_topic_error(scope_.name()), "cannot resume: ");
@@ -197,6 +210,8 @@ private:
             batches = std::move(remembered);
         }
 
+        // --expect-lsn and --expect-position apply to the first record of the input. If an earlier run has appended
+        // that record, they must not apply to the next one.
         if (has_met_condition(info.records, batches)) batcher_.clear_condition();
         skipper_ = ResumeSkipper(info.records, std::move(batches));
         print_note(context_,
@@ -209,16 +224,20 @@ private:
     /// Older batches are assumed to match if their records fit between the expected number and the first known one.
     bool has_met_condition(uint64_t records, const std::vector<client::BatchInfo>& batches) {
         if (!options_.expected() || records == 0) return false;
+
         const Scope scope = condition_scope();
         const Position expected = *options_.expected()->number();
         Position first_known{};
         for (const client::BatchInfo& batch : batches) {
             const Position first = scope.position_of(batch.first_lsn, batch.first_position);
             if (first == expected) return true;
+            // Stop at a batch whose start the cluster no longer knows.
             if (first == Position{}) break;
             first_known = first;
             records -= std::min<uint64_t>(records, batch.count);
         }
+
+        // Without any known start, all that is certain is that the records precede the current end.
         if (first_known == Position{})
             if (const auto end = client_.locate(Location::end(), scope)) first_known = *end;
         return records != 0 && expected < first_known && records <= first_known - expected;
@@ -227,11 +246,15 @@ private:
     /// Waits for results, window capacity or input. Returns true if `input_fd` is readable.
     bool poll_once(int input_fd) {
         bool input_ready = false;
+        // Input is read only while another batch may be sent, so a slow cluster slows down the writer of the input.
         bool has_capacity = !should_stop() && client_.pending_appends() < options_.in_flight;
+
         collect_results();
         wait_for_activity(client_, has_capacity ? input_fd : -1, input_ready, output_closed_);
         collect_results();
+
         report_progress();
+        // Send a batch whose --linger time has passed, even if no more input arrives.
         if (!should_stop() && !batcher_.can_linger()) batcher_.flush();
         return input_ready && !should_stop();
     }
@@ -241,6 +264,7 @@ private:
         const bool shows_lsns = context_.output == Output::text && ::isatty(STDOUT_FILENO) == 1;
         const bool is_due = committed_ != 0 && admin_.now() >= last_progress_at_ + kAppendProgressInterval;
         if (!is_due || !is_progress_enabled(context_) || shows_lsns) return;
+
         last_progress_at_ = admin_.now();
         print_progress(
             context_,
@@ -249,6 +273,7 @@ private:
     }
 
     void flush_batch() {
+        // The flush fails while the send window is full, and results make room.
         while (!should_stop() && !batcher_.flush()) poll_once(-1);
     }
 
@@ -259,9 +284,13 @@ private:
             else
                 on_failed(result);
         }
+
+        // JSON lines are built from the receipts, which have more details than the results.
         if (context_.output == Output::jsonl)
             for (const client::AppendReceipt& receipt : admin_.last_receipts())
                 if (receipt.outcome == Outcome::committed) output_ += result_to_json_line(receipt);
+
+        // A failure to print does not stop the appends. finish() reports it, unless the reader has closed the pipe.
         if (!output_.empty() && !output_failed_ && !write_stdout(output_)) output_failed_ = true;
         output_.clear();
     }
@@ -269,8 +298,12 @@ private:
     void on_failed(const AppendResult& result) {
         const BatchId id = result.id.value_or(BatchId{});
         if (result.outcome == Outcome::unknown) in_doubt_.add(result.count, id.producer, id.sequence, id.sequence);
+        // A failed condition reports where the log or the topic actually ends.
         if (result.next_lsn) observed_ = as_position(*result.next_lsn);
         if (result.next_position) observed_ = *result.next_position;
+
+        // Keep the first failure, because it makes the client refuse the later batches. An unknown outcome takes
+        // precedence, because the user must not assume that nothing was appended.
         const bool is_worse = result.outcome == Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
         if (!failure_ || is_worse) failure_ = result.error;
     }
@@ -286,6 +319,8 @@ private:
         committed_ += result.count;
         ++batches_;
         producer_ = result.id ? result.id->producer : 0;
+
+        // Text output has one line for each record: its LSN or position, or `?` if that is unknown.
         if (context_.output != Output::text) return;
         const Position first = scope_.position_of(lsn, position);
         for (uint64_t i = 0; i < result.count; ++i)
@@ -301,6 +336,7 @@ private:
                         .add("count", result.count)
                         .add("term", if_known(raw(result.term)))
                         .add("timestamp_ms", if_known(result.timestamp_ms));
+
         if (scope_.is_topic()) line.add("topic", scope_.name()).add("position", null_if_empty(result.first_position));
         if (result.producer != 0)
             line.add("producer", result.producer).add("sequence", result.sequence).add("repeated", result.is_duplicate);
@@ -308,6 +344,7 @@ private:
     }
 
     void append_arguments() {
+        // All arguments are checked before the first is added, so one that is too large appends nothing.
         std::vector<ByteView> records;
         for (const std::string& text : options_.records) {
             if (text.size() > limits_.record_bytes_max) {
@@ -318,12 +355,14 @@ private:
             }
             records.push_back(as_bytes(text));
         }
+
         add_records(records);
     }
 
     void append_file(const std::string& path) {
         if (should_stop() || input_error_) return;
         if (path == "-") return append_stream(STDIN_FILENO, "-");
+
         int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
         if (file < 0) return on_input_error(os_error(Errc::bad_input, "cannot read " + path, errno));
         append_stream(file, path);
@@ -336,9 +375,11 @@ private:
         std::string buffer(kInputBufferBytes, '\0');
         std::vector<ByteView> records;
         Instant last_activity = admin_.now();
+
         while (!should_stop() && !input_error_) {
             const bool ready = poll_once(input_fd);
             if (ready || client_.pending_appends() > 0) last_activity = admin_.now();
+            // If standard output is closed, keep appending while there is input, but do not wait for input forever.
             if (output_closed_ && admin_.now() > last_activity + kClosedOutputIdleTimeout)
                 return on_input_error(
                     error(Errc::closed,
@@ -355,6 +396,8 @@ private:
             const std::string_view chunk(buffer.data(), static_cast<size_t>(count));
             if (const Result<void> whole = check_terminal_input(input_fd, chunk); !whole)
                 return on_input_error(whole.error());
+
+            // The records before a framing error are still appended.
             bytes_read_ += chunk.size();
             records.clear();
             const Result<void> split = splitter_.feed(as_bytes(chunk), records);
@@ -384,6 +427,8 @@ private:
         if (skipper_.skipped() > 0 && idle > context_.timeout)
             return on_input_mismatch(
                 error(Errc::bad_input, "--timeout expired while waiting for more input after " + describe_shortfall()));
+
+        // Repeat the warning once a minute.
         if (admin_.now() < next_warning_at_) return;
         next_warning_at_ = admin_.now() + seconds(60);
         print_warning(context_,
@@ -393,6 +438,7 @@ private:
     Result<std::optional<DecodedRecord>> decode(ByteView input) {
         ++input_records_;
         TRY(record, decoder_.decode(input));
+        // The splitter's limit is higher if the input also has keys or JSON syntax, so check the decoded data too.
         if (!record || record->data.size() <= limits_.record_bytes_max) return record;
         return error(Errc::bad_input, Reason::too_large,
                      fmt::format("the data is too large: {} bytes, but the limit is {}", record->data.size(),
@@ -406,18 +452,24 @@ private:
                 on_invalid_record(decoded.error());
                 break;
             }
+            // A JSON line that reports a gap has no record.
             if (!*decoded) continue;
             const DecodedRecord& record = **decoded;
+
+            // With --resume, the first records are already in the log and are only compared.
             if (skipper_.remaining() > 0) {
                 skip_record(record);
                 if (failure_) return;
                 continue;
             }
+
             if (batcher_.is_full_for(record)) flush_batch();
             if (record.topic != batcher_.topic().name()) switch_topic(std::string(record.topic));
             if (should_stop()) return;
             batcher_.add(record);
         }
+
+        // Without --linger, a batch does not wait for the next read.
         if (!batcher_.can_linger()) flush_batch();
     }
 
@@ -445,6 +497,8 @@ private:
     void on_input_mismatch(Error failure) {
         // Without --resume, the producer would count both inputs, and could never resume either.
         failure.message += "; a new input, such as a rotated file, needs a new producer";
+
+        // Suggest the same command with another producer name.
         Context renamed = context_;
         std::vector<std::string>& words = renamed.arguments;
         for (size_t i = 1; i < words.size(); ++i)
@@ -469,31 +523,39 @@ private:
     Position last_number() const { return scope_.position_of(last_, last_position_); }
 
     ExitCode finish() {
+        // Refuse the batches that cannot have reached a leader. Any batch that then still lacks a result has an unknown
+        // outcome.
         admin_.cancel_unsent();
         collect_results();
         client::UnresolvedAppends unresolved = admin_.unresolved();
         in_doubt_.add(unresolved.records, unresolved.producer, unresolved.first_sequence, unresolved.last_sequence);
+
+        // Report only the most serious problem. An unknown outcome comes first, because the user must resolve it before
+        // appending the same records again.
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
             if (observed_ != Position{} && options_.expected()) failure_->hint = command_to_show_conflict();
             return fail(context_, explain_failure(*failure_, describe_committed() + rest));
         }
+
         if (is_interrupted()) {
             if (context_.output == Output::json) print_summary_json();
             print_note(context_, "interrupted: " + describe_committed());
             print_resume_hint();
             return ExitCode::interrupted;
         }
+
         if (input_error_) {
             input_error_->message += "; before this error, " + describe_committed();
             return fail(context_, *input_error_);
         }
+
         if (context_.output == Output::json) print_summary_json();
         if (committed_ >= kSummaryRecordsMin && is_progress_enabled(context_))
             print_note(context_, describe_committed());
         ExitCode exit = finish_output(ExitCode::success);
-        // A user who sees the failure must not append everything again.
+        // A failure to print the results does not undo the appends, and the user must not repeat them.
         if (exit != ExitCode::success) print_note(context_, "despite this error, " + describe_committed());
         return exit;
     }
@@ -510,6 +572,9 @@ private:
                                                  in_doubt_.first, in_doubt_.last);
         if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
         if (failure_) failure.message += " (" + failure_->message + ")";
+
+        // Suggest the most reliable way to learn the outcome: resuming a named producer, else looking up the batches,
+        // else reading the log.
         std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_number() + 1));
         failure.hint = fmt::format("raftctl tail{} {}", topic_flag(scope_), from);
         if (!options_.producer.empty())
@@ -595,6 +660,8 @@ Result<void> check_append_input(const AppendFlags& options) {
         return error(Errc::bad_input, "cannot combine record arguments with --file", "specify one or the other");
     if (options.ignore_topics && !options.format.is_json)
         return error(Errc::bad_input, "--ignore-topics requires --format jsonl");
+
+    // A tombstone counts as an argument, because it reads no input either.
     const MetadataFlags& metadata = options.metadata;
     const bool has_arguments = metadata.tombstone || (!options.records.empty() && !options.use_stdin);
     if (has_arguments && options.format.framing != Framing::lines)
@@ -619,16 +686,22 @@ void warn_if_tombstone_removes_nothing(Client& client, const std::string& name) 
 
 Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     TRY_VOID(check_append_input(given));
+
+    // Comparing with the defaults detects every other flag, including any that is added later.
     AppendFlags only_resolve;
     only_resolve.resolve = given.resolve;
     if (!given.resolve.empty() && given != only_resolve)
         return error(Errc::bad_input, "--resolve appends nothing, so it takes no records and no other flags of append",
                      "raftctl append --resolve " + shell_quote(given.resolve));
+
+    // Normalize the flags: `-` is not a record, and a tombstone is one record without data.
     AppendFlags options = given;
     if (options.use_stdin) options.records.clear();
     options.metadata.is_json = options.format.is_json;
     if (options.metadata.tombstone) options.records = {""};
+
     if (!options.resolve.empty()) return print_report(context, append_resolve(context, options.resolve));
+
     if (options.resume && options.producer.empty())
         return error(Errc::bad_input, "--resume requires --producer NAME to determine which records to skip",
                      "raftctl append --producer NAME --resume");
@@ -636,14 +709,18 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
         return error(Errc::bad_input, "--producer and --no-producer cannot be used together",
                      "specify one or the other");
     if (options.in_flight == 0) return error(Errc::bad_input, "--in-flight must be at least 1");
+
+    // This also checks that all files are readable, before any of them is appended.
     TRY(bytes, total_input_bytes(options.files));
+
     client::SessionOptions session;
-    session.stop_on_failure = true;
+    session.stop_on_failure = true;      // the appended records must be a prefix of the input
     session.automatic_batching = false;  // --batch and --linger determine the batches
     session.window_batches = options.in_flight;
     session.exactly_once = !options.no_producer;
     session.producer = options.producer;
     TRY(connection, connect(context, session));
+
     if (options.records.empty() && options.files.empty() && ::isatty(STDIN_FILENO) == 1)
         print_note(context, "enter one record per line; press Ctrl-D to finish");
     TRY(exit, AppendCommand(context, options, connection, bytes).run());
@@ -663,6 +740,7 @@ void add_format_flags(Command& command, AppendFlags& options) {
                        "jsonl (one object per line, as tail -o jsonl prints it)");
     command.add_flag("--ignore-topics", options.ignore_topics,
                      "with --format jsonl, disregard the topic that each line names, to copy records elsewhere");
+
     MetadataFlags& metadata = options.metadata;
     const Flag key = command.add_string("--key KEY", metadata.key, "give each record this key");
     command.add_string("--key-separator SEP", metadata.key_separator, "the part of each record before SEP is its key")
@@ -682,6 +760,7 @@ void add_append(Command& raftctl) {
          .summary = "append records and print their LSNs",
          .examples = "raftctl append hello\nraftctl append --producer job --resume --file job.log"});
     AppendFlags& options = command.set_handler(run_append);
+
     command.add_data("RECORD", options.records, options.use_stdin,
                      "records to append (put `--` before any that starts with a dash); default or `-`: "
                      "standard input, one per line");
@@ -689,11 +768,13 @@ void add_append(Command& raftctl) {
                                 "append to this topic and print positions instead of LSNs; creates a missing topic");
     command.add_string("--file F", options.files, "read records from this file");
     add_format_flags(command, options);
+
     command.add_number("--batch N", options.batch,
                        "maximum number of records per batch; default: all records from a single read");
     command.add_duration("--linger DUR", options.linger, "how long a batch waits for more records; default 0");
     command.add_number("--in-flight N", options.in_flight, "maximum number of unacknowledged batches; default 1024",
                        {1, 65536});
+
     command.add_string("--producer NAME", options.producer,
                        "producer name; a newer process with the same name fences this one");
     command.add_flag(
@@ -701,6 +782,7 @@ void add_append(Command& raftctl) {
         "skip the records that this producer has already appended; holds back a last line without a newline");
     command.add_flag("--no-producer", options.no_producer,
                      "disable retries; if the connection is lost, the outcome of pending appends is unknown");
+
     Flag expect_lsn = command.add_number("--expect-lsn LSN", options.expect_lsn,
                                          "append only if the first record gets this LSN (otherwise exit code 7)", {1});
     command
@@ -709,6 +791,7 @@ void add_append(Command& raftctl) {
         .needs(topic)
         .excludes(expect_lsn);
     add_topic_id_flag(command, options.topic_id, topic);
+
     command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,
                        "look up the outcome of a batch after exit code 5, instead of appending; accepts a "
                        "range such as 17:42-45");

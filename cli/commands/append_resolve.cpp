@@ -22,22 +22,27 @@ struct ResolvedBatch {
 std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
     const size_t colon = text.rfind(':');
     if (colon == std::string::npos || colon == 0) return std::nullopt;
+
     SequenceRange range{text.substr(0, colon), 0, 0};
     const char* end = text.data() + text.size();
     auto [pos, ec] = std::from_chars(text.data() + colon + 1, end, range.first);
     if (ec != std::errc()) return std::nullopt;
+
     range.last = range.first;
     if (pos != end && *pos == '-') {
         auto [last_pos, last_ec] = std::from_chars(pos + 1, end, range.last);
         if (last_ec != std::errc()) return std::nullopt;
         pos = last_pos;
     }
+
+    // Sequence numbers start at 1.
     if (pos != end || range.first == 0 || range.last < range.first) return std::nullopt;
     return range;
 }
 
 std::string format_committed_lsns(const SequenceStatus& resolution) {
     if (resolution.count == 0) return "committed, but the batch's LSN is no longer known";
+
     const auto range = [&](const char* unit, uint64_t first) {
         return resolution.count == 1 ? fmt::format("{} {}", unit, first)
                                      : fmt::format("{}s {} to {}", unit, first, first + resolution.count - 1);
@@ -93,6 +98,7 @@ Report report_resolutions(const SequenceRange& range, const std::vector<Resolved
     for (const auto& [sequence, status] : batches)
         report.line("{}{}", is_single ? "" : std::to_string(sequence) + "  ", format_resolution(status));
 
+    // Only a process that uses the producer can settle a pending batch.
     if (const SequenceStatus& last = batches.back().status; last.status == ResolutionStatus::pending)
         report.hint(
             fmt::format("to find out whether the batch was committed, run raftctl append "

@@ -52,6 +52,7 @@ std::vector<Batch> generate_batches(const BenchAppendOptions& options) {
     std::vector<Batch> batches(kPoolBytes / std::max<uint64_t>(uint64_t{options.record_bytes} * options.batch, 16) + 1);
     Random random(1);
     std::string record(options.record_bytes, '\0');
+
     for (Batch& batch : batches) {
         while (batch.size() < options.batch) {
             for (char& byte : record) byte = static_cast<char>(random.next());
@@ -85,9 +86,11 @@ public:
         measure_from_ = start + options_.warm_up;
         last_ack_ = measure_from_;
         Instant end = measure_from_ + options_.duration;
+
         Duration cpu_before = cpu_time();
         bool is_warm = false;
         while (admin_.now() < end && !is_interrupted() && !stats_.failure) {
+            // Like the appends, the CPU time of the warm-up does not count.
             if (!is_warm && admin_.now() >= measure_from_) {
                 is_warm = true;
                 cpu_before = cpu_time();
@@ -98,9 +101,11 @@ public:
                 submit_open_loop(end);
             collect_results(end);
         }
+
         stats_.time = std::max(admin_.now() - measure_from_, Duration{});
         stats_.cpu = cpu_time() - cpu_before;
         stats_.longest_gap = std::max(stats_.longest_gap, admin_.now() - last_ack_);
+
         // Appends still in flight are not measured, but wait for their results before closing the connection.
         admin_.cancel_unsent();
         is_draining_ = true;
@@ -120,10 +125,12 @@ private:
         }
     }
     void submit_open_loop(Instant end) {
+        // Latency counts from the time at which an append was due, so a stall also shows in the appends that it delays.
         for (Instant now = admin_.now(); next_due_ <= now && next_due_ < end; next_due_ = next_due_ + interval_)
             if (!submit(next_due_)) return;  // the window is full; retry later
     }
     void collect_results(Instant end) {
+        // In an open loop, wake up in time for the next append.
         Instant until = options_.rate == 0 ? end : std::min(end, next_due_);
         Duration wait = std::clamp(until - admin_.now(), Duration{}, milliseconds(100));
         on_results(admin_.poll_receipts(wait));
@@ -132,13 +139,18 @@ private:
     void on_results(std::span<const client::AppendReceipt> results) {
         Instant now = admin_.now();
         for (const client::AppendReceipt& result : results) {
+            // Results arrive in the order of the appends.
             Instant sent_at = send_times_.front();
             send_times_.pop_front();
             if (is_draining_) continue;
+
             if (result.outcome == Outcome::refused) ++stats_.refused;
             if (result.outcome == Outcome::unknown) ++stats_.unknown;
+            // An invalid or denied append ends the run, because all later ones would fail too.
             if (result.error && (result.error->code == Errc::bad_input || result.error->code == Errc::denied))
                 stats_.failure = *result.error;
+
+            // Only committed appends that were sent after the warm-up are measured.
             if (result.outcome != Outcome::committed || sent_at < measure_from_) continue;
             ++stats_.committed;
             stats_.latency.add(now - sent_at);
@@ -168,10 +180,12 @@ Json bench_stats_to_json(const BenchStats& stats, const BenchAppendOptions& opti
     json.add("automatic_batching", !options.no_batching && !options.no_producer);
     json.add("in_flight", null_if_empty(options.rate == 0 ? options.in_flight : 0))
         .add("rate", null_if_empty(options.rate));
+
     json.add("seconds", to_seconds(stats.time)).add("appends", stats.committed);
     json.add("refused", stats.refused).add("unknown", stats.unknown);
     json.add("appends_per_s", count / time).add("records_per_s", count * options.batch / time);
     json.add("bytes_per_s", count * options.batch * options.record_bytes / time);
+
     json.add("p50_ms", stats.latency.quantile(0.5).fractional_ms())
         .add("p99_ms", stats.latency.quantile(0.99).fractional_ms());
     json.add("p99_9_ms", stats.latency.quantile(0.999).fractional_ms())
@@ -218,11 +232,13 @@ Result<Report> bench_append(const Context& context, const BenchAppendOptions& op
     if (uint64_t{options.record_bytes} * options.batch > (1u << 30))  // far above any limit, and slow to generate
         return error(Errc::bad_input, "a batch of --batch records of --size bytes must not exceed 1 GiB");
 
+    // The window is large so that --in-flight or --rate, and not the client, limits the load.
     client::SessionOptions session;
     session.window_batches = std::max(options.in_flight, 1u << 16);
     session.window_bytes = 256u << 20;
     session.exactly_once = !options.no_producer;
     session.automatic_batching = !options.no_batching;
+
     TRY(connection, connect(context, session));
     if (auto end = confirm_if_log_in_use(context, connection, options.yes)) return *end;
 
@@ -255,6 +271,7 @@ Result<Report> bench_tail(const Context& context, const BenchTailOptions& option
         if (record && *record) {
             bytes += (*record)->data.size();
             ++records;
+            // While records keep arriving, check for an interrupt only once in 1024 records.
             if (records % 1024 != 0) continue;
         }
         if (is_interrupted()) return interrupted_error();
@@ -268,6 +285,7 @@ Result<Report> bench_tail(const Context& context, const BenchTailOptions& option
     json.add("records_per_s", static_cast<double>(records) / time)
         .add("bytes_per_s", static_cast<double>(bytes) / time);
     json.add("client_cpu_s", cpu);
+
     std::string text =
         fmt::format("{} records, {} in {}: {} records/s, {}/s\n", records, format_bytes(bytes),
                     format_duration(admin.now() - start), format_rate(static_cast<double>(records) / time),
@@ -284,11 +302,13 @@ void add_bench(Command& raftctl) {
          .group = "diagnostics",
          .summary = "benchmark the cluster from this client",
          .examples = "raftctl bench append --in-flight 64\nraftctl bench append --rate 1000 -o json"});
+
     Command& append =
         bench.add_subcommand({.name = "append",
                               .summary = "measure append throughput and latency; the records stay in the log",
                               .examples = "raftctl bench append --in-flight 64\n"
                                           "raftctl bench append --rate 1000 --duration 60s"});
+
     BenchAppendOptions& options = append.set_handler(bench_append);
     append.add_custom("--size SIZE", "record size, such as 64KiB; default 256", [&options](const std::string& text) {
         const auto bytes = conf::parse_bytes(text);
@@ -304,6 +324,7 @@ void add_bench(Command& raftctl) {
         .add_number("--rate N", options.rate,
                     "appends per second (open loop); latency is measured from the scheduled send time", {1, 10000000})
         .excludes(in_flight);
+
     append.add_duration("--duration DUR", options.duration, "how long to measure; default 10s");
     append.add_duration("--warm-up DUR", options.warm_up, "warm-up time before measuring; default 1s");
     append.add_flag("--no-producer", options.no_producer, "disable deduplication, and with it automatic batching");

@@ -53,22 +53,28 @@ Result<UniqueFile> spool_stdin() {
         return os_error(Errc::io, "cannot copy standard input to " + dir, errno,
                         "set TMPDIR to another directory, or pass a file name to avoid the copy");
     };
+
+    // The file is unlinked at once, so that its space is freed however the process exits.
     std::string name = dir + "/raftctl-XXXXXX";
     const int fd = ::mkostemp(name.data(), O_CLOEXEC);
     if (fd < 0) return copy_error();
     (void)remove_file(name);
     UniqueFile copy(::fdopen(fd, "w+b"));
+
     std::vector<std::byte> block(1u << 20);
     for (;;) {
         pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
         ::poll(fds, 2, -1);
         if (is_interrupted()) return interrupted_error();
+
         const ssize_t count = ::read(STDIN_FILENO, block.data(), block.size());
         if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
         if (count < 0) return file_read_error("standard input");
         const auto bytes = static_cast<size_t>(count);
         if (std::fwrite(block.data(), 1, bytes, copy.get()) != bytes) return copy_error();
         if (count != 0) continue;
+
+        // The input has ended.
         if (std::fflush(copy.get()) != 0) return copy_error();
         if (std::ftell(copy.get()) == 0)  // --trim would replace the records with an empty state
             return error(Errc::bad_input, "standard input is empty: the program that writes the state may have failed",
@@ -91,12 +97,15 @@ public:
             file.file_.reset(std::fopen(path.c_str(), "rb"));
         }
         if (!file.file_) return file_read_error(path);
+
+        // The first pass computes the SHA-256, and a checksum for each block, with which read() detects a change.
         Sha256Hasher hasher;
         while (file.read_block()) {
             hasher.add(file.unread_);
             file.size_ += file.unread_.size();
             file.checksums_.push_back(checksum(file.unread_));
         }
+
         if (std::ferror(file.file_.get()) != 0 || std::fseek(file.file_.get(), 0, SEEK_SET) != 0)
             return file_read_error(path);
         file.sha256_ = hasher.finish();
@@ -114,6 +123,7 @@ public:
                     return error(Errc::failed, path_ + " changed while it was being read: nothing was stored");
                 ++next_block_;
             }
+
             const size_t bytes = std::min(buffer.size(), unread_.size());
             std::memcpy(buffer.data(), unread_.data(), bytes);
             buffer = buffer.subspan(bytes);
@@ -176,6 +186,7 @@ Result<void> download_verified(const Context& context, Client& client, const Che
         hasher.add(bytes);
         return write(bytes);
     }));
+
     if (hasher.finish() == checkpoint.sha256) return {};
     return error(Errc::damaged,
                  fmt::format("the checkpoint for LSN {} does not match its SHA-256 checksum: it was "
@@ -194,6 +205,7 @@ Result<void> download_checkpoint(const Context& context, Client& client, const C
         TRY(writer, AtomicFileWriter::open(path));
         file.emplace(std::move(writer));
     }
+
     TRY_VOID(download_verified(context, client, checkpoint, [&](ByteView bytes) -> Result<void> {
         if (!file && !write_stdout(as_text(bytes))) return error(Errc::closed, "standard output is closed");
         return file ? file->append(bytes) : Result<void>();
@@ -298,6 +310,7 @@ Result<Report> checkpoint_get(const Context& context, const CheckpointOptions& o
     TRY_VOID(check_download_target(context, options));
     TRY(connection, connect(context));
     Client& client = connection.client;
+
     TRY(checkpoints, client.checkpoints());
     const Checkpoint* newest = newest_checkpoint(checkpoints);
     if (newest == nullptr) {
@@ -358,6 +371,7 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
         const auto deleted = connection.client.delete_checkpoint(checkpoint);
         const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt
         if (is_gone) continue;
+        // A failure after the first deletion must not claim that nothing was changed.
         const bool is_first = checkpoint.id == selected.front().id;
         return is_first ? deleted.error() : proto::unknown_outcome(deleted.error());
     }
@@ -384,6 +398,7 @@ void add_checkpoint(Command& raftctl) {
                                 .summary = "store application state to replace old records",
                                 .examples = "raftctl checkpoint put state.bin --upto 1042 --trim --yes\n"
                                             "raftctl checkpoint get state.bin"});
+
     Command& put = checkpoint.add_subcommand({.name = "put",
                                               .summary = "store FILE in the cluster's only series of checkpoints",
                                               .examples = "raftctl checkpoint put state.bin --upto 1042\n"
@@ -394,6 +409,7 @@ void add_checkpoint(Command& raftctl) {
     put.add_flag("--trim", options.trim,
                  "after confirmation, verify the stored checkpoint and delete the records up to LSN or the first hold");
     put.add_confirm_flags(options.confirm);
+
     Command& get =
         checkpoint.add_subcommand({.name = "get",
                                    .summary = "download the cluster's newest checkpoint",
@@ -401,11 +417,13 @@ void add_checkpoint(Command& raftctl) {
     CheckpointOptions& get_options = get.set_handler(checkpoint_get, {.file = "-"});
     get.add_string("FILE", get_options.file, "file to create; default or `-`: standard output");
     get.add_flag("--force", get_options.force, "replace FILE if it exists");
+
     checkpoint
         .add_subcommand({.name = "list",
                          .summary = "list checkpoints and uploads in progress",
                          .examples = "raftctl checkpoint list\nraftctl checkpoint list -o json"})
         .set_handler(checkpoint_list);
+
     Command& remove = checkpoint.add_subcommand(
         {.name = "delete",
          .summary = "delete a checkpoint or an incomplete upload",

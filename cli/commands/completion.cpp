@@ -59,12 +59,15 @@ complete -c raftctl -f -a '(__raftctl_complete)'
 
 /// Returns the candidates for a value that the help calls `value_name`.
 std::string value_candidates(const Context& context, std::string value_name) {
+    // A name such as `text|json` lists the choices.
     if (value_name.find('|') != std::string::npos) {
         std::ranges::replace(value_name, '|', '\n');
         return value_name + "\n";
     }
+
     for (const char* name : {"PATH", "FILE", "DIR", "F"})
         if (value_name == name) return ":files\n";
+
     std::string members;
     if (value_name == "MEMBER" || value_name == "NAME")
         if (const auto file = find_cluster_file(context))
@@ -93,10 +96,14 @@ std::map<std::string, Command::Parameter> flags_by_spelling(const Context& conte
 std::string find_candidates(const Context& context, std::vector<std::string> words) {
     const std::string current = words.empty() ? "" : words.back();
     if (!words.empty()) words.pop_back();
+
     // Bash passes `--flag=value` as three words, and the other shells pass it as one.
     std::erase(words, "=");
     if (const size_t equals = current.find('='); current.starts_with("--") && equals != std::string::npos)
         words.push_back(current.substr(0, equals));
+
+    // Follow the earlier words to the innermost subcommand. If the last of them is a flag that takes a value, the
+    // current word is that value.
     const Command* command = context.raftctl;
     for (size_t i = 0; i < words.size(); ++i) {
         const auto flags = flags_by_spelling(context, *command);
@@ -107,14 +114,18 @@ std::string find_candidates(const Context& context, std::vector<std::string> wor
             command = subcommand;
         }
     }
+
+    // Otherwise, the current word is a flag, a subcommand or an argument.
     std::string lines;
     if (current.starts_with('-')) {
         for (const auto& [spelling, flag] : flags_by_spelling(context, *command))
             lines += spelling + "\t" + flag.description + "\n";
         return lines;
     }
+
     if (command == context.raftctl->find_subcommand("help"))
         return "all\nexit-codes\n" + subcommand_candidates(*context.raftctl);
+
     lines = subcommand_candidates(*command);
     for (const Command::Parameter& parameter : command->parameters())  // only the first argument is completed
         if (const std::string& name = parameter.spellings.front(); !name.starts_with('-'))

@@ -32,6 +32,7 @@ bool is_cluster_file(const std::string& path, const std::string& text) {
 bool is_gateway_file(const std::string& path, const std::string& text) {
     const std::filesystem::path name = std::filesystem::path(path).filename();
     if (name == layout::kGatewaySettingsFile) return true;
+
     const auto has_line = [&](const char* start) { return ("\n" + text).find(std::string("\n") + start) != text.npos; };
     const auto keys = {"hosts",   "origins",      "certificate", "memory_bytes_max", "connections_max",
                        "caller_", "body_timeout", "broker_id",   "kafka_",           "signing_secret_file"};
@@ -58,15 +59,18 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
             for (const std::string& directory : options.files) add_gateway_file(directory, files);
         return files;
     }
+
     auto located = find_local_cluster(context, with_cluster ? load_strictly : load_with_warnings);
     // If cluster.toml is invalid, the local members cannot be determined, so check only that file.
     if (!located && located.error().code == Errc::bad_input && with_cluster) {
         TRY(file, find_cluster_file(context));
         return std::vector<std::string>{file};
     }
+
     TRY(cluster, std::move(located));
     TRY(members, local_members(cluster, {}));
     warn_of_skipped_members(context, cluster);
+
     std::vector<std::string> files;
     if (with_cluster) files.push_back(cluster.file);
     for (const LocalMember& member : members) {
@@ -79,9 +83,12 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
 /// Checks `path` against the other files of its member, if it is the gateway.toml of a member whose files are valid.
 Result<void> check_member_gateway(const std::string& path) {
     if (std::filesystem::path(path).filename() != layout::kGatewaySettingsFile) return {};
+
+    // Problems in the other files are reported when those files are checked.
     const std::string config = conf::resolve_relative_to_file(path, layout::kSettingsFile);
     const auto settings = conf::load_node_settings(config);
     if (!settings) return {};
+
     const auto spec = conf::load_cluster_spec(conf::resolve_relative_to_file(config, settings->cluster));
     const conf::MemberSpec* member = spec ? conf::find_member(*spec, settings->name) : nullptr;
     if (member == nullptr) return {};
@@ -104,12 +111,14 @@ Result<void> check_identity(const conf::NodeSettings& settings, const conf::Clus
 Result<std::vector<conf::Problem>> find_config_problems(const std::string& path, std::vector<conf::Problem>& warnings) {
     TRY(text, conf::read_text_file(path));
     std::vector<conf::Problem> problems;
+
     if (is_gateway_file(path, text)) {
         conf::parse_gateway_settings(text, path, problems);
         if (const auto checked = problems.empty() ? check_member_gateway(path) : Result<void>(); !checked)
             problems.push_back({path, checked.error().message, checked.error().hint});
         return problems;
     }
+
     if (is_cluster_file(path, text)) {
         LocatedCluster cluster;
         cluster.spec = conf::parse_cluster_spec(text, path, problems);
@@ -120,15 +129,19 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
                 problems.push_back({path, checked.error().message, checked.error().hint});
         return problems;
     }
+
+    // Any other file is a raftd.toml. Only valid settings can be compared with cluster.toml and the data directory.
     conf::NodeSettings settings = conf::parse_node_settings(text, path, problems);
     if (!problems.empty()) return problems;
     for (const std::string& warning : conf::find_warnings(settings)) warnings.push_back({path, warning, ""});
+
     std::string cluster_file = conf::resolve_relative_to_file(path, settings.cluster);
     auto spec = conf::load_complete_cluster_spec(cluster_file);
     const conf::MemberSpec* member = spec ? conf::find_member(*spec, settings.name) : nullptr;
     if (member != nullptr)
         if (const auto allowed = conf::check_exposure(settings, conf::listen_addresses(settings, *member)); !allowed)
             problems.push_back({path, allowed.error().message, allowed.error().hint});
+
     if (!spec)
         problems.push_back({path, "cluster: " + spec.error().message, spec.error().hint});
     else if (member == nullptr)
@@ -163,6 +176,7 @@ std::vector<std::pair<const char*, uint32_t>> read_genesis_limits(const std::str
     std::vector<std::pair<const char*, uint32_t>> limits;
     auto dir = snapshot::inspect_data_dir(files, data_dir);
     if (!dir) return limits;
+
     if (dir->genesis.min_members != 0) limits.emplace_back("cluster.min_members", dir->genesis.min_members);
     if (dir->genesis.max_members != 0) limits.emplace_back("cluster.max_members", dir->genesis.max_members);
     return limits;
@@ -214,6 +228,7 @@ Result<Report> config_check(const Context& context, const ConfigOptions& options
         auto problems = find_config_problems(file, warnings);
         if (!problems && (!options.files.empty() || all_problems.empty())) return problems.error();
         if (!problems) continue;  // an earlier problem explains why the file is missing
+
         if (problems->empty() && warnings.size() == before) print_note(context, file + ": ok");
         for (size_t i = before; i < warnings.size(); ++i)
             print_note(context, file + ": warning: " + warnings[i].message);
@@ -228,6 +243,7 @@ Result<Report> config_check(const Context& context, const ConfigOptions& options
 
 Result<Report> config_show(const Context& context, const ConfigOptions& options) {
     TRY(files, select_config_files(context, options, false));
+    // Each file is a JSON document of its own.
     if (context.is_single_json() && files.size() > 1)
         return error(Errc::bad_input, "-o json can show only one file at a time",
                      "raftctl config show " + files.front() + " -o json");
@@ -254,12 +270,14 @@ void add_config(Command& raftctl) {
                                                .group = "diagnostics",
                                                .summary = "check and show the configuration files",
                                                .examples = "raftctl config check\nraftctl config show n1/raftd.toml"});
+
     Command& check = command.add_subcommand({.name = "check",
                                              .summary = "report every problem with its file, line and column",
                                              .examples = "raftctl config check\nraftctl config check n1/raftd.toml",
                                              .is_local = true});
     check.add_string("FILE", check.set_handler(config_check).files,
                      "files to check; default: cluster.toml and each raftd.toml and gateway.toml on this machine");
+
     Command& show =
         command.add_subcommand({.name = "show",
                                 .summary = "show every setting with its value, default and origin",

@@ -64,6 +64,7 @@ Result<std::optional<Lsn>> first_held_lsn(Client& client, const Cursor& cursor) 
     if (!cursor.hold) return std::optional<Lsn>();
     const Lsn lsn = as_lsn(cursor.position);
     if (!cursor.hold_bytes_max) return std::optional(lsn);
+
     client::Admin admin(client);
     TRY(estimate, admin.estimate_trim({}));
     TRY(start, admin.estimate_hold_start(*cursor.hold_bytes_max));
@@ -86,6 +87,7 @@ std::string format_cursors(const std::vector<Cursor>& cursors) {
         rows.push_back({cursor.name, cursor.topic.empty() ? "-" : cursor.topic, std::to_string(raw(cursor.position)),
                         std::to_string(cursor.lag_records), view::format_lag_time(cursor.lag_ms, cursor.is_trimmed),
                         format_hold(cursor)});
+
     if (!has_topics)
         for (auto& row : rows) row.erase(row.begin() + 1);
     return format_table(rows, has_topics ? "llrrrl" : "lrrrl");
@@ -122,6 +124,7 @@ std::optional<std::string> describe_skipped(const CursorFlags& options, const Re
 Result<Cursor> parse_cursor(const CursorFlags& options) {
     Cursor cursor{.name = options.name, .hold = options.hold || !options.hold_max.empty(), .topic = options.topic};
     const Scope scope = cursor.scope();
+    // The cursor of a topic counts in positions, and any other cursor counts in LSNs.
     if (scope.is_topic() ? options.expected_lsn : options.expected_position)
         return error(Errc::bad_input, fmt::format("the cursor of {} counts in {}s", options.topic, scope.unit()),
                      fmt::format("use --expect-{}", scope.key()));
@@ -132,6 +135,7 @@ Result<Cursor> parse_cursor(const CursorFlags& options) {
                      fmt::format("the cursor of a {} cannot have a hold, because a hold applies to the entire log",
                                  scope.is_topic() ? "topic" : "pattern"),
                      "set the hold on a cursor without --topic");
+
     if (options.hold_max.empty()) return cursor;
     cursor.hold_bytes_max = conf::parse_bytes(options.hold_max);
     if (cursor.hold_bytes_max > 0u) return cursor;
@@ -141,6 +145,7 @@ Result<Cursor> parse_cursor(const CursorFlags& options) {
 
 /// Describes the records that the retention policy could trim immediately once `cursor` is stored.
 Result<std::string> preview_cursor_change(Client& client, const Cursor& cursor) {
+    // Only a cursor of the entire log can have a hold.
     if (!cursor.topic.empty()) return std::string();
     TRY(first_held, first_held_lsn(client, cursor));
     return preview_hold_release(client, cursor.name, first_held);
@@ -155,10 +160,12 @@ Result<void> store_cursor(Client& client, const CursorFlags& options, const Scop
                          fmt::format("the requested position was trimmed; the oldest available position is {}",
                                      found.available));
     }
+
     CursorOptions change{.must_not_exist = options.expected() == Position{},
                          .topic = scope,
                          .accepted_loss = cursor.accepted_loss,
                          .as_of = cursor.as_of};
+    // Without a flag for the hold, the cursor keeps the hold that it has.
     if (options.changes_hold()) {
         change.hold = cursor.hold;
         change.hold_bytes_max = cursor.hold_bytes_max;
@@ -180,6 +187,7 @@ Result<Position> resolve_cursor_location(const Context& context, Client& client,
     if (location != Location::first()) return resolve_location(context, client, scope, location, text);
     TRY(position, locate_first(client, scope, cursor));
     print_note(context, fmt::format("{} is {} {}", text, scope.unit(), position));
+
     if (!cursor.hold) return position;
     TRY(oldest, client.locate(Location::first(), scope));
     if (oldest < position)
@@ -200,9 +208,12 @@ std::string hold_flag(const CursorFlags& options) {
 Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope& scope, const Cursor& cursor,
                         Error failure) {
     if (failure.code != Errc::not_found || failure.reason == Reason::no_topic) return failure;
+
+    // The position is either beyond the end or, if it is before the end, trimmed.
     auto nearest = client.locate(Location::end(), scope);
     if (nearest && cursor.position < *nearest) nearest = locate_first(client, scope, cursor);
     if (!nearest) return failure;
+
     std::string flags = topic_flag(scope) + hold_flag(options);
     if (options.expected()) flags += fmt::format(" --expect-{} {}", scope.key(), *options.expected());
     failure.hint = cursor_set_command(options.name, std::to_string(raw(*nearest)), flags);
@@ -219,7 +230,9 @@ void warn_of_topic_cursor(const Context& context, Client& client, const std::str
 
 /// Warns if a time that has resolved to `position` may reach back to trimmed records, as a read from that time does.
 void warn_of_trimmed_time(const Context& context, Client& client, const Scope& scope, Position position) {
+    // Nothing precedes the first position.
     if (position == Position{1}) return;
+
     const auto first = client::find_start(client, Location::first(), scope);
     if (!first || position > first->position) return;
     const Position before = scope.is_pattern() ? as_position(first->accepted_loss) : first->position;
@@ -258,11 +271,14 @@ Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
     if (location.time_ms()) warn_of_trimmed_time(context, client, scope, position);
     cursor.position = position;
 
+    // The cursor need not exist yet. A conflict means that its name is in use for another scope.
     const auto previous = client.cursor(cursor.name, scope);
     if (!previous && previous.error().code == Errc::conflict) return previous.error();
     TRY(accepted, find_accepted_losses(client, scope, location, previous));
     cursor.accepted_loss = accepted.accepted_loss;
     cursor.as_of = accepted.as_of;
+
+    // Unless a flag changes the hold, the hold moves with the cursor, and the preview must account for that.
     if (previous && !options.changes_hold()) {
         cursor.hold = previous->hold;
         cursor.hold_bytes_max = previous->hold_bytes_max;
@@ -273,10 +289,13 @@ Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
     const bool moves_previous = previous && options.expected().value_or(previous->position) == previous->position;
     const bool releases_hold = moves_previous && previous->hold && !cursor.hold;
     if (releases_hold) add_loss(loss, "release the hold of cursor " + cursor.name);
+
     // A dry run reports skipped records, although they need no confirmation because they stay in the log.
     const std::optional<std::string> skipped = describe_skipped(options, previous, cursor);
     if (options.confirm.dry_run && skipped)
         add_loss(loss, fmt::format("make cursor {} skip {}", cursor.name, *skipped));
+
+    // If the hint repeats this command, it must name the position that was previewed, and not a relative time.
     const Context resolved = with_resolved_location(context, options.next, position);
     if (auto end = confirm(resolved, connection, options.confirm, loss, cursor_to_brief_json(cursor))) return *end;
 
@@ -318,11 +337,13 @@ void add_cursor(Command& raftctl) {
          .group = "retention",
          .summary = "manage named consumer positions",
          .examples = "raftctl cursor set audit 1 --hold\nraftctl tail --cursor audit --exec ./job"});
+
     Command& list = cursor.add_subcommand({.name = "list",
                                            .summary = "list all cursors and their lag",
                                            .examples = "raftctl cursor list\nraftctl cursor list -o jsonl"});
     add_topic_flag(list, list.set_handler(cursor_list).topic, "list only the cursors of this topic or pattern",
                    Patterns::accepted);
+
     Command& get = cursor.add_subcommand({.name = "get",
                                           .summary = "print the next LSN to read",
                                           .examples = "raftctl cursor get audit\nraftctl cursor get audit -o json"});
@@ -331,6 +352,7 @@ void add_cursor(Command& raftctl) {
     add_topic_flag(get, get_options.topic,
                    "the cursor's topic or pattern; for a topic, prints a position instead of an LSN",
                    Patterns::accepted);
+
     Command& set = cursor.add_subcommand({.name = "set",
                                           .summary = "create a cursor or move it",
                                           .examples = "raftctl cursor set audit 1042\n"
@@ -340,6 +362,7 @@ void add_cursor(Command& raftctl) {
     set.add_string("LOCATION", options.next,
                    "next record to read: an LSN (in a topic, a position), first, end, @TIME or -2h")
         .required();
+
     Flag topic =
         add_topic_flag(set, options.topic, "the cursor's topic, or a pattern such as 'order/*'", Patterns::accepted);
     set.add_number("--expect-lsn LSN", options.expected_lsn,
@@ -348,6 +371,7 @@ void add_cursor(Command& raftctl) {
                    "fail unless the cursor is at this position; 0 if it must not exist")
         .needs(topic);
     add_topic_id_flag(set, options.topic_id, topic);
+
     const Flag hold = set.add_flag("--hold", options.hold, "protect this and later records from trimming");
     const Flag hold_max = set.add_string("--hold-max SIZE", options.hold_max,
                                          "like --hold, but the hold expires once it retains more than SIZE");
@@ -355,6 +379,7 @@ void add_cursor(Command& raftctl) {
         .excludes(hold)
         .excludes(hold_max);
     set.add_confirm_flags(options.confirm);
+
     Command& remove =
         cursor.add_subcommand({.name = "delete",
                                .summary = "delete a cursor and release its hold",

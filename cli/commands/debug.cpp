@@ -38,6 +38,7 @@ void add_debug(Command& raftctl) {
                                                .group = "diagnostics",
                                                .summary = "inspect a member or its files",
                                                .examples = "raftctl debug metrics\nraftctl debug bundle"});
+
     add_debug_metrics(command);
     add_debug_bundle(command);
     Command& dump = command.add_subcommand({.name = "dump",

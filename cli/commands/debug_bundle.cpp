@@ -79,6 +79,7 @@ uint64_t file_mtime_s(const char* path) {
 std::string capture_command(const Context& context, const std::vector<std::string>& command) {
     OutputCapture capture;
     const ExitCode exit = context.raftctl->run(context, command);
+    // JSON output must remain valid, so only text gets the exit code.
     if (context.is_json()) return capture.text();
     return fmt::format("{}exit code {}\n", capture.text(), static_cast<int>(exit));
 }
@@ -87,8 +88,10 @@ std::string collect_versions(const Context& context, const ClusterView& view) {
     OutputCapture capture;
     context.raftctl->run(context, {"version"});
     std::string text = capture.text();
+
     for (const MemberView& member : view.members)
         text += member.name + " " + (member.status ? "raftd " + member.status->version() : "is down") + "\n";
+
     utsname system{};
     if (::uname(&system) == 0) text += fmt::format("{} {} {}\n", system.sysname, system.release, system.machine);
     return text;
@@ -103,6 +106,8 @@ void add_command_outputs(const Context& context, bool is_local, Bundle& bundle) 
     bundle.add("events.txt", capture_command(context, {"events", "-n", "2000"}));
     bundle.add("feature.txt", capture_command(context, {"feature", "show"}));
     bundle.add("retention.txt", capture_command(context, {"retention", "show"}));
+
+    // The remaining commands read local files.
     if (!is_local) return;
     bundle.add("config.txt", capture_command(context, {"config", "show"}));
     bundle.add("doctor.txt", capture_command(context, {"doctor"}));
@@ -112,6 +117,7 @@ void add_dumps(const Context& context, const ClusterView& view, Bundle& bundle) 
     std::vector<std::string> endpoints;
     for (const MemberView& member : view.members)
         if (member.status) endpoints.push_back(member.client);
+
     pb::Request request;
     request.mutable_dump();
     for (const MemberResponse& reply : query_each(endpoints, request, context.timeout, view.id)) {
@@ -129,6 +135,8 @@ void collect_bundle(const Context& context, const LocatedCluster& cluster, Bundl
     bundle.add("metrics.txt", format_prometheus(collect_metrics(view, {})));
     add_dumps(context, view, bundle);
     add_command_outputs(context, cluster.spec.has_value(), bundle);
+
+    // The files are available only with a cluster.toml. Whatever is missing or unreadable is left out.
     if (!cluster.spec) return;
     if (auto text = conf::read_text_file(cluster.file)) bundle.add(layout::kClusterFile, *text);
     const auto members = local_members(cluster, {});
@@ -163,17 +171,21 @@ Result<Report> debug_bundle(const Context& context, const DebugBundleOptions& op
     if (context.is_json() && options.file == "-")
         return error(Errc::bad_input, "cannot write both the bundle and JSON to standard output",
                      "raftctl debug bundle report.tar -o json");
+
     const DataOutputGuard guard(options.file == "-");
     TRY(cluster, find_cluster(context));
+
     std::optional<BundleFile> file;  // create it first, to fail before doing any work
     if (options.file != "-") file.emplace(options.file);
     TRY_VOID(file ? file->check_created() : Result<void>());
 
+    // The bundle gets the same plain text whatever the user's output flags are.
     Context quiet = context;
     quiet.output = Output::text;
     quiet.quiet = quiet.verbose = false;
     quiet.timeout = std::min(context.timeout, kBundleQueryTimeout);
     quiet.progress = quiet.color = AutoMode::never;
+
     Bundle bundle;
     collect_bundle(quiet, cluster, bundle);
     if (is_interrupted()) return interrupted_error();

@@ -23,8 +23,10 @@ Result<std::vector<std::string>> list_segment_files(io::Files& files, std::strin
         TRY(file, follow_argument(path));
         return std::vector<std::string>{file};
     }
+
     while (path.size() > 1 && path.ends_with('/')) path.pop_back();
     if (std::filesystem::is_directory(path + "/wal", ec)) path += "/wal";
+
     std::vector<std::string> paths;
     int err = 0;
     for (const std::string& name : files.list(path, err))
@@ -41,14 +43,17 @@ Result<ExitCode> debug_wal(const Context& context, const DebugWalOptions& option
     if (context.output == Output::json)
         return error(Errc::bad_input, "-o json is not supported because a segment is printed as a stream",
                      "raftctl debug wal FILE -o jsonl");
+
     TRY(resolved, resolve_data_path(context, options.file));
     TRY(paths, list_segment_files(files, resolve_data_dir(resolved)));
+
     uint64_t corruptions = 0;
     for (const std::string& path : paths) {
         TRY(dumped, wal::dump_segment(files, path, form));
         write_stdout(dumped.text);
         corruptions += dumped.corruption_count;
     }
+
     if (corruptions == 0) return finish_output(ExitCode::success);
     return finish_output(fail(context, error(Errc::damaged, fmt::format("{}: {} found", options.file,
                                                                         format_count(corruptions, "corruption")))));

@@ -46,8 +46,10 @@ Result<std::vector<OptionalLock>> lock_members(const std::vector<LocalMember>& m
 /// has the data that cluster.toml describes.
 Result<void> check_removable(const LocatedCluster& cluster, const std::vector<LocalMember>& members) {
     TRY_VOID(check_writable_dir(cluster.dir));
+
     std::error_code ec;
     for (const LocalMember& member : members) {
+        // Without valid settings, the location of the data directory is unknown.
         if (fs::exists(member.config_file(), ec))
             if (auto settings = conf::load_node_settings(member.config_file()); !settings) return settings.error();
         TRY_VOID(check_data_owner(cluster, member));
@@ -84,6 +86,7 @@ std::string describe_destroy_loss(const LocatedCluster& cluster, const std::vect
     uint64_t bytes = 0;
     for (const LocalMember& member : members)
         if (is_inside_dir(cluster.dir, member.data_dir)) bytes += disk_usage(member.data_dir);
+
     std::string text =
         fmt::format("remove all data for {} of cluster {} in {} ({})", format_count(members.size(), "member"),
                     cluster.spec->name, cluster.dir, format_bytes(bytes));
@@ -100,11 +103,14 @@ std::vector<std::string> describe_kept_data(const LocatedCluster& cluster, const
     const auto keep_outside = [&](const std::string& dir) {
         kept.push_back(fmt::format("{} because it is outside {}", dir, cluster.dir));
     };
+
     if (!is_inside_dir(cluster.dir, member.dir)) keep_outside(fs::weakly_canonical(member.dir, ec).string());
     if (!is_inside_dir(cluster.dir, member.data_dir)) {
         if (kept.empty() || !is_inside_dir(member.dir, member.data_dir)) keep_outside(member.data_dir);
         return kept;
     }
+
+    // The data directory is inside, but its subdirectories may be links, which are never followed.
     for (const char* name : {"wal", "snapshot", "state"}) {
         const fs::path link = fs::path(member.data_dir) / name;
         if (!fs::is_symlink(link, ec)) continue;
@@ -118,6 +124,7 @@ std::vector<std::string> describe_kept_data(const LocatedCluster& cluster, const
 /// Removes the files of a log or a snapshot from `dir`, but not those that other programs have put among them.
 Result<void> remove_log_files(const fs::path& dir) {
     std::error_code ec;
+    // A symbolic link is not followed, because its target may be another cluster's data.
     if (!fs::is_directory(fs::symlink_status(dir, ec))) return {};
     for (fs::directory_iterator entry(dir, ec), end; !ec && entry != end; entry.increment(ec)) {
         const std::string name = entry->path().filename().string();
@@ -150,12 +157,15 @@ Result<void> remove_member(const LocatedCluster& cluster, const LocalMember& mem
     if (with_data) TRY_VOID(remove_data(member.data_dir));
     lock.reset();  // some file systems cannot remove a directory that contains an open file
     if (with_data) TRY_VOID(remove_file(member.data_dir));
+
+    // Of a member's directory outside the cluster directory, only a link to it is removed.
     std::error_code ec;
     if (!is_inside_dir(cluster.dir, member.dir)) {
         const bool is_own_link =
             fs::is_symlink(member.dir, ec) && is_inside_dir(cluster.dir, fs::path(member.dir).parent_path());
         return is_own_link ? remove_file(member.dir) : Result<void>();
     }
+
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) TRY_VOID(remove_file(link));
     for (const char* name : layout::kMemberFiles) TRY_VOID(remove_file(fs::path(member.dir) / name));
     return remove_file(member.dir);
@@ -170,11 +180,13 @@ Result<void> remove_cluster(const Context& context, const LocatedCluster& cluste
     for (const fs::path& dir :
          is_whole_cluster ? all_tls_dirs(cluster.dir, *cluster.spec) : member_tls_dirs(cluster.dir, *cluster.spec))
         if (is_inside_dir(cluster.dir, dir.parent_path())) TRY_VOID(remove_certificates(dir));
+
     for (size_t i = 0; i < members.size(); ++i) {
         for (const std::string& kept : describe_kept_data(cluster, members[i]))
             print_note(context, "kept " + kept + "; remove it manually if no other cluster uses it");
         TRY_VOID(remove_member(cluster, members[i], locks.at(i)));
     }
+
     TRY_VOID(remove_file(cluster.file));
     return remove_file(cluster.dir);
 }

@@ -70,6 +70,7 @@ Duration examine_election_timeout(const LocalMember& member, Duration configured
     if (!reply.has_status()) return configured;
     const auto running_ms = static_cast<int64_t>(reply.response->status().election_timeout_ms());
     if (running_ms == configured.ns / milliseconds(1).ns) return configured;
+
     const Duration running = milliseconds(running_ms);
     findings.push_back({Verdict::warning, member.spec.name,
                         fmt::format("raftd.toml sets election_timeout to {}, but the member uses {} until it restarts",
@@ -83,6 +84,7 @@ void report_sync_times(const LocalMember& member, Duration election_timeout, con
                    worst = times.sorted.back();
     const Duration minimum = recommend_election_timeout(p999);
     const bool is_timeout_tight = election_timeout < minimum, is_too_fast = p50 < kPlausibleSyncMin;
+
     DoctorFinding finding{is_timeout_tight || is_too_fast ? Verdict::warning : Verdict::good, member.spec.name, {}, {}};
     finding.what = fmt::format(
         "sync latency p50 {}, p99 {}, max {} over {} syncs; election_timeout is {} (recommended minimum {})",
@@ -94,6 +96,7 @@ void report_sync_times(const LocalMember& member, Duration election_timeout, con
             "; this is implausibly fast, so syncs are being ignored or only reach a cache (check for "
             "libeatmydata or a "
             "virtual disk in unsafe mode)";
+
     auto us = [](Duration time) { return static_cast<uint64_t>(time.ns / 1000); };
     finding.measured = Json::object()
                            .add("syncs", uint64_t{times.sorted.size()})
@@ -125,6 +128,7 @@ void examine_sync(const LocalMember& member, Duration election_timeout, DoctorFi
 void examine_disk(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
     const std::string dir = data_location(member);
     struct statvfs fs_stat {};
+
     if (::statvfs(dir.c_str(), &fs_stat) == 0) {
         const uint64_t free_bytes = uint64_t{fs_stat.f_bavail} * fs_stat.f_frsize;
         const std::string minimum = fmt::format("log.disk_free_min ({})", format_bytes(settings.log.disk_free_min));
@@ -140,10 +144,13 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
         findings.push_back(
             {verdict, member.spec.name, message,
              Json::object().add("free_bytes", free_bytes).add("disk_free_min", settings.log.disk_free_min)});
+
+        // A file system without a fixed number of inodes reports a total of 0.
         if (fs_stat.f_files != 0 && fs_stat.f_favail < 100)
             findings.push_back(
                 {Verdict::bad, member.spec.name, fmt::format("{} has only {} free inodes", dir, fs_stat.f_favail)});
     }
+
     const std::optional<Mount> mount = find_mount(read_proc_file("/proc/self/mountinfo"), dir);
     if (!mount) return;
     const std::optional<std::string> risk = durability_risk(*mount);
@@ -161,6 +168,7 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
     if (const auto pid = visible_pid(find_process(daemon_of(member))))
         allowed = process_open_file_limit(*pid).value_or(allowed);
 
+    // Besides its connections, a member needs descriptors for its files.
     const uint64_t needed = settings.limits.connections_max + 256u;
     const std::string text = fmt::format("the open file limit is {}; limits.connections_max requires {}",
                                          allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
@@ -174,6 +182,7 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
         return findings.push_back(
             {Verdict::bad, member.spec.name,
              fmt::format("the process was paused by a signal; resume it with kill -CONT {}", *pid)});
+    // A running member occupies its own ports, so only those of a stopped member are probed.
     if (has_process(state))
         return findings.push_back(
             {Verdict::good, member.spec.name, pid ? fmt::format("running (pid {})", *pid) : "running"});
@@ -182,6 +191,7 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
                                        settings.listen_client.empty() ? member.spec.client : settings.listen_client}) {
         if (!lookup_error(address, kDoctorLookupTimeout).empty()) continue;  // reported separately
         const int err = probe_listen_errno(address);
+        // examine_addresses() reports an address that this machine does not have.
         if (err == EADDRNOTAVAIL) continue;
         const bool is_free = err == 0;
         findings.push_back({is_free ? Verdict::good : Verdict::bad, member.spec.name,
@@ -191,12 +201,16 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
 
 void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, DoctorFindings& findings) {
     if (!conf::has_gateway(member.spec)) return;
+
     const std::string &name = member.spec.name, &address = member.spec.http;
     if (const auto checked = check_gateway_settings(member.dir, member.spec); !checked)
         return findings.push_back({Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
+
     // examine_cluster() reports a gateway that responds but cannot register.
     if (is_gateway_serving(cluster, member))
         return findings.push_back({Verdict::good, name, fmt::format("the gateway at {} is up", address)});
+
+    // The gateway is not serving. Report the first cause that applies.
     if (const auto checked = check_gateway_addresses(cluster, member.spec); !checked)
         return findings.push_back({Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
     if (const auto program = find_program("raftgate"); !program)
@@ -205,6 +219,8 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
         locate_ca(cluster.dir, *cluster.spec) != CaLocation::external)
         return findings.push_back(
             {Verdict::bad, name, "the gateway has no certificate; run raftctl tls gateway " + name});
+
+    // Without such a cause, a stopped gateway is a problem only if its member is running.
     if (is_member_running(member))
         findings.push_back(
             {Verdict::bad, name,
@@ -217,6 +233,8 @@ void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMem
     for (const AddressProblem& problem : find_address_problems(cluster, members))
         findings.push_back({problem.is_harmless ? Verdict::warning : Verdict::bad, problem.member,
                             problem.message + "; " + problem.hint});
+
+    // The local members also have to resolve the addresses of the remote ones.
     for (const conf::MemberSpec& other : cluster.spec->members) {
         if (std::ranges::any_of(members, [&](const LocalMember& local) { return local.spec.name == other.name; }))
             continue;
@@ -231,6 +249,7 @@ void examine_clock(DoctorFindings& findings) {
     struct timex clock_state {};
     if (::adjtimex(&clock_state) < 0)
         return findings.push_back({Verdict::warning, "clock", "cannot determine whether the clock is synchronized"});
+
     bool is_synced = (clock_state.status & STA_UNSYNC) == 0;
     findings.push_back(
         {is_synced ? Verdict::good : Verdict::warning, "clock",
@@ -242,12 +261,14 @@ void examine_clock(DoctorFindings& findings) {
 void examine_member(const LocatedCluster& cluster, const LocalMember& member, DoctorFindings& findings) {
     auto settings = conf::load_node_settings(member.config_file());
     if (!settings) return findings.push_back({Verdict::bad, member.spec.name, settings.error().message});
+
     bool has_identity = ::access(layout::identity_file(member.data_dir).c_str(), R_OK) == 0;
     if (!has_identity)
         findings.push_back(
             {Verdict::bad, member.spec.name, "the data directory is missing or incomplete: " + member.data_dir});
     if (const auto checked = check_data_owner(cluster, member); !checked)
         findings.push_back({Verdict::bad, member.spec.name, checked.error().message + "; " + checked.error().hint});
+
     examine_ports(member, *settings, findings);
     examine_disk(member, *settings, findings);
     const Duration election_timeout = examine_election_timeout(member, settings->raft.election_timeout, findings);
@@ -260,6 +281,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
     if (certificates.empty()) return;
     mark_revoked(certificates, query_revoked_keys(cluster));
     const bool can_sign_here = can_sign(cluster.dir, *cluster.spec);
+
     const size_t before = findings.size();
     std::string first_expiry;
     for (const CertificateFile& certificate : certificates) {
@@ -275,6 +297,8 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
                                     renewal_hint(certificate, can_sign_here)});
             continue;
         }
+
+        // The first ten characters are the date, which can be compared as text.
         const std::string expiry = format_expiry(*certificate.info).substr(0, 10);
         if (first_expiry.empty() || expiry < first_expiry) first_expiry = expiry;
         if (certificate.info->expires_soon())
@@ -283,6 +307,8 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
                                             certificate.info->remaining_s > 0 ? "expires" : "expired", expiry,
                                             renewal_hint(certificate, can_sign_here))});
     }
+
+    // If there was no problem, one finding covers all certificates.
     if (findings.size() == before)
         findings.push_back(
             {Verdict::good, "tls",
@@ -292,6 +318,7 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
 void examine_cluster(const LocatedCluster& cluster, DoctorFindings& findings) {
     const ClusterView view = observe_with_gateways(cluster, kDoctorQueryTimeout);
     for (const GatewayView* gateway : failed_gateways(view)) {
+        // examine_gateway() has already reported a local gateway that fails its health check.
         const bool is_reported =
             find_local_member(cluster, gateway->member) && gateway->health && !gateway->health->failure.empty();
         if (!is_reported)
@@ -299,6 +326,7 @@ void examine_cluster(const LocatedCluster& cluster, DoctorFindings& findings) {
                 {Verdict::bad, gateway->member,
                  fmt::format("the gateway at {} cannot serve: {}; run raftctl why", gateway->url, gateway->failure)});
     }
+
     if (view.kafka)
         for (const view::KafkaProblem& problem : view.kafka->problems)
             findings.push_back({problem.degrades_cluster ? Verdict::bad : Verdict::warning, "kafka",
@@ -356,6 +384,7 @@ Result<Report> run_doctor(const Context& context) {
     examine_cluster(cluster, findings);
     examine_pin(cluster, findings);
 
+    // If this user may not query the members, the findings would show running members as down.
     TRY_VOID(check_status_allowed());
     if (is_interrupted()) return interrupted_error();
     return report_doctor_findings(context, findings);

@@ -38,6 +38,7 @@ public:
         const ClusterView view = observe(cluster_, kEventsQueryTimeout);
         if (!view.members.empty() && std::ranges::all_of(view.members, &MemberView::is_wrong_cluster))
             return error(Errc::conflict, "the addresses of the members belong to another cluster", "raftctl status");
+
         std::vector<EventEntry> entries;
         bool has_response = false;
         silent_members_.clear();
@@ -49,6 +50,8 @@ public:
             else
                 silent_members_.push_back(member.name);
         }
+
+        // One responding member is enough. The caller can name the others with silent_members().
         if (has_response) return entries;
         if (view.count_up() == 0 || silent_members_.empty())
             return denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start"));
@@ -80,6 +83,7 @@ private:
             MemberResponse reply =
                 query_each({endpoint}, request, kEventsQueryTimeout, known_cluster_id(cluster_)).front();
             if (!reply.response || !reply.response->has_events()) return false;
+
             const pb::Events& events = reply.response->events();
             position.boot = events.boot();
             for (const pb::MemberEvent& event : events.events()) {
@@ -116,8 +120,11 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
     if (context.output == Output::json && options.follow)
         return error(Errc::bad_input, "--follow cannot be used with -o json, which prints a single document",
                      "raftctl events -f -o jsonl");
+
     TRY(cluster, find_cluster(context));
     EventReader reader(cluster, options);
+
+    // With -f, wait until a member responds.
     auto initial = reader.read();
     for (bool has_noted = false; !initial && options.follow && is_outage(initial.error()); has_noted = true) {
         TRY_VOID(check_status_allowed());
@@ -128,6 +135,8 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
             return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
         initial = reader.read();
     }
+
+    // Check the names first, because an unknown name would otherwise be reported as if no member had responded.
     TRY_VOID(reader.check_names());
     if (!initial) return initial.error();
     for (const std::string& name : reader.silent_members())
@@ -148,10 +157,12 @@ Result<ExitCode> run_events(const Context& context, const EventsOptions& options
         write_stdout("{\"schema\":1,\"events\":[" + list + "]}\n");
         return finish_output(ExitCode::success);
     }
+
     bool has_reader = print_events(context, *initial, skip);
     while (options.follow && has_reader) {
         if (!sleep_while_following(kEventsPollInterval)) break;
         auto more = reader.read();
+        // Keep following through an outage, but not if another cluster has taken the addresses.
         if (!more && more.error().code == Errc::conflict) return more.error();
         if (!more) continue;
         sort_by_time(*more);

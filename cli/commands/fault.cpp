@@ -70,11 +70,13 @@ Result<pb::Request> make_fault_request(const FaultOptions& options) {
     fault.set_kind(options.action);
     for (const std::string& name : options.to) fault.add_to(name);
     for (const std::string& name : options.from) fault.add_from(name);
+
     bool is_probabilistic = options.action == pb::FaultRequest::DROP || options.action == pb::FaultRequest::DUPLICATE;
     if (is_probabilistic && !(options.percent >= 1e-4 && options.percent <= 100))
         return error(Errc::bad_input, "PERCENT must be between 0.0001 and 100",
                      fmt::format("raftctl fault {} {} 20", fault_kind_name(fault.kind()), options.node));
     if (is_probabilistic) fault.set_per_million(static_cast<uint32_t>(std::lround(options.percent * 1e4)));
+
     fault.set_delay_us(static_cast<uint64_t>(options.delay.ns / 1000));
     fault.set_for_ms(static_cast<uint64_t>(options.duration.ms()));
     return request;
@@ -124,6 +126,7 @@ void add_fault(Command& raftctl) {
                                 .group = "diagnostics",
                                 .summary = "inject network faults; test clusters only",
                                 .examples = "raftctl fault disconnect n2 --to n1 --for 10s\nraftctl fault clear n2"});
+
     FaultSubcommand(fault, pb::FaultRequest::DISCONNECT,
                     {.name = "disconnect",
                      .summary = "drop all of a member's messages and refuse new connections",
@@ -134,24 +137,28 @@ void add_fault(Command& raftctl) {
                      .summary = "undo a disconnect",
                      .examples = "raftctl fault reconnect n2\nraftctl fault reconnect n2 --from n1"})
         .add_direction_flags();
+
     FaultSubcommand drop(fault, pb::FaultRequest::DROP,
                          {.name = "drop",
                           .summary = "drop a percentage of a member's messages",
                           .examples = "raftctl fault drop n2 20\nraftctl fault drop n2 100 --to n1 --for 5s"});
     drop.add_percent();
     drop.add_direction_and_duration();
+
     FaultSubcommand delay(fault, pb::FaultRequest::DELAY,
                           {.name = "delay",
                            .summary = "delay a member's messages without reordering them",
                            .examples = "raftctl fault delay n2 200ms\nraftctl fault delay n2 1s --from n1"});
     delay.command.add_duration("DELAY", delay.options.delay, "delay in each direction; 1us to 1m").required();
     delay.add_direction_and_duration();
+
     FaultSubcommand duplicate(fault, pb::FaultRequest::DUPLICATE,
                               {.name = "duplicate",
                                .summary = "duplicate a percentage of a member's messages",
                                .examples = "raftctl fault duplicate n2 30\nraftctl fault duplicate n2 100 --for 5s"});
     duplicate.add_percent();
     duplicate.add_direction_and_duration();
+
     FaultSubcommand(fault, pb::FaultRequest::TIMEOUT,
                     {.name = "timeout",
                      .summary = "make a member start an election immediately, as in a leadership transfer",

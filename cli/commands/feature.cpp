@@ -41,9 +41,11 @@ Json features_to_json(const pb::Features& features) {
                         .add("id", member.id())
                         .add("name", member.name())
                         .add("level_max", null_if_empty(member.level_max())));
+
     Json gateways = Json::array();
     for (const pb::MemberFeatures& gateway : features.gateways())
         gateways.add(Json::object().add("name", gateway.name()).add("level_max", null_if_empty(gateway.level_max())));
+
     return Json::object()
         .add("level", features.level())
         .add("raisable_to", highest_common_level(features))
@@ -75,6 +77,7 @@ Result<Report> feature_show(const Context& context) {
 
 Result<Report> feature_raise(const Context& context, const FeatureOptions& options) {
     TRY(cluster, find_cluster(context));
+    // The level cannot be lowered again, so it must be clear which cluster is meant.
     TRY_VOID(check_unambiguous_target(context, cluster));
     pb::Request request;
     request.mutable_raise_feature()->set_to(options.to);
@@ -98,11 +101,13 @@ void add_feature(Command& raftctl) {
                                                .group = "running",
                                                .summary = "show and raise the cluster's feature level",
                                                .examples = "raftctl feature show\nraftctl feature raise"});
+
     command
         .add_subcommand({.name = "show",
                          .summary = "show the feature levels of the cluster, members and gateways",
                          .examples = "raftctl feature show\nraftctl feature show -o json"})
         .set_handler(feature_show);
+
     Command& raise = command.add_subcommand({.name = "raise",
                                              .summary = "enable new features after an upgrade; cannot be undone",
                                              .examples = "raftctl feature raise\nraftctl feature raise -o json"});

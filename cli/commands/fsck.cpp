@@ -28,6 +28,8 @@ Result<std::vector<std::string>> select_data_dirs(const Context& context, const 
         dirs.push_back(resolve_data_dir(path));
     }
     if (!options.dirs.empty()) return dirs;
+
+    // Without arguments, check all local members.
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, {}));
     warn_of_skipped_members(context, cluster);
@@ -59,11 +61,13 @@ std::string format_fsck_report(const FsckReport& report) {
         label.resize(std::max<size_t>(label.size() + 1, 10), ' ');
         text += "  " + label + rest + "\n";
     };
+
     for (const auto& [part, summary] : report.facts) add_line(part, summary);
     for (const FsckFinding& finding : report.findings)
         add_line(severity_name(finding.severity),
                  finding_location(finding) + ": " + finding.what +
                      (finding.repair_action.empty() ? "" : " [" + finding.repair_action + "]"));
+
     const uint64_t unrepaired = report.count_corruptions(), repaired = report.repaired();
     add_line("result", (unrepaired == 0 ? std::string("good") : format_count(unrepaired, "problem")) +
                            (repaired == 0 ? "" : ", " + std::to_string(repaired) + " repaired"));
@@ -82,6 +86,7 @@ Json fsck_to_json(const FsckReport& report, bool with_findings) {
     Json facts = Json::object(), findings = Json::array();
     for (const auto& [part, summary] : report.facts) facts.add(part, summary);
     for (const FsckFinding& finding : report.findings) findings.add(fsck_to_json(finding));
+
     Json json = Json::object();
     json.add("dir", report.dir)
         .add("name", report.name)

@@ -45,10 +45,14 @@ Error with_nearest_hint(Client& client, const Scope& scope, Position nearest, bo
         failure.hint = fmt::format("raftctl tail{} --from first --with-lsn", topic_flag(scope));
         return failure;
     }
+
+    // Without a nearest position, there has never been a record.
     if (nearest == Position{}) {
         failure.hint = fmt::format("raftctl append{} hello", topic_flag(scope));
         return failure;
     }
+
+    // Suggest the nearest record, unless all records have been trimmed.
     failure.hint = fmt::format("raftctl get{} {}", topic_flag(scope), nearest);
     if (stale) return failure;  // --stale must work without a leader
     const auto first = client.locate(Location::first(), scope), end = client.locate(Location::end(), scope);
@@ -68,6 +72,7 @@ Error with_nearest_hint(Client& client, const Scope& scope, Position nearest, bo
 /// Explains why `tail`, which started at `from`, has ended without a record.
 Error missing_record_error(Client& client, const Tail& tail, const Scope& scope, const Location& from, bool stale) {
     const auto [cause, nearest] = client::Admin::ending(tail);
+    // If a read of one position ends without an error, the position exists, but its record does not.
     if (!cause && scope.is_topic() && from.number())
         return error(Errc::not_found, "compaction has removed the record",
                      fmt::format("raftctl tail{} --from {} --count 1", topic_flag(scope), *from.number()));
@@ -93,6 +98,7 @@ Result<Report> run_get(const Context& context, const GetOptions& options) {
     TRY(scope, find_scope(context, connection.client, options.topic));
     if (!context.is_json()) connection.admin.omit_topic_names();
 
+    // A get is a tail that ends with its first record.
     const Location from = client::in_scope(client::start_of_single_read(location), scope);
     TailOptions tail_options{.member = client::unless_zero(options.node), .topic = scope};
     if (from.number()) tail_options.to = from;
@@ -106,6 +112,7 @@ Result<Report> run_get(const Context& context, const GetOptions& options) {
         if (record && *record) return report_record(context, options, tail, **record);
         if (is_interrupted()) return interrupted_error();
     }
+
     return explain_failure(missing_record_error(connection.client, tail, scope, from, options.stale),
                            fmt::format("{} {}: ", location.number() ? scope.unit() : "location", options.location));
 }

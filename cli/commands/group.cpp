@@ -48,6 +48,7 @@ Result<void> collect_groups(Client& client, view::GroupListing& listing, GroupOf
         listing.add_page(response.retained());
         for (const pb::CursorInfo& cursor : response.retained().cursors()) {
             if (offsets == nullptr || !view::is_group_offset(cursor)) continue;
+            // The cursor of the entire log appears as the Kafka topic `__all`.
             (*offsets)[partition_of(cursor.topic() == 0 ? kAllTopic : cursor.topic_name())] = {
                 named_scope(cursor.topic_name(), TopicId{cursor.topic()}),
                 cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()}),
@@ -73,12 +74,14 @@ Error no_group_error(const std::string& name) {
 /// Returns the group's offsets. Fails with `conflict` if they must not be changed.
 Result<GroupOffsets> read_idle_offsets(Client& client, const std::string& name) {
     TRY(group, read_group(client, name));
+    // Running consumers would overwrite the new offsets with their own.
     if (group.summary && group.summary->members != 0)
         return error(Errc::conflict,
                      fmt::format("group {} has {}", name, format_count(group.summary->members, "member")),
                      group.summary->has_coordinator
                          ? "stop the consumers; one that did not leave the group is a member until its session expires"
                          : "stop the consumers and start a Kafka gateway, so that their sessions can expire");
+
     if (std::ranges::any_of(group.offsets, [](const auto& entry) { return entry.second.has_hold; }))
         return error(Errc::conflict, fmt::format("the cursor {}{} has a hold", kGroupCursorPrefix, name),
                      "change that cursor with raftctl cursor set or raftctl cursor delete");
@@ -109,6 +112,7 @@ bool has_reached(const GroupOffsets& offsets, const GroupOffsets& targets) {
 Result<void> change_offsets(Client& client, const std::string& name, const GroupOffsets& targets) {
     const std::string cursor = std::string(kGroupCursorPrefix) + name;
     TRY_VOID(read_idle_offsets(client, name));  // the confirmation may have taken any length of time
+
     size_t done = 0;
     for (const auto& [partition, target] : targets) {
         const Position position = to_position(target.offset.value_or(0));
@@ -118,6 +122,7 @@ Result<void> change_offsets(Client& client, const std::string& name, const Group
         if (!changed) return done == 0 ? changed.error() : partial_change_error(changed.error(), done, targets.size());
         ++done;
     }
+
     // A member is stored before it can fetch offsets, so this read detects every consumer that may have an old one.
     const Result<GroupDetails> group = read_group(client, name);
     if (!group) return partial_change_error(group.error(), done, targets.size());
@@ -191,7 +196,9 @@ Result<GroupOffsets> select_partitions(Client& client, const std::string& topic,
     std::set<std::string> names;
     if (!topic.empty()) names.insert(topic);
     for (const auto& [partition, at] : selected) names.insert(partition.first);
+    // `__all` stands for the entire log, so it is not looked up as a topic.
     if (names.erase(std::string(kAllTopic)) != 0) selected[{std::string(kAllTopic), 0}].scope = Scope();
+
     for (const std::string& name : names) {
         pb::Request request;
         request.mutable_get_topics()->add_names(name);
@@ -227,6 +234,8 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
         target.offset = offset;
 
         const GroupOffset& old = current[partition];
+        // Count the records that the group will skip or read again. An old offset beyond the end counts as the end, and
+        // a missing or negative one does not count.
         if (old.offset >= 0) {
             const int64_t distance = offset - std::min(*old.offset, std::max(old.end, offset));
             if (distance > 0)
@@ -234,6 +243,7 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
             else
                 repeated += static_cast<uint64_t>(-distance);
         }
+
         rows.push_back(
             {partition.first, std::to_string(partition.second), format_offset(old.offset), std::to_string(offset)});
         plan.offsets.add(partition_to_json(partition, target).add("old_offset", old.offset));
@@ -249,10 +259,12 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
 
 Result<Report> group_reset(const Context& context, const GroupOptions& options) {
     const auto location = parse_location_argument(options.location);
+    // A number would mean something different in each partition.
     if (!location || location->number())
         return error(Errc::bad_input,
                      "a group can be reset only to first, end or a time such as @2026-11-20T10:00 or -2h",
                      "raftctl cursor set kafka/GROUP POSITION --topic PARTITION moves it in one partition");
+
     TRY(connection, connect(context));
     TRY(plan, plan_reset(connection.client, options, *location));
 
@@ -272,6 +284,7 @@ Result<Report> group_delete(const Context& context, const GroupOptions& options)
     const std::string subject = fmt::format("{} of group {}", format_count(offsets.size(), "offset"), options.name);
     if (auto end = confirm(context, connection, options.confirm, "delete " + subject)) return *end;
 
+    // A target without an offset removes the cursor.
     for (auto& [partition, at] : offsets) at.offset.reset();
     TRY_VOID(change_offsets(connection.client, options.name, offsets));
     return Report(Json::object().add("name", options.name).add("deleted", true))
@@ -293,6 +306,7 @@ void add_group(Command& raftctl) {
                                              .group = "retention",
                                              .summary = "manage Kafka consumer groups",
                                              .examples = "raftctl group list\nraftctl group reset billing first"});
+
     group
         .add_subcommand({.name = "list",
                          .summary = "list groups with their state, members and lag",
@@ -303,6 +317,7 @@ void add_group(Command& raftctl) {
                               .summary = "show a group's offset and lag in each partition",
                               .examples = "raftctl group describe billing\nraftctl group describe billing -o json"}),
         group_describe);
+
     Command& reset = group.add_subcommand({.name = "reset",
                                            .summary = "move the offsets of a group without members",
                                            .examples = "raftctl group reset billing first --dry-run\n"
@@ -311,6 +326,7 @@ void add_group(Command& raftctl) {
     reset.add_string("LOCATION", options.location, "next record to read: first, end, @TIME or -2h").required();
     add_topic_flag(reset, options.topic, "reset only this topic's partitions, or one partition such as orders:1");
     reset.add_confirm_flags(options.confirm);
+
     Command& remove = group.add_subcommand(
         {.name = "delete",
          .summary = "delete the offsets of a group without members",

@@ -29,6 +29,7 @@ std::string format_command_group(const CommandList& commands, const std::string&
     for (const auto& command : commands) {
         const CommandHelp& help = command->help();
         if (help.group != group) continue;
+
         const std::string usage = "  " + help.name + (help.arguments.empty() ? "" : " " + help.arguments);
         text += pad_right(usage, kSummaryColumn) +
                 (usage.size() >= kSummaryColumn ? "\n" + std::string(kSummaryColumn, ' ') : "") + help.summary + "\n";
@@ -45,6 +46,7 @@ std::string help_overview(const CommandList& commands) {
     std::string text = "raftctl creates, runs and uses a raftd cluster: a replicated, durable log.\n\n";
     const std::vector<std::string> groups = command_groups(commands);
     text += format_command_group(commands, groups.front(), false) + "\n";
+
     for (size_t i = 1; i < groups.size(); ++i) {
         text += pad_right(groups[i], 14);
         for (const auto& command : commands)

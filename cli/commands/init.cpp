@@ -36,7 +36,11 @@ constexpr Duration kInitLockTimeout = seconds(10);
 /// Derives a valid cluster name from the last component of `dir`.
 std::string cluster_name_from_dir(const fs::path& dir) {
     std::string name = fs::absolute(dir).lexically_normal().filename().string();
+    // A path that ends in a slash, or is `.`, has an empty last component.
     if (name.empty()) name = fs::absolute(dir).lexically_normal().parent_path().filename().string();
+
+    // A valid name has at most 63 characters. Each character is tested after an "a", because the first character of a
+    // name has a stricter rule.
     for (char& c : name)
         if (!conf::is_valid_name("a" + std::string(1, c))) c = '-';
     name = name.substr(0, 63);
@@ -51,6 +55,7 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         if (!conf::is_valid_name(name) || !peer || peer->port > 65535 - kClientPortOffset)
             return error(Errc::bad_input, fmt::format("invalid value `{}` for --member: expected NAME=HOST:PORT", text),
                          "raftctl init DIR --member n1=10.0.0.1:7101 --member n2=10.0.0.2:7101");
+
         conf::MemberSpec member;
         member.id = NodeId{spec.members.size() + 1};
         member.name = member.data = name;
@@ -59,12 +64,15 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         member.client = conf::format_host_port(*peer);
         spec.members.push_back(std::move(member));
     }
+
+    // The gateways get their ports last, so that they avoid the peer and client ports of all members.
     for (conf::MemberSpec& member : spec.members) {
         member.http = conf::kListenerOff;
         if (options.has_no_gateways) continue;
         TRY(http, default_http_address(member, spec.members, options.tls, false));
         member.http = std::move(http);
     }
+
     if (!options.local.has_kafka) return {};
     for (conf::MemberSpec& member : spec.members) {
         TRY(kafka, default_kafka_address(member, spec.members, false));
@@ -96,6 +104,7 @@ Result<void> check_member_limits(const InitOptions& options, const conf::Cluster
             fmt::format("--min-members is {}, but the cluster starts with {}, so it could never elect a leader",
                         options.min_members, format_count(count, "member")),
             "increase --nodes; members can be added only after a leader is elected");
+
     if (options.max_members != 0 && options.max_members < count)
         return error(Errc::bad_input, fmt::format("--max-members is {}, but the cluster starts with {}",
                                                   options.max_members, format_count(count, "member")));
@@ -116,6 +125,8 @@ Result<void> check_dir_unused(const fs::path& dir, const conf::ClusterSpec& spec
                         shell_quote(dir.string())));
     if (fs::exists(dir, ec) && !fs::is_directory(dir, ec))
         return error(Errc::conflict, dir.string() + " is not a directory");
+
+    // Since cluster.toml is written last, a member's directory without that file may be left over from a crash.
     for (const conf::MemberSpec& member : spec.members)
         if (fs::exists(dir / member.data, ec))
             return error(Errc::conflict, (dir / member.data).string() + " already exists, but there is no cluster.toml",
@@ -142,25 +153,35 @@ std::string strip_brackets(const std::string& host) {
 
 Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
     if (options.dir.empty()) return error(Errc::bad_input, "DIR must not be an empty string", "raftctl init demo");
+
     fs::path dir = options.dir;
     conf::ClusterSpec spec;
     spec.name = cluster_name_from_dir(dir);
     spec.id = {random_number(), random_number()};
+
+    // Reject an unusable directory before choosing any ports. If it does not exist yet, its nearest existing ancestor
+    // must be writable.
     TRY_VOID(check_dir_unused(dir, spec));
     fs::path ancestor = fs::absolute(dir).lexically_normal();
     for (std::error_code ec; !fs::exists(ancestor, ec) && ancestor.has_relative_path();)
         ancestor = ancestor.parent_path();
     TRY_VOID(check_writable_dir(ancestor));
+
     InitialMembers local = options.local;
     local.host = strip_brackets(local.host);
-    // Without TLS, a gateway cannot authenticate its callers and stays on loopback.
+    // A gateway listens on the members' host only if that is safe. Without TLS, it cannot authenticate its callers and
+    // stays on loopback.
     if (options.tls || conf::is_loopback(conf::format_host_port(conf::HostPort{local.host, 1})))
         local.http_host = local.host;
     if (options.has_no_gateways) local.http_host.clear();
+    // The ports of neighboring clusters are avoided, even if those clusters are stopped.
     local.parent_directory = (fs::absolute(dir).lexically_normal() / "").parent_path().parent_path().string();
     TRY_VOID(options.members.empty() ? add_local_members(local, spec) : add_named_members(options, spec));
+
     TRY_VOID(check_member_addresses(spec.members));
     TRY_VOID(check_member_limits(options, spec));
+
+    // Parse the file before anything is written, so that init never creates a cluster that other commands reject.
     std::vector<conf::Problem> problems;
     std::string cluster_toml = conf::render_cluster_toml(spec);
     conf::parse_cluster_spec(cluster_toml, layout::kClusterFile, problems);
@@ -171,20 +192,26 @@ Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
     TRY_VOID(create_with_parents(builder, dir));
     TRY(acquired, ClusterDirLock::acquire(dir, kInitLockTimeout));
     lock.emplace(std::move(acquired));
+
+    // Check again under the lock. Another init may have used the directory in the meantime, and the members'
+    // directories were not known at the first check.
     TRY_VOID(check_dir_unused(dir, spec));
     std::error_code ec;
     if (options.tls && fs::exists(dir / "tls", ec))  // never reuse or overwrite existing keys
         return error(Errc::conflict, (dir / "tls").string() + " already exists", "choose another directory");
 
+    // All members get the same genesis. Until commit(), any return removes what has been created.
     snapshot::Genesis manifest = make_genesis(spec, options);
     for (const conf::MemberSpec& member : spec.members) {
         TRY_VOID(create_member_dir(builder, dir, member, manifest, snapshot::genesis_incarnation(spec.id, member.id)));
         if (is_interrupted()) return error(Errc::failed, "interrupted; no cluster was created");
     }
+
     if (options.tls) {
         TRY(setup, set_up_cluster_tls(builder, dir, spec, {}));
         TRY_VOID(write_tls_settings(builder, setup));
     }
+
     // cluster.toml is written last, because its presence marks the cluster as complete.
     TRY_VOID(builder.write_file(dir, layout::kClusterFile, cluster_toml));
     builder.commit();
@@ -199,6 +226,7 @@ std::string format_port_ranges(const conf::ClusterSpec& spec, std::string conf::
         if (first == 0) return;
         text += (text.empty() ? "" : ",") + std::to_string(first) + (last > first ? "-" + std::to_string(last) : "");
     };
+
     for (const conf::MemberSpec& member : spec.members) {
         uint32_t port = conf::parse_host_port(member.*address)->port;
         if (first == 0 || port != last + 1) {
@@ -257,6 +285,7 @@ void warn_of_two_voters(Report& report, const conf::ClusterSpec& spec) {
 /// Explains how to start the new cluster, and first where to move the members that belong on other machines.
 void add_next_steps(Report& report, const conf::ClusterSpec& spec, const InitOptions& options) {
     std::vector<conf::MemberSpec> remote_members = spec.members;
+    // A member belongs on another machine if this one does not have its peer address.
     std::erase_if(remote_members, [](const auto& member) { return probe_listen_errno(member.peer) != EADDRNOTAVAIL; });
     if (remote_members.empty()) {
         report.hint(fmt::format("cd {} && raftctl start", shell_quote(options.dir)));
@@ -301,7 +330,9 @@ void add_init(Command& raftctl) {
                                 .is_local = true,
                                 .creates_cluster = true});
     InitOptions& options = command.set_handler(run_init);
+
     command.add_string("DIR", options.dir, "directory for the new cluster").required();
+
     Flag nodes = command.add_number("--nodes N", options.local.voters, "number of voters, 1 to 9; default 3");
     Flag learners = command.add_number("--learners N", options.local.learners, "number of non-voting members");
     Flag base_port = command.add_number(
@@ -312,9 +343,11 @@ void add_init(Command& raftctl) {
     Flag member = command.add_string("--member NAME=HOST:PORT", options.members,
                                      "add a member at this address; its client port is PORT + 100");
     for (Flag other : {nodes, learners, base_port, host}) member.excludes(other);
+
     command.add_number("--min-members N", options.min_members,
                        "delay the first election until this many members are up", {1, 16});
     command.add_number("--max-members N", options.max_members, "limit the cluster to this many members", {1, 16});
+
     Flag no_http = command.add_flag("--no-http", options.has_no_gateways, "disable the members' HTTP gateways");
     command.add_flag("--kafka", options.local.has_kafka, "also accept Kafka clients, on the HTTP port plus 50")
         .excludes(no_http);

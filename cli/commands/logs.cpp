@@ -42,9 +42,13 @@ public:
     /// `count` lines, if that many exist. Errors: not_found, or denied if the log is not readable.
     Result<void> read(std::vector<MemberLogLine>& out, size_t count) {
         if (journal_) return read_journal(out, count);
+
         if (::access(file_.c_str(), R_OK) != 0) return read_error(errno);
         struct stat current {};
         if (::stat(file_.c_str(), &current) != 0 || !S_ISREG(current.st_mode)) return {};
+
+        // Start over if the file is new or has become shorter. After a rotation, first read the rest of the previous
+        // file, and on the first call all of it.
         if (current.st_ino != inode_ || current.st_size < offset_) {
             struct stat rotated {};  // the previous file, if raftd has rotated the log
             const std::string rotated_path = file_ + ".1";
@@ -53,6 +57,7 @@ public:
             offset_ = 0;
             inode_ = current.st_ino;
         }
+
         read_new_lines(file_, out);
         return {};
     }
@@ -67,6 +72,7 @@ private:
     void read_new_lines(const std::string& path, std::vector<MemberLogLine>& out) {
         std::ifstream file(path, std::ios::binary);
         file.seekg(offset_);
+        // A last line without a newline is still being written, and is left for the next call.
         for (std::string line; std::getline(file, line) && !file.eof();) {
             offset_ += static_cast<off_t>(line.size()) + 1;
             add_line(line, out);
@@ -79,6 +85,7 @@ private:
             --polls_to_skip_;
             return {};
         }
+
         polls_to_skip_ = static_cast<int>(seconds(1).ns / kLogPollInterval.ns);
         TRY(lines, journal_->read(count));
         for (const std::string& line : lines) add_line(line, out);
@@ -103,6 +110,7 @@ private:
 void print_log_lines(const Context& context, std::vector<MemberLogLine>& entries, size_t count) {
     std::ranges::stable_sort(entries, {}, &MemberLogLine::time);
     size_t first = entries.size() - std::min(entries.size(), count);
+
     std::string text;
     for (size_t i = first; i < entries.size(); ++i) {
         const MemberLogLine& entry = entries[i];
@@ -111,6 +119,7 @@ void print_log_lines(const Context& context, std::vector<MemberLogLine>& entries
         else
             text += Json::object().add("node", entry.member).add("line", entry.line).to_line();
     }
+
     write_stdout(text);
     entries.clear();
 }
@@ -119,9 +128,11 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
     if (context.output == Output::json)
         return error(Errc::bad_input, "-o json is not supported because logs are printed as a stream",
                      "raftctl logs -o jsonl");
+
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, options.nodes));
     if (options.nodes.empty()) warn_of_unlisted_members(context, cluster);
+
     std::vector<MemberLogReader> readers;
     std::vector<MemberLogLine> entries;
     std::vector<Error> failures;
@@ -133,9 +144,13 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
             print_note(context, "the current log of " + member.spec.name + " is the standard output of raftctl run");
         else if (!read)
             warnings.push_back(read.error().message);
+
+        // With -f, a log that does not exist yet is not a failure.
         const bool may_appear = !read && options.follow && read.error().code == Errc::not_found;
         if (!read && !may_appear) failures.push_back(read.error());
     }
+
+    // The command fails only if no log can be read. That error is not also printed as a warning.
     const bool has_failed = !failures.empty() && failures.size() == members.size();
     if (has_failed) std::erase(warnings, failures.front().message);
     for (const std::string& warning : warnings) print_warning(context, warning);
@@ -145,6 +160,8 @@ Result<ExitCode> run_logs(const Context& context, const LogsOptions& options) {
         note_default_limit(context,
                            fmt::format("showing only the last {} lines; use -n for more", options.line_count()));
     print_log_lines(context, entries, options.line_count());
+
+    // Writing nothing shows whether an earlier write has failed. A log that cannot be read now is tried again.
     while (options.follow && write_stdout("")) {
         if (!sleep_while_following(kLogPollInterval)) break;
         for (MemberLogReader& reader : readers) (void)reader.read(entries, options.line_count());

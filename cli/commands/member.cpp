@@ -84,6 +84,7 @@ Result<Report> member_remove(const Context& context, const MemberNamesOptions& o
 Result<Report> change_role(const Context& context, const MemberNamesOptions& options, bool learner) {
     const EditFactory make_edit = [&](const LocatedCluster&, const pb::MemberList& list) -> Result<MemberEdit> {
         MemberEdit edit;
+        // The set removes names that were given twice.
         for (const std::string& name : std::set(options.names.begin(), options.names.end())) {
             TRY(member, find_only_member(list, name));
             member.learner = learner;
@@ -113,6 +114,8 @@ Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::Mem
     if (conf::has_kafka_listener(flags) && !(flags.http.empty() ? has_gateway : conf::has_gateway(flags)))
         return error(Errc::bad_input, fmt::format("--kafka requires a gateway, but {} would have none", member.name),
                      "add --http HOST:PORT");
+
+    // Each listener needs an address that differs from the member's other addresses.
     std::vector<std::pair<std::string_view, std::string>> taken{{"peer", flags.peer}, {"client", flags.client}};
     for (const conf::ListenerKey& key : conf::kListenerKeys) {
         if (key.value_or_off(flags) == conf::kListenerOff) continue;
@@ -130,6 +133,7 @@ Result<void> check_listener_flags(const LocatedCluster& cluster, const conf::Mem
 Result<Report> member_set(const Context& context, const MemberSetOptions& options) {
     for (const auto& [flag, address] : {std::pair{"--peer", options.peer}, std::pair{"--client", options.client}})
         TRY_VOID(check_address_flag(flag, address));
+
     const bool sets_listener = !options.http.empty() || !options.kafka.empty();
     const bool sets_address = !options.peer.empty() || !options.client.empty();
     if (!sets_address && !sets_listener && options.priority < 0)
@@ -141,6 +145,9 @@ Result<Report> member_set(const Context& context, const MemberSetOptions& option
         TRY(member, find_only_member(list, options.name));
         if (!options.peer.empty()) member.peer = options.peer;
         if (!options.client.empty()) member.client = options.client;
+
+        // The cluster does not store gateway addresses, so they can change only in a cluster.toml that lists the member
+        // and that `raftctl run` does not generate.
         if (sets_listener) {
             if (is_generated(cluster.file)) return environment_decides_error("change the gateway of " + options.name);
             const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
@@ -150,16 +157,19 @@ Result<Report> member_set(const Context& context, const MemberSetOptions& option
                                  options.name,
                              "run the command in the cluster's directory after running raftctl member apply "
                              "--rebase cluster.toml");
+
             is_remote_gateway = listed->data.empty();
             member.http = options.http;
             member.kafka = options.kafka;
             TRY_VOID(check_listener_flags(cluster, *listed, member, conf::has_gateway(*listed)));
         }
+
         if (options.priority >= 0) member.priority = static_cast<uint8_t>(options.priority);
         return MemberEdit{{member}, {}};
     };
 
     TRY(report, run_change(context, make_edit, {}));
+    // The gateway of a remote member follows the cluster.toml on its own machine.
     if (report.outcome() == Errc::ok && is_remote_gateway)
         report.warning(fmt::format("only this machine's cluster.toml was updated; the gateway of {} changes "
                                    "when you run the same command on its machine",
@@ -172,6 +182,7 @@ Result<Report> member_set(const Context& context, const MemberSetOptions& option
 Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
     TRY_VOID(check_address_flag("--peer", options.peer));
     TRY_VOID(check_address_flag("--client", options.client));
+
     conf::MemberSpec member;
     member.name = options.name;
     member.peer = options.peer;
@@ -181,6 +192,7 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
     member.learner = options.learner;
     member.priority = static_cast<uint8_t>(std::max(options.priority, 0));
     if (options.local) member.data = options.name;
+
     if (member.client.empty() && !member.peer.empty()) {
         member.client = conf::default_client_address(*conf::parse_host_port(member.peer));
         if (member.client.empty())
@@ -200,6 +212,9 @@ Result<void> check_same_addition(const MemberAddOptions& options, const pb::Memb
         return error(
             Errc::conflict, options.name + " is already being added, so no directory was created",
             "repeat the command without --prepare-dir, or start over with raftctl member remove " + options.name);
+
+    // A flag that is omitted agrees with any value. The pending member is to become a voter, so --learner contradicts
+    // it.
     const auto differs = [](const std::string& flag, const std::string& value) {
         return !flag.empty() && flag != value;
     };
@@ -217,18 +232,24 @@ Result<Report> member_add(const Context& context, const MemberAddOptions& option
     if (!options.local && options.peer.empty())
         return error(Errc::bad_input, "no address was specified for " + options.name,
                      "use --local to run the member on this machine, or --peer HOST:PORT for another machine");
+
     const EditFactory make_edit = [&](const LocatedCluster& cluster, const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
         TRY_VOID(check_listener_flags(cluster, member, member));
+
         const pb::MemberInfo* existing = find_by_name(list, options.name);
         if (existing == nullptr) return MemberEdit{{member}, {}};
-        if (existing->promote()) {  // resume an interrupted `member add`
+
+        // A learner that awaits promotion is left over from an interrupted `member add`, so repeating the command
+        // resumes it. Its gateway addresses are only in cluster.toml.
+        if (existing->promote()) {
             TRY_VOID(check_same_addition(options, *existing));
             member = to_member_spec(*existing);
             if (const conf::MemberSpec* listed = find_listed_member(cluster, member.name))
                 conf::copy_listeners(*listed, member);
             return MemberEdit{{member}, {}};
         }
+
         const bool promotable = !existing->voter() && !options.learner;
         return error(Errc::conflict, options.name + " is already a member",
                      promotable ? "to make it a voter, run raftctl member promote " + options.name
@@ -244,6 +265,9 @@ Result<Report> member_replace(const Context& context, const MemberAddOptions& op
         TRY(member, member_from_flags(options));
         const pb::MemberInfo* old = find_by_name(list, options.name);
         if (old == nullptr) return no_such_member_error(list, options.name);
+
+        // Unless --peer moves the member, a local member is replaced on this machine, and a remote one at its old
+        // addresses.
         const conf::MemberSpec* listed = find_listed_member(cluster, options.name);
         if (options.peer.empty() && listed != nullptr && !listed->data.empty()) {
             if (!options.prepare_dir.empty())
@@ -258,12 +282,18 @@ Result<Report> member_replace(const Context& context, const MemberAddOptions& op
             if (options.client.empty()) member.client = old->client();
         }
         TRY_VOID(check_listener_flags(cluster, member, member));
+
+        // The new member inherits the priority and the role. An unfinished replacement leaves two members with the
+        // name, and the new member is a voter if either of them is one or awaits promotion.
         if (options.priority < 0) member.priority = static_cast<uint8_t>(old->priority());
         member.learner |= std::ranges::none_of(list.members(), [&](const auto& other) {
             return other.name() == options.name && (other.voter() || other.promote());
         });
+
+        // The edit needs no removal, because run_change() removes the members whose name a new member takes over.
         return MemberEdit{{member}, {}};
     };
+
     return run_change(
         context, make_edit,
         {.confirm = options.confirm, .creates_dir = needs_new_dir(options), .prepare_dir = options.prepare_dir});
@@ -295,17 +325,20 @@ void add_member(Command& raftctl) {
                                               .group = "members",
                                               .summary = "list and change the cluster's members",
                                               .examples = "raftctl member list\nraftctl member add n4 --local"});
+
     Command& list =
         member.add_subcommand({.name = "list",
                                .summary = "list the members as reported by the leader",
                                .examples = "raftctl member list\n"
                                            "raftctl --endpoint 10.0.0.1:7201 member list --toml >cluster.toml"});
     list.add_flag("--toml", list.set_handler(member_list).toml, "print the members in cluster.toml format");
+
     Command& add = member.add_subcommand({.name = "add",
                                           .summary = "add a member, which becomes a voter after catching up",
                                           .examples = "raftctl member add n4 --local\n"
                                                       "raftctl member add n4 --peer 10.0.0.4:7101"});
     add_new_member_flags(add, add.set_handler(member_add));
+
     Command& replace = member.add_subcommand({.name = "replace",
                                               .summary = "replace a member that lost its disk, assigning a new ID",
                                               .examples = "raftctl member replace n2\n"
@@ -313,20 +346,24 @@ void add_member(Command& raftctl) {
     MemberAddOptions& replace_options = replace.set_handler(member_replace);
     add_new_member_flags(replace, replace_options);
     replace.add_confirm_flags(replace_options.confirm);
+
     Command& remove = member.add_subcommand({.name = "remove",
                                              .summary = "remove members, but keep their directories",
                                              .examples = "raftctl member remove n3\nraftctl member remove n4 n5"});
     MemberNamesOptions& remove_options = remove.set_handler(member_remove);
     remove.add_string("MEMBER", remove_options.names, "members to remove").required();
     remove.add_confirm_flags(remove_options.confirm);
+
     Command& promote = member.add_subcommand({.name = "promote",
                                               .summary = "promote learners to voters after they catch up",
                                               .examples = "raftctl member promote n4\nraftctl member promote n4 n5"});
     promote.add_string("MEMBER", promote.set_handler(member_promote).names, "learners to promote").required();
+
     Command& demote = member.add_subcommand({.name = "demote",
                                              .summary = "demote voters to learners",
                                              .examples = "raftctl member demote n3\nraftctl member demote n2 n3"});
     demote.add_string("MEMBER", demote.set_handler(member_demote).names, "voters to demote").required();
+
     Command& set = member.add_subcommand({.name = "set",
                                           .summary = "change a member's address or priority",
                                           .examples = "raftctl member set n2 --priority 5\n"
@@ -338,6 +375,7 @@ void add_member(Command& raftctl) {
     set.add_string("--http HOST:PORT", options.http, "gateway address, or `off`");
     set.add_string("--kafka HOST:PORT", options.kafka, "address at which the gateway accepts Kafka clients, or `off`");
     set.add_number("--priority N", options.priority, "leadership priority; higher values are preferred", {0, 255});
+
     add_member_apply(member);
 }
 

@@ -40,18 +40,23 @@ void add_gateway_changes(DesiredState& desired, const conf::ListenerKey& key) {
     for (const conf::MemberSpec& member : desired.spec.members) {
         const pb::MemberInfo* current = find_by_name(desired.list, member.name);
         const conf::MemberSpec* listed = conf::find_member(*desired.cluster.spec, member.name);
+        // A new member's gateway is part of its addition, not a change.
         if (current == nullptr || listed == nullptr) continue;
+
         const std::string target = key.value_or_off(member);
         std::string actual = key.value_or_off(*listed);
         if (actual != target) {
+            // The address changes, so the edit must include the member even if its membership stays the same.
             auto edited = std::ranges::find(desired.edit.upserts, member.name, &conf::MemberSpec::name);
             if (edited == desired.edit.upserts.end())
                 edited = desired.edit.upserts.insert(edited, to_member_spec(*current));
             (*edited).*key.address = target;
         } else if (const auto local = find_local_member(desired.cluster, member.name);
                    local && is_member_running(*local)) {
+            // The files agree, but the gateway may have been started before they were edited.
             actual = actual_listener_address(*local, key);
         }
+
         if (actual != target)
             desired.edit.gateway_changes.push_back(
                 fmt::format("~ {}: {} {} -> {}", member.name, key.name, actual, target));
@@ -83,6 +88,7 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
     DesiredState desired;
     desired.cluster = std::move(located);
     LocatedCluster& cluster = desired.cluster;
+
     desired.path = file.empty() ? cluster.file : file;
     desired.is_named = !file.empty();
     if (desired.path.empty())
@@ -90,20 +96,24 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
             Errc::bad_input,
             fmt::format("FILE is required because {} specifies endpoints instead of a cluster.toml", cluster.origin),
             command_line(context) + " cluster.toml");
+
     TRY(spec, conf::load_complete_cluster_spec(desired.path));
     desired.spec = std::move(spec);
     if (const auto id = known_cluster_id(cluster); id && *id != desired.spec.id)
         return error(Errc::conflict, fmt::format("{} belongs to cluster {}, but this is cluster {}", desired.path,
                                                  to_hex(desired.spec.id), to_hex(*id)));
+
     if (!cluster.spec) {  // only endpoints were given, so treat FILE as the cluster's own file
         cluster.file = desired.path;
         cluster.dir = std::filesystem::absolute(desired.path).parent_path().lexically_normal().string();
         cluster.spec = desired.spec;
         identify_members(cluster);
     }
+
     TRY_VOID(check_member_dirs(cluster, {}));
     clear_remote_dirs(desired.spec, cluster.file);
 
+    // A comparison with a membership that is still changing would be out of date at once.
     TRY(list, wait_for_stable_members(context, cluster));
     desired.list = std::move(list);
     warn_of_missing_dirs(context, without_new_members(cluster, desired.list));
@@ -111,11 +121,14 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
 
     TRY(name, query_cluster_name(context, cluster));
     TRY_VOID(check_cluster_name(desired.spec, desired.path, name));
+
+    // If the file is older than the membership, its age is the likely cause of a failure, and a rebase is the remedy.
     auto edit = diff_members(desired.list, desired.spec);
     if (!edit && desired.spec.config_index < desired.list.config_index())
         return wrap_error(edit.error(), edit.error().code,
                           fmt::format("{} is out of date: {}", desired.path, edit.error().message),
                           rebase_hint(desired));
+
     TRY(diff, std::move(edit));
     desired.edit = std::move(diff);
     for (const conf::ListenerKey& key : conf::kListenerKeys) add_gateway_changes(desired, key);
@@ -125,6 +138,9 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
 /// Fails if applying the file would undo a membership change made after the file was last updated.
 Result<void> check_file_not_stale(const Context& context, const DesiredState& desired) {
     if (desired.edit.empty() || desired.spec.config_index >= desired.list.config_index()) return {};
+
+    // The file is older than the membership, which is harmless unless it contradicts the changes since then. If those
+    // changes are no longer known, assume that it does.
     pb::Request request;
     request.mutable_list_members()->set_since(desired.spec.config_index);
     TRY(response, query_leader(context, desired.cluster, request));
@@ -133,6 +149,7 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
         "the cluster no longer has a record of the changes made since the file was last updated"};
     if (!before.empty()) reverted = find_reverted_changes({before.begin(), before.end()}, desired.list, desired.spec);
     if (reverted.empty()) return {};
+
     std::string effects;
     for (const std::string& line : describe_edit(desired.list, desired.edit)) effects += "\n    " + line;
     return error(
@@ -143,6 +160,7 @@ Result<void> check_file_not_stale(const Context& context, const DesiredState& de
 }
 
 Result<Report> run_rebase(DesiredState& desired, bool is_dry_run) {
+    // Rewrite the file that the user has named, which need not be the cluster's own.
     desired.cluster.file = desired.path;
     if (is_dry_run) {
         TRY(text, render_rebased_file(desired.cluster, desired.list));
@@ -159,6 +177,7 @@ Result<Report> member_diff(const Context& context, const MemberFileOptions& opti
     TRY(cluster, find_cluster(context, load_strictly));
     TRY(desired, load_desired_state(context, std::move(cluster), options.file));
     TRY_VOID(fill_member_defaults(desired.cluster, desired.list, desired.edit));
+
     auto plan = request_plan(context, desired.cluster, desired.list, desired.edit);
     if (!plan) {  // the file cannot be applied, but the differences are still useful
         const std::string reason = plan.error().message;
@@ -173,6 +192,7 @@ Result<Report> member_diff(const Context& context, const MemberFileOptions& opti
     if (auto checked = check_file_not_stale(context, desired); !checked)
         report.hint(checked.error().hint, Formats::all);
 
+    // Like `verify`, the command reports a difference with exit code 8.
     const bool is_equal = desired.edit.empty() && desired.edit.gateway_changes.empty();
     return report.set_outcome(is_equal ? Errc::ok : Errc::damaged);
 }
@@ -187,6 +207,7 @@ Result<Report> member_apply(const Context& context, const MemberFileOptions& opt
     ChangeOptions change{.confirm = options.confirm, .show_plan = true};
     change.is_own_file =
         desired.path == desired.cluster.file || std::filesystem::equivalent(desired.path, desired.cluster.file, ec);
+    // Another file is kept up to date too, unless it has no `config_index` or is a stream such as /dev/stdin.
     const bool can_update = desired.edit.has_base && !conf::is_own_descriptor(desired.path);
     if (!change.is_own_file && can_update) change.other_file = desired.path;
 
@@ -203,6 +224,7 @@ void add_member_apply(Command& member) {
                                .summary = "compare the members with cluster.toml; exit code 8 if they differ",
                                .examples = "raftctl member diff\nraftctl member diff wanted.toml -o json"});
     diff.add_string("FILE", diff.set_handler(member_diff).file, "file to use instead of cluster.toml");
+
     Command& apply =
         member.add_subcommand({.name = "apply",
                                .arguments = "[FILE]",

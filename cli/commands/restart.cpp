@@ -38,6 +38,7 @@ Result<Report> stop_and_start(const Context& context, const std::vector<LocalMem
     const auto stopped = stop_with_gateways(context, members, gateways);
     if (stopped) return run_start(context, start);
 
+    // Some members may be stopped now, so the hint says how to start them again.
     Error failure = stopped.error();
     if (failure.hint.empty()) failure.hint = "raftctl start";
     if (failure.reason == Reason::stop_timeout) {
@@ -70,6 +71,7 @@ Result<std::vector<LocalMember>> check_restartable(const Context& context, const
     TRY(plan, plan_start(survey, options.nodes));
     const std::vector<LocalMember>& members = plan.members;
 
+    // Check that the members can start before any is stopped. The ports of the running ones count as free.
     std::vector<pid_t> running;
     for (const LocalMember& member : members) {
         if (const auto pid = visible_pid(survey.facts(member).daemon)) running.push_back(*pid);
@@ -152,6 +154,7 @@ Result<Report> restart_one_by_one(const Context& context, const LocatedCluster& 
         TRY_VOID(wait_until_rejoined(context, cluster, member, had_gateway));
     }
 
+    // All members are running now, so this starts nothing and only builds the document.
     if (context.is_json()) return run_start(context, start_options_for(members));
     if (conf::has_config_index(*cluster.spec)) return Report();
     return Report().hint(cluster_file_hint(cluster, observe(cluster, kHealthCheckTimeout)));

@@ -69,6 +69,7 @@ std::string format_retention(const Context& context, const RetentionInfo& retent
     if (!erasure.empty()) progress += "erasure  " + escape_unprintable(erasure) + "\n";
     if (has_topic_policies(retention) && !progress.empty()) text += "\n";
     text += progress;
+
     if (retention.is_expiry_paused)
         text += "since the restore, the rules delete nothing; resume them with " +
                 add_cluster_flag(context, "raftctl retention set --resume\n");
@@ -85,6 +86,7 @@ std::string describe_retained(const RetentionInfo& retention) {
 
 Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     if (options.resume) return ProposedRule{ProposedRule::Op::resume};
+
     TRY(pattern, Pattern::parse(options.topic));  // the cluster stores the rule for NAME@* as NAME
     ProposedRule change{options.remove ? ProposedRule::Op::remove : ProposedRule::Op::set, {pattern.text()}};
     change.rule.compact = options.compact;
@@ -98,6 +100,8 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
         return error(Errc::bad_input, "invalid value `off` for --bytes: a rule has only the limits that you specify",
                      "set the rule again without --bytes");
     change.rule.bytes = bytes;
+
+    // A rule without an age limit must say so with --forever, unless it has another effect.
     const bool has_only_other_limits = (options.compact || bytes) && options.age.empty();
     if (options.remove || options.forever || has_only_other_limits) return change;
 
@@ -115,6 +119,7 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
 /// limits, or if there is no policy yet.
 std::string describe_shortening(const RetentionPolicy& current, const RetentionPolicy& tighter) {
     if (!current.bytes && !current.age && !current.records) return {};
+
     std::vector<std::string> changes;
     const auto from = format_limits(current), to = format_limits(tighter);
     for (size_t i = 0; i < to.size(); ++i)
@@ -130,6 +135,9 @@ void warn_of_unreliable_ages(const Context& context, Client& client, uint64_t ag
     client::Admin admin(client);
     const auto log = admin.estimate_trim({});
     if (!log) return;
+
+    // Check the timestamps at the age limit. Only `conflict` means that they are unreliable, and any other error is
+    // ignored.
     const Result<void> reliable = admin.check_time(log->time_ms - std::min(log->time_ms, age_ms));
     if (reliable || reliable.error().code != Errc::conflict) return;
     print_warning(context,
@@ -148,6 +156,8 @@ Result<TrimEffect> predict_retention_change(Client& client, const client::Retent
                                             const std::vector<std::string>& topics) {
     TRY(retention, client.retention());
     const RetentionPolicy& current = retention.policy;
+
+    // Only a limit that is new or lower can delete more records. A value of 0 stands for no limit.
     const auto is_tighter = [](std::optional<uint64_t> requested, uint64_t limit) {
         return requested > 0u && (limit == 0 || *requested < limit);
     };
@@ -158,7 +168,11 @@ Result<TrimEffect> predict_retention_change(Client& client, const client::Retent
 
     TRY(from, first_retained_lsn(client, tighter));
     TRY(effect, predict_trim(client, ProposedTrim{from}));
+    // A shorter policy needs confirmation even if it deletes nothing now, because it will later.
     if (effect.loss.empty()) effect.loss = describe_shortening(current, tighter);
+
+    // The first policy needs confirmation too if any topics follow the default. In both cases, the prompt names those
+    // topics.
     const bool is_shorter = tighter.bytes || tighter.age || tighter.records;
     if (!is_shorter || topics.empty()) return effect;
     if (effect.loss.empty()) effect.loss = "delete records once they exceed the limits";
@@ -225,6 +239,7 @@ Result<Report> retention_set_rule(const Context& context, const RetentionOptions
 
 Result<Report> retention_set(const Context& context, const RetentionOptions& options) {
     if (!options.topic.empty() || options.resume) return retention_set_rule(context, options);
+
     TRY(change, parse_retention_change({.bytes = options.bytes, .age = options.age, .records = options.records}));
     TRY(connection, connect(context));
     warn_of_unreliable_ages(context, connection.client, change.age_ms.value_or(0));
@@ -253,11 +268,13 @@ void add_retention(Command& raftctl) {
          .group = "retention",
          .summary = "configure automatic deletion of old records",
          .examples = "raftctl retention set --bytes 10GiB\nraftctl retention set --age 7d --dry-run"});
+
     command
         .add_subcommand({.name = "show",
                          .summary = "show the current limits and the amount of data retained",
                          .examples = "raftctl retention show\nraftctl retention show -o json"})
         .set_handler(retention_show);
+
     Command& set = command.add_subcommand(
         {.name = "set",
          .summary = "set retention limits; records are deleted as soon as any limit is exceeded. "
@@ -272,6 +289,7 @@ void add_retention(Command& raftctl) {
         "--age DUR", options.age,
         "delete records older than this, such as 12h, 7d, 1w or 1y (365 days); another limit may delete them sooner");
     const Flag records = set.add_string("--records N", options.records, "delete the oldest records beyond this count");
+
     const Flag topic =
         set.add_string("--topic PATTERN", options.topic,
                        "set a rule that gives topics their own --age, --bytes per partition and --compact; "
@@ -288,6 +306,7 @@ void add_retention(Command& raftctl) {
                      "default 1d",
                      milliseconds(1))
         .needs(compact);
+
     const Flag remove = set.add_flag("--remove", options.remove, "with --topic, remove the rule").needs(topic);
     for (const Flag other : {age, bytes, forever, compact}) remove.excludes(other);
     const Flag resume = set.add_flag("--resume", options.resume, "let the rules delete records again after a restore");

@@ -59,6 +59,7 @@ void start_supervised_gateway(Supervisor& supervisor, const std::string& cluster
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member.spec.name) : nullptr;
     if (listed == nullptr || !conf::has_gateway(*listed)) return;
     if (const auto unit = find_unit(gateway_of(member)); unit && *unit) return;
+
     const auto program = find_program("raftgate");
     const Result<void> started =
         program ? supervisor.start(supervisor.gateway(), {*program, "--config", member.config_file(), "--log-stderr"})
@@ -73,15 +74,20 @@ Result<ExitCode> supervise_member(Supervisor& supervisor, const std::string& clu
                                   const std::function<bool(const pb::Status&)>& should_continue) {
     TRY_VOID(supervisor.start(supervisor.daemon(), std::move(args)));
     const auto is_running = [&] { return supervisor.daemon().pid != 0 && !is_interrupted(); };
+
+    // Check the processes once per kRunCheckInterval. A gateway that has exited is started again, but the exit of the
+    // daemon ends the loop.
     for (bool is_ready = false; is_running();) {
         if (supervisor.gateway().pid == 0) start_supervised_gateway(supervisor, cluster_file, member);
         const bool had_gateway = supervisor.gateway().pid != 0;
         for (const Deadline next(kRunCheckInterval); is_running() && !next.has_expired();)
             supervisor.wait(next.remaining());
         if (!is_running()) break;
+
         if (had_gateway && supervisor.gateway().pid == 0)
             LogLine(supervisor, LogLevel::warn, "gateway_exited")("exit", supervisor.gateway().exit_code);
         supervisor.kill_hung_children();
+
         // A missing status does not prove that the member hangs, because its admin socket may have been deleted.
         if (is_ready) io::asio::notify_service_manager("WATCHDOG=1");
         const MemberResponse reply = query_status(member.admin_endpoint(), kRunQueryTimeout);
@@ -90,6 +96,7 @@ Result<ExitCode> supervise_member(Supervisor& supervisor, const std::string& clu
         is_ready = true;
         if (!should_continue(reply.response->status())) break;
     }
+
     const bool has_exited = supervisor.daemon().pid == 0 && !is_interrupted();
     supervisor.stop_children();
     const int code = supervisor.daemon().exit_code;
@@ -119,6 +126,7 @@ Result<LocalMember> select_stopped_member(const LocatedCluster& cluster, const s
 
 Result<ExitCode> run_from_files(const Context& context, Environment environment) {
     TRY(cluster, find_local_cluster(context));
+
     const std::string id = to_hex(cluster.spec->id);
     if (environment.try_emplace("RAFTD_CLUSTER_ID", id).first->second != id)
         return error(Errc::conflict, fmt::format("{} belongs to cluster {}, but RAFTD_CLUSTER_ID is {}", cluster.dir,
@@ -126,18 +134,22 @@ Result<ExitCode> run_from_files(const Context& context, Environment environment)
     if (environment.contains("RAFTD_RECOVER"))
         return error(Errc::bad_input, "RAFTD_RECOVER requires RAFTD_INITIAL_MEMBERS in " + cluster.dir,
                      "raftctl recover --help");
+
     TRY(member, select_stopped_member(cluster, environment["RAFTD_NAME"]));
     // A service manager may be starting the member before the network is up.
     TRY(daemon, check_ready_to_start({member}, {}, AddressWait::unresolved_or_not_local));
     TRY(settings, conf::load_node_settings(member.config_file()));
+
     TRY(lock, lock_member_dir(member));
     prepare_supervised_gateway(context, cluster, member);
+
     Supervisor supervisor(member, settings.logging);
     for (const auto& [variable, value] : environment)
         if (variable != "RAFTD_NAME" && variable != "RAFTD_CLUSTER_ID")
             LogLine(supervisor, LogLevel::warn, "settings_warning")(
                 "message", variable + " is ignored, because the directory has its own settings files")(
                 "hint", "set RAFTD_INITIAL_MEMBERS to configure this member from the environment");
+
     const auto exit = supervise_member(supervisor, cluster.file, member, {daemon, "--config", member.config_file()},
                                        [](const pb::Status&) { return true; });
     return exit ? *exit : log_start_failure(supervisor, exit.error());
@@ -172,6 +184,7 @@ Result<void> check_named_files(const RunSettings& settings) {
     if (gateway.signing_secret_file.empty() && conf::has_gateway(settings.self) && !settings.node.tls.members.empty())
         return error(Errc::bad_input, "RAFTD_GATEWAY_SIGNING_SECRET_FILE is required with RAFTD_TLS_DIR",
                      "create a file with openssl rand -hex 32, and mount the same file in every container");
+
     if (!gateway.signing_secret_file.empty())
         if (const auto read = conf::read_signing_secret(gateway.signing_secret_file); !read)
             return named_file_error("RAFTD_GATEWAY_SIGNING_SECRET_FILE", read.error(), read.error().hint);
@@ -186,6 +199,7 @@ Result<bool> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
     const RunSettings& settings = volume.settings();
     const ScopedImpersonation as_owner(volume.member().dir);
     TRY(keys, load_run_keys(settings));
+
     io::asio::LoopOptions options;
     options.tls = std::move(keys);
     io::asio::Loop loop(options, supervisor);
@@ -200,11 +214,15 @@ Result<bool> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
                                                .has_backup = !settings.restore_from.empty(),
                                                .retention = settings.initial_retention,
                                                .creation_delay = kClusterCreationDelay});
+
     TRY_VOID(bootstrap.start());
     for (Instant reload_at{}; !is_interrupted(); supervisor.wait(kBootstrapTurnInterval, loop.wait_descriptor())) {
         loop.turn(bootstrap, Instant{});
         if (const auto& result = bootstrap.result())
             return *result ? Result<bool>(bootstrap.must_restore()) : result->error();
+
+        // Until there is a result, probes get the reason for the wait. The certificate is reloaded, because it may be
+        // renewed during a long wait.
         Error reason = bootstrap.waiting_reason();
         reason.message = fmt::format("{} has not joined a cluster yet: {}", settings.self.name, reason.message);
         supervisor.set_waiting_reason(volume.dir(), std::move(reason));
@@ -222,11 +240,13 @@ Result<void> run_raftctl_child(Supervisor& supervisor, const Volume& volume, std
                                const std::string& activity, Error failure) {
     supervisor.set_waiting_reason(volume.dir(),
                                   error(Errc::unavailable, volume.member().spec.name + " is " + activity));
+
     TRY(raftctl, find_program("raftctl"));
     args.insert(args.begin(), raftctl);
     TRY_VOID(supervisor.start(supervisor.daemon(), std::move(args)));
     while (supervisor.daemon().pid != 0 && !is_interrupted()) supervisor.wait(kRunCheckInterval);
     supervisor.stop_children();
+
     if (is_interrupted() || supervisor.daemon().exit_code == 0) return {};
     if (supervisor.daemon().exit_code == static_cast<int>(ExitCode::conflict)) failure.code = Errc::conflict;
     failure.message += "; the preceding line has the reason";
@@ -244,9 +264,11 @@ Result<void> restore_volume(Supervisor& supervisor, Volume& volume) {
                           "restoring a backup",
                           error(Errc::failed, "RAFTD_RESTORE: cannot restore the backup",
                                 "correct RAFTD_RESTORE, RAFTD_RESTORE_TO or the AWS_* variables, and start again")));
+
     if (is_interrupted()) return {};
     TRY_VOID(volume.install_restore());
     TRY_VOID(volume.finish());
+
     LogLine(supervisor, LogLevel::warn, "cluster_restored")("cluster", to_hex(volume.identity()->cluster_id))(
         "hint", "ignore any advice to run raftctl start or tls init; replace RAFTD_RESTORE with RAFTD_CLUSTER_ID");
     return {};
@@ -282,14 +304,17 @@ Result<void> check_not_recovered_yet(const Context& context, Supervisor& supervi
     std::vector<std::string> endpoints;
     for (const conf::MemberSpec& member : settings.initial_members) endpoints.push_back(member.client);
     if (endpoints.empty()) return {};
+
     if (current_credentials() == nullptr) (void)load_credentials(context, volume.dir());
     pb::Request request;
     request.mutable_genesis();
+
     // Once its backlog is full, a stalled process looks like a machine that is down, so it must be remembered.
     std::set<std::string> stalled;
     while (!is_interrupted()) {
         for (const MemberResponse& reply : query_each(endpoints, request, kRunCheckInterval, std::nullopt)) {
             TRY_VOID(check_genesis_is_unrelated(settings, reply));
+
             if (reply.reason != Reason::response_timeout) {
                 stalled.erase(reply.endpoint);
             } else if (!stalled.contains(reply.endpoint) && accepts_connections(reply.endpoint, kRunCheckInterval)) {
@@ -304,6 +329,7 @@ Result<void> check_not_recovered_yet(const Context& context, Supervisor& supervi
                 stalled.insert(reply.endpoint);
             }
         }
+
         if (stalled.empty()) break;
         supervisor.wait(kRunCheckInterval);
     }
@@ -315,17 +341,21 @@ Result<void> recover_volume(Supervisor& supervisor, Volume& volume) {
     const std::string old_id = to_hex(volume.identity()->cluster_id);
     std::vector<std::string> args{"recover", "--force-new-cluster", volume.member().data_dir,
                                   "--into",  volume.recovery_dir(), "--yes"};
+    // With RAFTD_CLUSTER_ID, the new cluster must get that ID, which only --config can pass.
     if (volume.settings().cluster_id) {
         TRY(config, volume.write_restore_config());
         args.insert(args.end(), {"--config", config});
     }
+
     TRY_VOID(run_raftctl_child(supervisor, volume, std::move(args), "recovering cluster " + old_id,
                                error(Errc::failed, "RAFTD_RECOVER: cannot recover cluster " + old_id,
                                      "the data is unchanged; correct the cause or name another survivor, or follow "
                                      "\"Undo a recovery\" in containers.md")));
     if (is_interrupted()) return {};
+
     TRY(old_dir, volume.install_recovery());
     TRY_VOID(volume.finish());
+
     const std::string new_id = to_hex(volume.identity()->cluster_id);
     LogLine(supervisor, LogLevel::warn, "cluster_recovered")("old_cluster", old_id)("cluster", new_id)(
         "old_data", old_dir)("hint",
@@ -356,13 +386,16 @@ bool is_second_recovery(const Volume& volume, const std::string& endpoint, const
     const snapshot::Genesis& own = *volume.own_recovery();
     const auto is_shared = [&](ClusterId ancestor) { return other.replaces(ancestor); };
     if (own.replaces(other.cluster_id) || std::ranges::none_of(own.replaced_clusters, is_shared)) return false;
+
     // An outdated DNS record can lead to a recovered copy, or to this member.
     const pb::MemberList remote = query_known_members(endpoint, other.cluster_id);
     const auto is_dialed = [&](const pb::MemberInfo& info) { return conf::is_same_address(info.client(), endpoint); };
     if (std::ranges::none_of(remote.members(), is_dialed)) return false;
+
     // The remains of an abandoned recovery accept no appends, and must not stop the only cluster that does.
     if (remote.leader() == 0) return false;
     if (snapshot::genesis_hash(other) != snapshot::genesis_hash(own)) return true;
+
     // Two recoveries of the same data under a pinned ID have the same genesis, but only one founder has admitted the
     // other member. The local member is asked last, because it may admit a member at any time.
     const pb::MemberList local = query_known_members(volume.member().admin_endpoint(), own.cluster_id);
@@ -374,15 +407,19 @@ bool is_second_recovery(const Volume& volume, const std::string& endpoint, const
 /// Requires: the member is alone in its cluster.
 std::optional<Error> yield_to_second_recovery(const Context& context, Volume& volume) {
     if (!volume.own_recovery() || !load_member_credentials(context, volume)) return std::nullopt;
+
     std::vector<std::string> endpoints;
     for (const conf::MemberSpec& member : volume.settings().initial_members)
         if (member.name != volume.member().spec.name) endpoints.push_back(member.client);
+
     pb::Request request;
     request.mutable_genesis();
     for (const MemberResponse& reply : query_each(endpoints, request, kRunCheckInterval, std::nullopt)) {
         if (!reply.response) continue;
         const auto other = snapshot::parse_genesis(reply.response->genesis().manifest());
         if (!other || !is_second_recovery(volume, reply.endpoint, *other)) continue;
+
+        // Mark the volume, so that it also refuses to start after a restart.
         Error reason = error(
             Errc::conflict,
             fmt::format("the cluster was recovered twice, and {} has the other history", reply.endpoint),
@@ -399,12 +436,16 @@ std::optional<Error> yield_to_second_recovery(const Context& context, Volume& vo
 
 /// Returns true if the local member is gone from the newest committed membership that any member reports.
 bool has_been_removed(const Context& context, const Volume& volume, const pb::Status& status) {
+    // A member that has a leader and is in its own configuration need not ask the others.
     if (status.leader() != 0 && std::ranges::count(status.members(), status.node_id(), &pb::MemberInfo::id) != 0)
         return false;
+
+    // A removed member may not learn of its removal, so ask the others too, unless they cannot be authenticated.
     std::set<std::string> endpoints{volume.member().admin_endpoint()};
     for (const conf::MemberSpec& member : volume.settings().initial_members) endpoints.insert(member.client);
     for (const pb::MemberInfo& member : status.members()) endpoints.insert(member.client());
     if (!load_member_credentials(context, volume)) endpoints = {volume.member().admin_endpoint()};
+
     pb::Request request;
     request.mutable_list_members();
     const auto replies =
@@ -427,8 +468,11 @@ ExitCode wait_until_stopped(Supervisor& supervisor, const Volume& volume, std::s
 Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volume& volume, const std::string& daemon) {
     const RunSettings& settings = volume.settings();
     const LocalMember& member = volume.member();
+    // A volume whose cluster was replaced by a recovery must not run again.
     if (const auto replacement = find_replacement(member))
         return wait_until_stopped(supervisor, volume, "volume_rejected", *replacement);
+
+    // Prepare the data directory: fill a blank volume, or recover the cluster that RAFTD_RECOVER names.
     if (!volume.identity()) {
         TRY_VOID(fill_volume(supervisor, volume));
     } else if (volume.identity()->cluster_id == settings.recover_from) {
@@ -437,6 +481,8 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
     }
     if (is_interrupted()) return ExitCode::success;
     TRY_VOID(volume.finish());
+
+    // A recovered member that has never met a peer may have been overtaken by a second recovery.
     std::optional<Error> second_recovery;
     if (!volume.has_met_peer()) second_recovery = yield_to_second_recovery(context, volume);
     if (second_recovery) return wait_until_stopped(supervisor, volume, "volume_rejected", *second_recovery);
@@ -446,6 +492,9 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
                                   member.spec.peer, "--client", member.spec.client};
     // If the only initial member lost its volume, it would create a second cluster unless the first one is pinned.
     if (settings.initial_members.size() > (settings.cluster_id ? 0u : 1u)) args.emplace_back("--accept-joins");
+
+    // While the member runs, keep cluster.toml up to date, and stop the member if it was removed or has to yield to a
+    // second recovery. Consecutive failures to write the file are logged once.
     bool is_removed = false, is_recorded = true;
     const auto check_status = [&](const pb::Status& status) {
         const Result<void> recorded = volume.record_members(status);
@@ -457,6 +506,8 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
         return !is_removed && !second_recovery;
     };
     TRY(exit, supervise_member(supervisor, layout::cluster_file(volume.dir()), member, std::move(args), check_status));
+
+    // If the member must not run with this volume, wait instead of exiting, or the container would restart forever.
     if (second_recovery) return wait_until_stopped(supervisor, volume, "volume_rejected", *second_recovery);
     if (is_removed)
         return wait_until_stopped(supervisor, volume, "volume_removed",
@@ -464,8 +515,9 @@ Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volu
                                         "stop this member; its volume must be deleted before the name is used again"));
     if (const auto replacement = find_replacement(member))
         return wait_until_stopped(supervisor, volume, "volume_rejected", *replacement);
-    // Each start shortens the history by which the others recognize an old copy of a volume (H6), so they would accept
-    // that copy after BootState::kPreviousNoncesMax restarts. A missing certificate has the same exit code.
+    // The same applies if the daemon has rejected its data directory. Each start shortens the history by which the
+    // others recognize an old copy of a volume (H6), so they would accept that copy after BootState::kPreviousNoncesMax
+    // restarts. The exception is a missing certificate, which has the same exit code.
     if (static_cast<int>(exit) != static_cast<int>(raftd::ExitCode::directory_in_use) || !load_run_keys(settings))
         return exit;
     return wait_until_stopped(
@@ -479,18 +531,22 @@ Result<ExitCode> run_from_environment(const Context& context, Environment enviro
     char host_name[256] = {};
     ::gethostname(host_name, sizeof host_name - 1);
     TRY(settings, parse_environment(std::move(environment), host_name, dir));
-    // This process listens on the peer port until a blank volume has joined a cluster.
+    // This process listens on the peer port until a blank volume has joined a cluster, so it must limit the memory of
+    // TLS handshakes. That has to be set up before the first use of OpenSSL.
     if (!settings.node.tls.dir.empty()) TRY_VOID(io::asio::measure_tls_memory());
     TRY_VOID(check_named_files(settings));
     TRY(daemon, find_daemon());
+
     Volume volume(dir, std::move(settings));
     TRY_VOID(volume.open());
+
     Supervisor supervisor(volume.member(), volume.settings().node.logging);
     for (const std::string& warning : volume.settings().warnings)
         LogLine(supervisor, LogLevel::warn, "settings_warning")("message", warning);
     for (const std::string& path : volume.saved_files())
         LogLine(supervisor, LogLevel::warn, "settings_warning")(
             "message", "the environment now configures this member; the previous settings are in " + path);
+
     const auto exit = run_volume(context, supervisor, volume, daemon);
     return exit ? *exit : log_start_failure(supervisor, exit.error());
 }
@@ -498,18 +554,24 @@ Result<ExitCode> run_from_environment(const Context& context, Environment enviro
 Result<ExitCode> run_member(const Context& context, const RunOptions& options) {
     // SIGHUP requests a reload, and there is nothing to reload until a Supervisor installs its handler.
     ::signal(SIGHUP, SIG_IGN);
+
     Environment environment = read_environment();
     if (!options.member.empty() &&
         environment.try_emplace("RAFTD_NAME", options.member).first->second != options.member)
         return error(Errc::bad_input,
                      fmt::format("RAFTD_NAME is {}, not {}", environment["RAFTD_NAME"], options.member));
+
     TRY(file, find_run_cluster_file(context));
     std::error_code ec;
     Context selected = context;
     selected.cluster = file;
+
+    // A directory with its own cluster.toml runs as it is, unless RAFTD_INITIAL_MEMBERS asks for the environment to
+    // take over.
     const bool has_own_files = fs::exists(file, ec) && !is_generated(file);
     if (has_own_files && !environment.contains("RAFTD_INITIAL_MEMBERS"))
         return run_from_files(selected, std::move(environment));
+
     if (fs::path(file).filename() != layout::kClusterFile)
         return error(Errc::bad_input, file + " is not a cluster directory", "pass a directory to --cluster");
     return run_from_environment(selected, std::move(environment), fs::path(file).parent_path());

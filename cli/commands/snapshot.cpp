@@ -44,6 +44,7 @@ Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& cont
     for (const pb::MemberInfo& member : list.members())
         if (names.empty() || std::ranges::find(names, member.name()) != names.end())
             members.push_back({member.name(), member.client(), {}, {}, nullptr});
+
     for (const std::string& name : names)
         if (std::ranges::count(members, name, &MemberSnapshots::name) == 0)
             return error(Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", name),
@@ -58,16 +59,20 @@ bool poll_snapshots(const LocatedCluster& cluster, std::vector<MemberSnapshots>&
     std::vector<std::string> endpoints;
     for (const MemberSnapshots& member : members) endpoints.push_back(member.client);
     const std::vector<MemberResponse> replies = query_snapshots(endpoints, from, timeout, known_cluster_id(cluster));
+
     bool all_reached = true;
     for (size_t i = 0; i < members.size(); ++i) {
         MemberSnapshots& member = members[i];
         member.snapshots.reset();
         member.archive = nullptr;
         member.failure.clear();
+
+        // A member that does not respond is not waited for. The comparison reports it.
         if (!replies[i].response || !replies[i].response->has_snapshots()) {
             member.failure = describe_query_failure(replies[i], "does not support snapshots");
             continue;
         }
+
         member.snapshots = replies[i].response->snapshots();
         for (const pb::Archive& archive : member.snapshots->archives())
             if (archive.last() == index) member.archive = &archive;
@@ -90,6 +95,7 @@ Json snapshots_to_json(const MemberSnapshots& member) {
     json.add("name", member.name);
     if (!member.snapshots)
         return json.add_null("index").add_null("lsn").add_null("bytes").add_null("hash").add("error", member.failure);
+
     json.add("index", member.snapshots->index()).add("lsn", member.snapshots->lsn());
     if (member.archive == nullptr) return json.add_null("bytes").add_null("hash");
     return json.add("bytes", member.archive->bytes()).add("hash", member.archive->hash());
@@ -125,11 +131,13 @@ Report compare_snapshots(const std::vector<MemberSnapshots>& members, bool is_su
     if (!differences.empty())
         return report.fail(error(Errc::damaged, "the members have different archives: " + differences.front(),
                                  "run raftctl verify --deep to find the corrupt files"));
+
     if (have_all_responded && members.size() == 1)
         return report.summary(fmt::format("snapshot taken on {}; nothing was compared\n", members.front().name));
     if (have_all_responded)
         return report.summary(is_subset ? "identical on these members\n" : "identical on all members\n");
 
+    // The snapshots that could be compared are identical, but some members are missing, so the result is degraded.
     for (const MemberSnapshots& member : members)
         if (!member.snapshots) report.warning(fmt::format("{}: {}", member.name, member.failure), Formats::all);
     if (responses.size() > 1)
@@ -200,6 +208,7 @@ Result<void> wait_for_snapshots(const Context& context, const LocatedCluster& cl
     Deadline deadline(context.timeout);
     while (!poll_snapshots(cluster, members, index, index, query_timeout)) {
         deadline.restart_on_progress(snapshot_progress(members, index));
+        // Waiting is pointless once every member that lacks the snapshot is unable to write.
         const bool is_blocked = std::ranges::all_of(members, [&](const MemberSnapshots& member) {
             return !is_pending(member) || unwritable.contains(member.name);
         });
@@ -214,6 +223,7 @@ Result<void> wait_for_snapshots(const Context& context, const LocatedCluster& cl
             if (const auto match = unwritable.find(member.name); match != unwritable.end())
                 reasons += ": " + match->second;
         }
+
         return error(Errc::unavailable,
                      fmt::format("no snapshot at entry {} on {}{}", index, names,
                                  is_blocked ? reasons : " after " + format_duration(context.timeout)),
@@ -245,6 +255,8 @@ Result<Report> snapshot_list(const Context& context, const SnapshotListOptions& 
         TRY(address, find_client_address(context, cluster, options.node));
         endpoints = {address};
     }
+
+    // Find a member that responds first, so that the query does not wait for one that hangs.
     const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     if (auto first = find_responsive_endpoint(endpoints, cluster_id, context.timeout)) endpoints = {*first};
 
@@ -254,6 +266,7 @@ Result<Report> snapshot_list(const Context& context, const SnapshotListOptions& 
             tried.push_back({reply.endpoint, describe_query_failure(reply, "does not support snapshots")});
             continue;
         }
+
         const pb::Snapshots& snapshots = reply.response->snapshots();
         TRY(kept, snapshots.kept_files() != 0 ? query_kept_files(reply.endpoint, context.timeout, cluster_id)
                                               : std::vector<pb::Archive>());
@@ -274,14 +287,17 @@ void add_snapshot(Command& raftctl) {
                                                 .group = "running",
                                                 .summary = "take, compare, save and restore snapshots",
                                                 .examples = "raftctl snapshot take\nraftctl snapshot save backup.tar"});
+
     Command& take = snapshot.add_subcommand({.name = "take",
                                              .summary = "take a snapshot on each member and compare the results",
                                              .examples = "raftctl snapshot take\nraftctl snapshot take n2 -o json"});
     take.add_string("MEMBER", take.set_handler(snapshot_take).nodes, "wait only for these members");
+
     Command& list = snapshot.add_subcommand({.name = "list",
                                              .summary = "list a member's archives",
                                              .examples = "raftctl snapshot list\nraftctl snapshot list n2"});
     list.add_string("MEMBER", list.set_handler(snapshot_list).node, "member to query; default: the first to respond");
+
     add_snapshot_files(snapshot);
     add_snapshot_save(snapshot);
     add_snapshot_restore(snapshot);

@@ -43,6 +43,7 @@ Inspection inspect_archive(io::Files& files, const std::string& path, bool verif
     if (verify_contents)
         return {path,
                 snapshot::verify_archive(files, parent_dir(path), std::filesystem::path(path).filename().string())};
+
     auto reader = snapshot::ArchiveReader::open(files, path);
     if (!reader) return {path, reader.error()};
     return {path, reader->info()};
@@ -59,6 +60,7 @@ Result<void> verify_backup_archive(const backup::BackupReader& backup, size_t nu
 std::vector<Inspection> inspect_backup(Result<backup::BackupReader> backup, const std::string& path,
                                        bool verify_contents) {
     if (!backup) return {{path, backup.error()}};
+
     std::vector<Inspection> inspections{{path, ArchiveInfo{}, backup->snapshot()}};
     for (size_t i = 0; i < backup->snapshot().file_count(); ++i) {
         const ArchiveInfo& listed = backup->snapshot().file(i);
@@ -66,18 +68,22 @@ std::vector<Inspection> inspect_backup(Result<backup::BackupReader> backup, cons
         inspections.push_back({path + "/" + listed.name(), archive ? Result<ArchiveInfo>(listed) : archive.error()});
     }
     if (!verify_contents) return inspections;
+
     size_t current_archive = 0;
     const Result<void> result = backup->verify([&](size_t archive) {
         current_archive = archive;
         return !is_interrupted();
     });
     if (result) return inspections;
+
     inspections.front().info = result.error();
-    // The verification has stopped at the first failure, so nothing is known about the remaining archives.
+    // The verification stops at the first failure, so check that archive and the remaining ones separately.
     for (size_t i = current_archive; i < backup->snapshot().file_count(); ++i) {
         const Result<void> verified = verify_backup_archive(*backup, i);
         if (!verified) inspections[i + 1].info = verified.error();
     }
+
+    // A restore needs only the entries, and can ignore a corrupt index. If nothing else is damaged, say so.
     if (!backup->verify_entries([](size_t) { return !is_interrupted(); })) return inspections;
     for (Inspection& inspection : inspections) {
         if (inspection.info) continue;
@@ -93,12 +99,14 @@ std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& da
     const std::string snapshot_dir = data_dir + "/snapshot";
     auto current = snapshot::read_current(files, snapshot_dir);
     if (!current) return {{layout::current_file(snapshot_dir), current.error()}};
+
     std::vector<Inspection> inspections;
     if (!current->snapshot) return inspections;
     for (size_t i = 0; i < current->snapshot->file_count(); ++i) {
         const ArchiveInfo& archive = current->snapshot->file(i);
         inspections.push_back(inspect_archive(files, snapshot_dir + "/" + archive.name(), false));
         Inspection& inspection = inspections.back();
+        // An archive that is intact by itself may still be another one than the manifest lists.
         if (inspection.info && *inspection.info != archive)
             inspection.info =
                 error(Errc::damaged, inspection.path + " at byte 0: the archive does not match the manifest");
@@ -125,15 +133,20 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
     auto add = [&inspections](std::vector<Inspection>&& more) {
         std::move(more.begin(), more.end(), std::back_inserter(inspections));
     };
+
     std::error_code ec;  // a path that cannot be examined is reported as an unreadable archive
     for (const std::string& argument : options.files) {
         if (argument == "-" || std::filesystem::is_fifo(argument, ec))
             return error(Errc::bad_input, "this command cannot read standard input or a pipe",
                          "to verify a stream, use raftctl snapshot restore - DIR --dry-run");
+
         TRY(named, resolve_data_path(context, argument));
         TRY(file, std::filesystem::is_directory(named, ec) ? Result<std::string>(named) : follow_argument(named));
+
+        // The argument is a backup directory, a data directory, a backup file or a single archive.
         if (backup::is_backup_dir(files, file)) {
             const std::string dir = resolve_data_dir(file);  // removes trailing slashes
+            // The lock keeps a save from changing the directory during the inspection.
             TRY(lock, BackupDirLock::acquire(dir, BackupDirLock::Mode::read));
             add(inspect_backup(backup::open_backup_dir(files, dir), dir, verify_contents));
         } else if (std::filesystem::is_directory(file, ec)) {
@@ -152,6 +165,8 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
         }
     }
     if (!options.files.empty()) return inspections;
+
+    // Without arguments, inspect the data directories of all local members.
     TRY(cluster, find_local_cluster(context));
     TRY(members, local_members(cluster, {}));
     for (const LocalMember& member : members) add(inspect_data_dir(files, member.data_dir));
@@ -162,6 +177,7 @@ Json inspection_to_json(const Inspection& inspection) {
     Json json = Json::object();
     json.add("file", inspection.path).add("ok", inspection.info.has_value());
     if (!inspection.info) return json.add("error", inspection.info.error().message);
+
     if (inspection.backup)
         return json.add("cluster", inspection.backup->cluster_name)
             .add("cluster_id", to_hex(inspection.backup->cluster_id))
@@ -171,6 +187,7 @@ Json inspection_to_json(const Inspection& inspection) {
             .add("archives", uint64_t{inspection.backup->archives.size()})
             .add("kept_files", uint64_t{inspection.backup->kept.size()})
             .add("finished_round", inspection.backup->cleaning.finished);
+
     const ArchiveInfo& info = *inspection.info;
     const bool is_kept = info.kind == snapshot::ArchiveKind::kept;
     return json.add("first", raw(info.first()))
@@ -189,6 +206,7 @@ std::string format_inspection(const Inspection& inspection) {
                            inspection.backup->cluster_name, to_hex(inspection.backup->cluster_id),
                            inspection.backup->at.index, raw(inspection.backup->at.lsn_next) - 1,
                            inspection.backup->archives.size(), format_kept_count(inspection.backup->kept.size()));
+
     const ArchiveInfo& info = *inspection.info;
     const bool is_kept = info.kind == snapshot::ArchiveKind::kept;
     std::string text =
@@ -233,10 +251,12 @@ Result<Report> inspect_bucket(const Context& context, const std::string& locatio
     TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
 
+    // Damage is a result, which is reported together with the restorable periods. Any other error ends the command.
     Result<void> checked = verify_contents ? verify_bucket(context, *reader) : Result<void>();
     if (!checked && checked.error().code != Errc::damaged) return checked.error();
     TRY(periods, reader->periods());
     if (const auto warning = reader->find_gap_warning()) print_warning(context, *warning);
+    // A backup without a restorable period is not good either. Selecting its newest point yields the reason.
     if (checked && periods.empty()) checked = reader->select(std::nullopt).error();
 
     Json file = Json::object();
@@ -256,6 +276,7 @@ Result<Report> inspect_bucket(const Context& context, const std::string& locatio
         objects += kind->size();
         for (const backup::BackupObject& object : *kind) bytes += object.info.bytes;
     }
+
     file.add("cluster", manifest.cluster_name).add("cluster_id", to_hex(manifest.cluster_id));
     file.add("lsn", periods.back().last_lsn).add("snapshots", snapshots).add("objects", objects).add("bytes", bytes);
 
@@ -276,6 +297,7 @@ Result<Report> run_inspection(const Context& context, const SnapshotFilesOptions
         if (!report) return backup::with_upgrade_hint(report.error());
         return report;
     }
+
     TRY(inspections, inspect_all(context, options, verify_contents));
     return report_inspections(inspections, verify_contents);
 }
@@ -299,6 +321,7 @@ void add_snapshot_files(Command& snapshot) {
     inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files,
                        "archives, backup files, directories or s3:// locations, data directories or member names; "
                        "default: all members on this machine");
+
     Command& verify = snapshot.add_subcommand(
         {.name = "verify",
          .summary = "verify every entry, chain and hash of backups and archives",

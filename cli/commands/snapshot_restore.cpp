@@ -83,6 +83,8 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     spec.name = source.dir.genesis.cluster_name;
     spec.id = {random_number(), random_number()};  // random, so that two recoveries never share an ID
     const std::string former_http = load_original_member(source).http;
+
+    // By default, a recovery creates one member, which takes over the survivor's name and addresses.
     if (options.is_single_member()) {
         const snapshot::MemberInfo* self = source.find_member(source.member_name);
         if (self == nullptr)
@@ -96,6 +98,8 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
         spec.members.back().http = std::move(http);
         return spec;
     }
+
+    // Otherwise, the members get free ports as in `init`, and gateways unless the original member had none.
     InitialMembers initial;
     initial.voters = options.nodes;
     if (former_http == conf::kListenerOff) initial.http_host.clear();
@@ -105,6 +109,7 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     if (options.recover || options.base_port != 0) initial.replaced_cluster = source.dir.genesis.cluster_id;
     if (initial.voters == 0)
         for (const Member& member : source.config.membership.current) initial.voters += !member.learner;
+
     TRY_VOID(add_local_members(initial, spec));
     return spec;
 }
@@ -119,9 +124,11 @@ Error same_cluster_id_error(const RestoreSource& source, const std::string& conf
 
 /// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
 std::optional<bool> source_uses_tls(const RestoreSource& source) {
+    // The member's settings are the best evidence, and then what the backup has recorded.
     if (const auto settings = load_member_settings(source)) return !settings->tls.dir.empty();
     if (source.backup_has_tls) return source.backup_has_tls;
 
+    // Otherwise, look for certificates, if the command runs in the original cluster's directory.
     const auto enclosing = find_enclosing_cluster();
     if (!enclosing || enclosing->spec->id != source.dir.genesis.cluster_id) return std::nullopt;
     return locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none;
@@ -131,10 +138,12 @@ std::optional<bool> source_uses_tls(const RestoreSource& source) {
 conf::NodeSettings make_restored_settings(const RestoreSource& source, const RestoreOptions& options) {
     conf::NodeSettings settings;
     if (auto old = load_member_settings(source)) settings = std::move(*old);
+    // The listen addresses are valid only for the one member that takes over the survivor's addresses.
     if (!options.is_single_member()) {
         settings.listen_peer.clear();
         settings.listen_client.clear();
     }
+
     if (!source_uses_tls(source).value_or(false)) return settings;
     // Certificates contain the cluster ID, so the new cluster cannot start until it has its own. Reset the
     // exposure setting, which applies only without TLS.
@@ -147,13 +156,16 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
 /// Adds a warning to `source` for each file or listener of the stopped member that the new `cluster` does not inherit.
 void add_settings_warnings(const RestoredCluster& cluster, RestoreSource& source) {
     if (source.member_dir.empty()) return;
+
     if (const auto settings = load_member_settings(source); !settings && settings.error().code != Errc::not_found)
         source.warnings.push_back(
             "the new members get the default settings, which may turn off TLS, because raftd.toml is unusable: " +
             settings.error().message);
+
     const std::string gateway_file = layout::gateway_settings_file(source.member_dir);
     if (std::error_code ec; fs::exists(gateway_file, ec) && !is_generated(gateway_file))
         source.warnings.push_back(gateway_file + " is not copied; provide it again before you start the new cluster");
+
     const bool has_kafka = std::ranges::any_of(cluster.spec.members, conf::has_kafka_listener);
     const bool had_kafka = conf::has_kafka_listener(load_original_member(source));
     if (had_kafka && !has_kafka && !is_generated(original_cluster_file(source)))
@@ -164,6 +176,7 @@ void add_settings_warnings(const RestoredCluster& cluster, RestoreSource& source
 Result<void> check_restore_target_is_empty(const std::string& dir) {
     std::error_code ec;
     if (!fs::exists(dir, ec) || (fs::is_directory(dir, ec) && fs::is_empty(dir, ec))) return {};
+
     // Name an entry, because a directory with only hidden files looks empty.
     const fs::directory_iterator entry(dir, ec);
     const std::string content =
@@ -181,12 +194,15 @@ std::string normalize_restore_path(const fs::path& path) {
 Result<void> check_restore_target(const RestoreSource& source, const RestoredCluster& cluster) {
     const std::string& dir = cluster.dir;
     TRY_VOID(check_restore_target_is_empty(dir));
+
+    // The finished directory is renamed into place, and a rename cannot replace a mount point.
     std::error_code ec;
     const auto mounts = conf::read_text_file("/proc/self/mountinfo");
     const auto mount = mounts ? find_mount(*mounts, fs::weakly_canonical(dir, ec).string()) : std::nullopt;
     if (mount && fs::exists(dir, ec) && fs::equivalent(mount->point, dir, ec))
         return error(Errc::conflict, dir + " is a mount point, which cannot be replaced by a new directory",
                      "choose a subdirectory, such as " + shell_quote(dir + "/new"));
+
     uint64_t bytes = 0;  // lower bound on the space that each local member needs
     if (source.backup)
         for (size_t i = 0; i < source.backup->snapshot().file_count(); ++i)
@@ -204,14 +220,17 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
     RestoredCluster cluster;
     const fs::path dir = options.dir.empty() ? source.cluster_dir + "-recovered" : options.dir;
     cluster.dir = normalize_restore_path(dir);
+
     if (options.config.empty()) {
         TRY(spec, make_local_spec(source, options, cluster.dir));
         cluster.spec = std::move(spec);
         backup::renumber_members(cluster.spec, source.next_id);
     } else {
+        // With --config, every machine must arrive at the same cluster, so the file has to supply all IDs.
         TRY(spec, conf::load_complete_cluster_spec(options.config));
         TRY(text, conf::read_text_file(options.config));
         cluster.spec = std::move(spec);
+
         if (cluster.spec.id == source.dir.genesis.cluster_id) return same_cluster_id_error(source, options.config);
         for (const conf::MemberSpec& member : cluster.spec.members)
             if (member.id == NodeId{})
@@ -220,8 +239,13 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
                              "number the members starting at 1, and use the same IDs on all machines");
         TRY_VOID(check_member_addresses(cluster.spec.members));
         TRY_VOID(check_cluster_id_unused(options.config, cluster.spec));
+
+        // Keep the user's text, with its comments, unless the members have to be renumbered.
         if (!backup::renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
     }
+
+    // A recovery stops the members of the original and of every cluster that the original has replaced, so the new
+    // cluster must not have one of their IDs.
     if (source.dir.genesis.replaces(cluster.spec.id))
         return error(Errc::conflict, options.config + " has the ID of a cluster that an earlier recovery replaced",
                      "choose a new random ID");
@@ -229,7 +253,9 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
         cluster.replaced_clusters = source.dir.genesis.replaced_clusters;
         cluster.replaced_clusters.push_back(source.dir.genesis.cluster_id);
     }
+
     cluster.settings = make_restored_settings(source, options);
+
     // With --config, all machines must choose the same addresses, regardless of which ports are free there.
     for (conf::MemberSpec& member : cluster.spec.members) {
         if (!member.http.empty()) continue;
@@ -237,6 +263,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
                                        options.config.empty()));
         member.http = std::move(http);
     }
+
     cluster.salt_seed = random_number();
     cluster.should_continue = [] { return !is_interrupted(); };
     TRY_VOID(check_restore_target(source, cluster));
@@ -245,6 +272,7 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
 
 Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& options) {
     if (options.to.empty()) return std::optional<RestoreTarget>();
+
     constexpr const char* kUsageHint = "raftctl snapshot restore FILE DIR --to 5000, or --to @2026-11-20T10:00";
     TRY(position, parse_location_argument(options.to));
     if (position == Location::end()) return std::optional<RestoreTarget>();
@@ -253,6 +281,7 @@ Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& o
         return error(Errc::bad_input,
                      fmt::format("invalid value `{}` for --to: expected an LSN, `end` or a time", options.to),
                      kUsageHint);
+
     // With --config, the restore also runs on other machines, and all of them must stop at the same record.
     if (position.is_relative && !options.config.empty())
         return error(
@@ -291,20 +320,25 @@ public:
     /// Copies standard input to a temporary file next to `dir`. Stops early if the input is not a tar file.
     /// Errors: failed if interrupted; io.
     Result<void> fill(const std::string& dir) {
+        // The file is unlinked at once, and remains usable through `file_`.
         const std::string path = fmt::format("{}.{}.unfinished", dir, to_hex(random_number()));
         int err = 0;
         file_ = OwnerFiles::open(path, io::OpenMode::create_new, err);
         if (file_ == io::kNoFile) return file_error("create", path, err);
         remove(path);
+
+        // Once enough bytes have arrived to recognize a backup, continue only if they are the start of one.
         std::vector<std::byte> buffer(1u << 20);
         for (uint64_t offset = 0; offset < backup::kExaminedBytes || backup::looks_like_backup(*this, kName);) {
             pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
             const int ready = ::poll(fds, 2, -1);
             if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was created");
+
             const ssize_t count = ready < 0 ? -1 : ::read(STDIN_FILENO, buffer.data(), buffer.size());
             if (count == 0) break;
             if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
             if (count < 0) return file_error("read", kName, errno);
+
             const io::FileResult result = write(file_, offset, ByteView(buffer).first(static_cast<size_t>(count)));
             if (result.error != 0) return file_error("copy standard input to", parent_dir(dir), result.error);
             offset += result.bytes;
@@ -321,6 +355,7 @@ Result<RestoreSource> open_stdin_source(const RestoreOptions& options, StdinCopy
         return error(Errc::bad_input, "cannot read a backup from a terminal", "raftctl snapshot restore FILE DIR");
     if (options.dir.empty())
         return error(Errc::bad_input, "a backup on standard input needs a directory for its copy", "pass --into DIR");
+
     const std::string dir = normalize_restore_path(options.dir);
     TRY_VOID(check_restore_target_is_empty(dir));  // fail before the input is consumed
     TRY_VOID(check_writable_dir(parent_dir(dir)));
@@ -339,10 +374,12 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
     if (fs::is_fifo(options.from, ec))
         return error(Errc::bad_input, options.from + " is a pipe, which a restore can read only as standard input",
                      "pipe the backup into raftctl snapshot restore - DIR");
+
     const fs::path path = resolve_data_dir(normalize_restore_path(options.from));
     const fs::path real = fs::canonical(path, ec);  // symbolic links are allowed
     const std::string command = options.recover ? "raftctl recover --force-new-cluster " : "raftctl snapshot restore ";
     const std::string dir_argument = options.recover ? "" : " DIR";
+
     // The restored files will belong to the directory's owner, so a symbolic link must not expose another
     // user's data.
     if (!ec && !can_redirect_to(path.parent_path(), real))
@@ -350,13 +387,18 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
                      fmt::format("{} resolves to {}, which belongs to a different user", options.from, real.string()),
                      fmt::format("if you intended to use that path, run {}{}{}", command, shell_quote(real.string()),
                                  dir_argument));
+
+    // A backup directory is locked, so that no save changes it during the restore.
     if (backup::is_backup_dir(files, real.string())) {
         TRY(acquired, BackupDirLock::acquire(real.string(), BackupDirLock::Mode::read));
         backup_lock.emplace(std::move(acquired));
     }
-    // For a missing path, `recover` explains what a data directory is.
+    // Any other path that is not a directory is opened as a backup file. The exception is a missing path for `recover`,
+    // whose error below explains what a data directory is.
     const bool is_file = !fs::is_directory(path, ec) && (!options.recover || !real.empty());
     if (backup_lock || is_file) return backup::open_backup_source(files, real.empty() ? options.from : real.string());
+
+    // What remains must be a member's data directory.
     TRY_VOID(backup::check_not_unpacked(files, path.string()));
     TRY(acquired,
         lock_data_dir(path.string(),
@@ -371,10 +413,12 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
 /// entry is kept, because a member does not record every commit, and an acknowledged deletion must not be undone.
 void warn_about_deletion(const RestoreSource& member, const EntryHeader& deletion) {
     if (deletion.index <= known_commit_index(member).value_or(0)) return;
+
     std::string warning = fmt::format(
         "entry {} trims records or deletes topics. The new cluster applies the entry, even if it was "
         "never committed",
         deletion.index);
+    // Suggest --to only if a restore can end before the entry.
     if (deletion.lsn_first > raw(member.gapless_lsn) && !(member.backup && member.backup->needs_later_log()))
         warning += fmt::format("; to end the log before that entry, use --to {}", deletion.lsn_first - 1);
     print_important_warning(warning);
@@ -395,14 +439,19 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     SuspendedRetention suspended;
     if (upto && upto->by == RestoreTarget::By::time_ms)
         warn_about_clocks(retention.clock_history, WallTime{upto->value});
+
     if (upto) {
+        // The restore may end early, but certificates that were revoked later must stay revoked.
         if (!source.newest_tokens) source.newest_tokens = retention.tokens;
         TRY_VOID(backup::truncate_source(files, source, *upto));
+        // The retention state at the new end replaces that at the old one. Holds that exist only at the old end are
+        // reported as dropped.
         TRY(truncated, backup::read_source_retention(files, source, [] { return !is_interrupted(); }));
         for (const auto& [name, hold] : retention.holds)
             if (!truncated.holds.contains(name)) suspended.dropped_holds.emplace(name, hold);
         retention = std::move(truncated);
     }
+
     const uint64_t last = raw(source.last.lsn_next) - 1;
     if (upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
         print_warning(context, fmt::format("LSN {} is not the end of its batch, and batches are "
@@ -411,9 +460,11 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     else if (upto)
         print_note(context, fmt::format("the last restored record is LSN {}", last));
     if (retention.last_deletion && source.bucket == nullptr) warn_about_deletion(source, *retention.last_deletion);
+
     source.first_lsn = std::max(source.first_lsn, retention.first_lsn);
     source.gapless_lsn = std::max(source.gapless_lsn, retention.gapless_lsn);
     source.has_earlier_records = retention.has_earlier_records;
+
     suspended.feature_level = retention.feature_level;
     suspended.had_tokens = retention.has_token_command;
     suspended.had_kafka_groups = retention.has_kafka_groups;
@@ -432,6 +483,7 @@ std::optional<Result<Report>> confirm_recovery(const Context& context, const Res
     const std::string comparison =
         "compare your backup and each survivor by running raftctl recover --force-new-cluster BACKUP_OR_DATA_DIR "
         "--dry-run, and choose the highest term; if the terms are equal, choose the highest last entry";
+
     if (options.dry_run) {
         Report report(add_retention_json(survivor_to_json(source).add_null("dir"), retention));
         report.text(format_survivor(source));
@@ -447,6 +499,7 @@ std::optional<Result<Report>> confirm_recovery(const Context& context, const Res
     prompting.quiet = context.quiet && options.yes;
     print_step(prompting, format_survivor(source));
     if (options.recover) print_hint(prompting, comparison);
+
     return confirm(context, LocatedCluster{}, {options.yes},
                    fmt::format("create a new cluster in {} from this {}, losing any records that exist only elsewhere",
                                dir, source.is_member() ? "member" : "backup"));
@@ -495,10 +548,14 @@ std::string format_start_hint(const RestoreSource& source, const RestoredCluster
         !cluster.settings.tls.dir.empty() || (enclosing && enclosing->spec->id == source.dir.genesis.cluster_id &&
                                               locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none);
     const bool needs_tls = had_tls && cluster.settings.tls.members.empty();
+
     std::string hint =
         "cd " + shell_quote(cluster.dir) + (needs_tls ? " && raftctl tls init && raftctl start" : " && raftctl start");
     if (options.is_single_member()) hint += "; then run raftctl member add for each additional member";
     const auto& members = cluster.spec.members;
+
+    // If some members are on other machines, a leader cannot be expected until they are restored too, and their
+    // certificates must come from the same CA.
     if (std::ranges::any_of(members, [](const auto& member) { return member.data.empty(); }))
         hint = (needs_tls ? "run raftctl tls init on only one machine, and install its certificates on the others as "
                             "described under \"Certificates for a restored cluster\" in certificates.md"
@@ -517,6 +574,7 @@ Report report_restore(const RestoreSource& source, const RestoredCluster& cluste
         entry.add("client", member.client).add("role", member.learner ? "learner" : "voter");
         members.add(entry.add("dir", null_if_empty(member.data)));
     }
+
     Json json = add_retention_json(restore_result_to_json(source, cluster, options.recover), retention);
     json.add("feature_level", uint64_t{retention.feature_level});
     json.add("dir", cluster.dir).add("genesis", genesis).add("members", members);
@@ -560,6 +618,8 @@ Result<RestoreSource> open_bucket_with_revocations(io::Files& files, backup::Buc
                                                    const std::optional<RestoreTarget>& upto) {
     TRY(first_choice, backup::open_bucket_source(bucket, upto));
     if (!upto || first_choice.backup_has_tls != true) return first_choice;
+
+    // Revocations matter only with TLS. If the end is unreadable, the restore continues with a warning.
     const Result<RestoreSource> whole = backup::open_bucket_source(bucket, std::nullopt);
     const Result<backup::SourceRetention> end = whole ? backup::read_source_retention(files, *whole) : whole.error();
     TRY(source, backup::open_bucket_source(bucket, upto));  // a reader serves only its latest selection
@@ -597,6 +657,7 @@ Result<void> examine_lost_cluster(const Context& context, const RestoreOptions& 
 /// Restores from `bucket` if that is set, and otherwise from `options.from`.
 Result<Report> execute_restore(const Context& context, const RestoreOptions& options, backup::BucketReader* bucket) {
     TRY(upto, parse_restore_limit(options));
+
     io::asio::FileTable table;
     OwnerFiles files(table);
     StdinCopy stdin_copy(table);
@@ -616,18 +677,25 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
         normalize_restore_path(options.dir).starts_with(normalize_restore_path(options.from) + "/"))
         return error(Errc::bad_input, fmt::format("cannot restore to {}: it is inside the backup", options.dir),
                      "choose a directory outside " + options.from);
+
+    // Plan the new cluster before the slow verification, so that a mistake fails early. A dry run of `recover` only
+    // compares sources, and needs no plan.
     RestoredCluster cluster;
-    if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
+    if (!options.dry_run || !options.recover) {
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
         if (options.recover) prepare_for_old_members(source, cluster);
         add_settings_warnings(cluster, source);
     }
 
+    // Corruption in a member's log does not matter if it comes after --to.
     if (lock && upto && upto->by == RestoreTarget::By::lsn) backup::ignore_log_after(files, source, Lsn{upto->value});
-    // A bucket verifies each object as the restore copies it, which saves a second download.
+    // Verify the source before anything is written. A bucket instead verifies each object as the restore copies it,
+    // which saves a second download, unless a dry run copies nothing.
     if (bucket == nullptr || options.dry_run) TRY_VOID(verify_with_progress(context, files, source));
     for (const std::string& warning : source.warnings) print_important_warning(warning);
+
+    // Remember where the source ends before --to shortens it.
     const Lsn source_end = bucket != nullptr ? bucket->end_lsn_next() : source.last.lsn_next;
     TRY(retention, select_restored_log(context, files, source, upto));
 
@@ -635,8 +703,11 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
         for (const std::string& warning : describe_suspended_retention(retention)) print_warning(context, warning);
     if (!options.dry_run && bucket != nullptr && source.truncation)
         print_warning(context, "this point is inside a snapshot, so the new cluster has no producers or cursors");
+
+    // Continuing a lost cluster always needs confirmation. Its dry run ends here too.
     if (continues_lost_cluster)
         if (auto end = confirm_recovery(context, source, options, cluster.dir, retention)) return *end;
+
     if (options.dry_run) {
         std::string loss = upto ? "omit " + format_count(source_end - source.last.lsn_next, "record") : "";
         if (upto && (bucket == nullptr || source.truncation)) loss += " and all of the backup's producers and cursors";
@@ -645,6 +716,8 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
         return report.line("the new cluster would end at LSN {}, and lack any later records of the original",
                            raw(source.last.lsn_next) - 1);
     }
+
+    // A plain restore needs confirmation only if some topics would lack data.
     if (!continues_lost_cluster && !retention.topic_losses.empty())
         if (auto end = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above")) return *end;
 
@@ -656,9 +729,11 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
 /// or names the newest restorable point.
 Result<Report> restore_from_bucket(const Context& context, const RestoreOptions& options) {
     if (options.dir.empty() && !options.recover) return error(Errc::bad_input, "the directory name is empty");
+
     TRY(bucket, open_bucket(options.from));
     TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
+
     for (;;) {
         const size_t lost = reader->lost_objects();
         const Result<Report> result = execute_restore(context, options, reader.get());
@@ -667,6 +742,7 @@ Result<Report> restore_from_bucket(const Context& context, const RestoreOptions&
         // A refused confirmation has nothing to do with the objects that were lost.
         const Errc code = result.error().code;
         if (code == Errc::bad_input || (code == Errc::failed && !is_interrupted())) return result;
+        // Another attempt can end differently only if this one has found more objects to be lost.
         if (reader->lost_objects() == lost || is_interrupted()) return reader->explain(result.error());
     }
 }
@@ -675,6 +751,8 @@ Result<Report> snapshot_restore(const Context& context, const RestoreOptions& gi
     if (backup::is_bucket_location(given.dir))
         return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
                      "raftctl snapshot restore s3://BUCKET/PREFIX DIR");
+
+    // The source may be given as a member's name, and the target as a symbolic link.
     RestoreOptions options = given;
     const bool is_bucket = backup::is_bucket_location(given.from);
     if (!given.is_from_stdin() && !is_bucket) {
@@ -718,6 +796,7 @@ void add_snapshot_restore(Command& snapshot) {
                                              "--to @2026-11-20T10:00Z",
                                  .is_local = true});
     RestoreOptions& options = restore.set_handler(snapshot_restore);
+
     restore
         .add_string(
             "FILE", options.from,
@@ -738,6 +817,7 @@ void add_recover(Command& raftctl) {
                                             "raftctl recover --force-new-cluster s3://backups/demo --yes",
                                 .is_local = true});
     RestoreOptions& options = recover.set_handler(snapshot_restore, {.recover = true});
+
     recover
         .add_string(
             "SOURCE", options.from,

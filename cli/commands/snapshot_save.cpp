@@ -89,12 +89,16 @@ Result<std::string> create_backup_dir(io::Files& files, const std::string& argum
     std::error_code ec;
     const fs::path given = (fs::absolute(argument, ec) / "").parent_path(), dir = fs::weakly_canonical(given, ec);
     if (ec) return file_error("resolve", argument, ec.value());
+    // Root must not follow a link from one user's directory into another's.
     if (!can_redirect_to(given.parent_path(), dir))
         return error(Errc::denied,
                      fmt::format("{} resolves to {}, which belongs to a different user", argument, dir.string()),
                      "if you trust the link, specify its target directly");
+
     if (fs::is_directory(dir, ec)) return dir.string();
     if (fs::exists(dir, ec)) return error(Errc::conflict, argument + " is not a directory", "choose a different name");
+
+    // Another save may create the directory at the same time. Syncing the parent makes it durable in either case.
     TRY_VOID(check_writable_dir(dir.parent_path()));
     int err = files.create_dir(dir.string()).error;
     if (err == 0 || err == EEXIST) err = files.sync_dir(dir.parent_path().string()).error;
@@ -111,6 +115,7 @@ Result<backup::Uptime> query_uptime(MemberConnection& connection) {
 
 Result<Report> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
+
     io::asio::FileTable table;
     OwnerFiles files(table);
     TRY(dir, create_backup_dir(files, options.dir));
@@ -128,16 +133,19 @@ Result<Report> save_into_dir(const Context& context, const LocatedCluster& clust
         const Result<bool> was_running = origin.was_running_at(time);
         return was_running && *was_running;
     };
+
     const auto check_space = [&](uint64_t bytes) { return check_writable_dir(dir, bytes); };
     backup::BackupDirWriter writer(files, dir, {check_space, was_running_at});
     TRY_VOID(writer.open(known_cluster_id(cluster), [] { return !is_interrupted(); }));
     for (const std::string& corruption : writer.corruptions())
         print_important_warning(corruption + "; the archive will be fetched again if it is still needed");
 
+    // The member must have finished at least the round of cleaning that the directory already has.
     TRY(session, begin_current_backup(context, cluster, options.node, writer.finished_round()));
     TRY_VOID(record_tls_usage(session.connection, writer));
     TRY(uptime, query_uptime(session.connection));
     source_uptime = uptime;
+
     client::BackupFetcher fetcher(session.info, writer);
     TRY_VOID(download_backup(context, session.connection, fetcher));
     TRY_VOID(writer.finish());
@@ -153,9 +161,13 @@ Result<void> follow_log_into(backup::BucketSaver& saver, ClusterOrigin& origin) 
         const Duration wait = saver.follow();
         TRY_VOID(origin.check_settings());
         if (wait == Duration{}) continue;
+
+        // After a pause, the members and the leader may have changed, so the next read connects again.
         origin.disconnect();
         sleep_interruptibly(wait);
     }
+
+    // Clear the signal, which would also cancel the last upload. A second signal interrupts that upload.
     clear_interrupt();
     origin.disconnect();
     // A cluster that has stopped first is no reason to fail.
@@ -185,6 +197,7 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
     ClusterOrigin origin(context, cluster, {options.node, options.hold, options.hold_bytes_max}, bucket->location());
     backup::BucketSaver saver(*bucket, origin, runner->clock(),
                               {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
+
     if (options.follow) {
         TRY_VOID(follow_log_into(saver, origin));
         return Report();  // the origin has printed each result as it occurred
@@ -192,6 +205,7 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
 
     TRY(saved, saver.save());
     origin.report_stored(saved.evidence);
+
     Json json = backup_to_json(bucket->location(), saved.info, saved.info.bytes());
     json.add("fetched_archives", saver.fetched_archives()).add("written_bytes", saver.written_bytes());
     json.add("deleted_objects", saver.deleted_objects());
@@ -217,6 +231,7 @@ Result<void> download_into_file(const Context& context, BackupSession& session, 
 Result<Report> save_to_stdout(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     if (::isatty(STDOUT_FILENO) != 0)
         return error(Errc::bad_input, "cannot write a backup to a terminal", "raftctl snapshot save FILE");
+
     TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
     TRY(session, begin_current_backup(context, cluster, options.node));
 
@@ -238,12 +253,15 @@ Result<std::string> resolve_backup_file(io::Files& files, const SaveOptions& opt
     if (options.file.ends_with('/') || backup::is_backup_dir(files, options.file))
         return error(Errc::bad_input, options.file + " names a directory",
                      "raftctl snapshot save --into " + shell_quote(options.file));
+
     const Result<std::filesystem::path> path = resolve_output_file(options.file);
     if (!path && path.error().code == Errc::bad_input)
         return wrap_error(path.error(), Errc::bad_input, path.error().message,
                           "use raftctl snapshot save - to write to standard output");
     if (!path) return path.error();
 
+    // An existing file is replaced only with --force, and only if it is empty or a backup, so that a mistyped name
+    // cannot destroy other data.
     std::error_code ec;
     if (!std::filesystem::exists(*path, ec)) return path->string();
     if (!options.force)
@@ -258,6 +276,7 @@ Result<std::string> resolve_backup_file(io::Files& files, const SaveOptions& opt
 Result<Report> save_to_file(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     io::asio::FileTable table;
     OwnerFiles files(table);
+    // Check the file first, because starting a backup makes all members take a snapshot.
     TRY(path, resolve_backup_file(files, options));
     TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
     TRY(session, begin_current_backup(context, cluster, options.node));
@@ -281,6 +300,7 @@ Result<Report> save_to_file(const Context& context, const LocatedCluster& cluste
 Result<void> check_save_options(const SaveOptions& options) {
     if (backup::is_bucket_location(options.file))
         return error(Errc::bad_input, "an S3 location needs --into", "raftctl snapshot save --into s3://BUCKET/PREFIX");
+
     const bool is_bucket = backup::is_bucket_location(options.dir);
     if (!is_bucket && options.dir.find("://") != std::string::npos)
         return error(Errc::bad_input, "--into needs a directory or a location of the form s3://BUCKET/PREFIX",
@@ -310,8 +330,10 @@ Result<Report> snapshot_save(const Context& context, const SaveOptions& options)
     const Result<Report> report = save_backup(context, cluster, options);
     if (report) return report;
 
-    // A bucket can be unavailable too, even after the backup has been stored.
+    // A bucket can be unavailable too, even after the backup has been stored, so blame a member only if it has timed
+    // out.
     if (backup::is_bucket_location(options.dir) && report.error().reason != Reason::response_timeout) return report;
+
     // Only a stream keeps the bytes that were written before the failure.
     return explain_unresponsive_member(
         report.error(), options.file == "-" ? "no complete backup was written" : "no backup was written");
@@ -335,6 +357,7 @@ void add_snapshot_save(Command& snapshot) {
                                  .examples = "raftctl snapshot save backup.tar\n"
                                              "raftctl snapshot save --into s3://backups/demo --follow --keep 7d"});
     SaveOptions& options = info.set_handler(snapshot_save);
+
     const Flag file = info.add_string("FILE", options.file, "file to create, or `-` for standard output");
     const Flag into = info.add_string(
         "--into DIR", options.dir,
@@ -342,6 +365,7 @@ void add_snapshot_save(Command& snapshot) {
     info.require_one_of(file.excludes(into), into);
     info.add_string("--member MEMBER", options.node, "member to download from; default: any up-to-date member");
     info.add_flag("--force", options.force, "replace an existing FILE after the new backup is complete").excludes(into);
+
     const Flag follow = info.add_flag("--follow", options.follow, "keep uploading new records to S3, every 5 seconds");
     info.add_duration("--keep DURATION", options.keep,
                       "delete from S3 what no restore within this period needs; default: keep everything", seconds(1));
@@ -354,6 +378,7 @@ void add_snapshot_save(Command& snapshot) {
                         return options.hold_bytes_max != 0 ? "" : "expected a size, such as 10GiB";
                     })
         .needs(hold);
+
     info.add_custom("--sse MODE", "have S3 encrypt new objects: AES256, aws:kms[=KEY] or aws:kms:dsse[=KEY]",
                     std::bind_front(parse_sse_flag, std::ref(options.storage)));
     std::vector<std::pair<std::string, std::string>> classes;

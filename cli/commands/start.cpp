@@ -43,6 +43,8 @@ struct PreparedStart {
 /// Runs all preflight checks. Does not start any process. The caller must hold the lock on the cluster directory.
 Result<PreparedStart> prepare_start(const Context& context, const LocatedCluster& cluster,
                                     const std::vector<std::string>& names) {
+    // Only members that cluster.toml lists can be started. The file may be out of date, so the error says whether the
+    // running cluster or a local directory has the member.
     for (const std::string& name : names) {
         if (conf::find_member(*cluster.spec, name) != nullptr) continue;
         const ClusterView view = observe(cluster, kStartQueryTimeout);
@@ -51,11 +53,13 @@ Result<PreparedStart> prepare_start(const Context& context, const LocatedCluster
                                      member == view.members.end() ? std::nullopt : std::optional(member->client));
     }
 
+    // A process whose directory was deleted or replaced stops by itself, but keeps its ports for a moment.
     wait_for_orphans(cluster.dir);
     Survey survey = survey_machine(cluster, SurveyScope::cluster_users);
     TRY(plan, plan_start(survey, names));
     if (names.empty()) warn_of_skipped_members(context, survey);
 
+    // A host name that does not resolve yet is only a warning, because the daemon waits for it at startup.
     TRY(daemon, check_ready_to_start(plan.stopped, {}, AddressWait::unresolved));
     for (const AddressProblem& problem : find_address_problems(cluster, plan.stopped)) {
         if (problem.is_harmless) continue;
@@ -67,11 +71,13 @@ Result<PreparedStart> prepare_start(const Context& context, const LocatedCluster
 
 Error early_exit_error(const LaunchedProcess& launched) {
     constexpr int kBadConfiguration = 2;  // the only exit code that raftd and raftctl share
+
     std::vector<std::string> lines = read_log_since_launch(launched, kStartLogLines);
     std::string text =
         fmt::format("{} exited during startup with exit code {}; last lines of {}:", launched.program.subject(),
                     *launched.exit_code, log_location(launched.program));
     for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
+
     std::string hint = find_exit_reason(lines).hint;
     return error(*launched.exit_code == kBadConfiguration ? Errc::bad_input : Errc::failed, text,
                  hint.empty() ? "run raftctl doctor to check the disk, ports, limits and settings" : hint);
@@ -83,6 +89,7 @@ std::optional<Error> find_early_exits(std::vector<LaunchedProcess>& launched) {
     for (LaunchedProcess& daemon : launched) {
         poll_exit(daemon);
         if (!daemon.exit_code) continue;
+
         Error exit_error = early_exit_error(daemon);
         if (combined)
             combined->message += "\n    " + exit_error.message;
@@ -129,12 +136,15 @@ Result<void> wait_until_responding(const Context& context, std::vector<LaunchedP
     std::optional<Deadline> settling;  // starts at the first exit, to collect further exits
     while (true) {
         const auto exit_error = find_early_exits(launched);
+        // After one exit, the other daemons get a little more time, so that one error can name all that have failed.
         if (exit_error && !settling) settling.emplace(kSettleTime);
+
         const bool is_settled = std::ranges::all_of(launched, [](const LaunchedProcess& daemon) {
             return daemon.exit_code || is_responding(daemon.program.member);
         });
         const bool is_done = is_settled || (settling && settling->has_expired());
         if (!is_done && deadline.wait_to_poll(kStartPollInterval)) continue;
+
         if (!is_done && is_interrupted())
             return error(Errc::failed, "interrupted; the members that were started are still running");
         // A timeout is not a failure, because opening a large log can take a long time.
@@ -147,19 +157,26 @@ Result<void> wait_until_responding(const Context& context, std::vector<LaunchedP
 std::optional<Error> find_join_refusal(const PreparedStart& start, const ClusterView& view,
                                        const LaunchedProcess& daemon) {
     const std::string &name = daemon.program.member.spec.name, &cluster_name = start.survey.cluster.spec->name;
+
+    // A member that the leader does not know either has not been admitted yet or was removed.
     if (view.leader != nullptr && !is_in_configuration(view, daemon)) {
         const MemberView* member = find_launched_member(view, daemon);
         const bool is_awaiting_admission = member != nullptr && !was_removed(*member);
         for (const Finding& finding : diagnose(view, {}, 0))
             if (finding.cause == "not_a_member" && finding.member == name && is_awaiting_admission)
                 return error(Errc::conflict, finding.message, finding.hint);
+
         std::string hint = "raftctl stop " + name;
         if (!conf::has_config_index(*start.survey.cluster.spec))
             hint += ", then delete its block from the source of " + start.survey.cluster.file;
         return error(Errc::conflict, fmt::format("{} is running, but was removed from {}", name, cluster_name), hint);
     }
+
+    // Otherwise, only the daemon's log shows that a connection to a peer was refused.
     const ExitReason refusal = find_peer_refusal(read_log_since_launch(daemon, kRefusalLogLines));
     if (refusal.message.empty()) return std::nullopt;
+
+    // If the cluster has certificates and this member does not use TLS, that explains the refusal.
     const auto settings = conf::load_node_settings(daemon.program.member.config_file());
     if (settings && settings->tls.dir.empty() &&
         locate_ca(start.survey.cluster.dir, *start.survey.cluster.spec) != CaLocation::none)
@@ -180,18 +197,23 @@ bool is_turned_away(const MemberView& member) { return !member.status && member.
 /// there is one.
 std::optional<Error> find_permanent_failure(const PreparedStart& start, const ClusterView& view,
                                             const std::vector<LaunchedProcess>& launched) {
-    // Keep waiting for members that do not use TLS yet, because they may be restarted one at a time.
+    // Waiting does not resolve a denied status request. The exception is a member that does not use TLS yet, because
+    // the members may be restarted one at a time.
     if (Error denied = denial_or({}); denied.code == Errc::denied && denied.reason != Reason::tls_unsupported) {
         denied.message = "the members are running, but their status cannot be queried: " + denied.message;
         return denied;
     }
+
     for (const LaunchedProcess& daemon : launched)
         if (auto refusal = find_join_refusal(start, view, daemon)) return refusal;
+
     // A leader that cannot persist the identity of a new peer rejects that peer.
     if (view.leader != nullptr)
         if (const AlarmInfo* alarm = find_write_alarm(*view.leader);
             alarm != nullptr && alarm->kind == AlarmKind::log_removed)
             return error(Errc::unavailable, format_summary(view), "raftctl why");
+
+    // A member that responds on its admin socket, but not at its client address, was started with other files.
     for (const LocalMember& member : start.plan.running)
         for (const MemberView& observed : view.members)
             if (observed.name == member.spec.name && is_turned_away(observed) && is_responding(member))
@@ -206,6 +228,7 @@ std::optional<Error> find_permanent_failure(const PreparedStart& start, const Cl
 /// if a quorum responds.
 std::string describe_missing_voters(const ClusterView& view) {
     if (view.count_voters_up().has_quorum()) return "";
+
     std::string names, reason;
     for (const MemberView& member : view.members)
         if (member.is_voter && !member.status) {
@@ -225,19 +248,25 @@ bool are_missing_members_remote(const PreparedStart& start, const ClusterView& v
 
 Result<ClusterView> wait_until_started(const Context& context, const PreparedStart& start,
                                        std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
+    // Waiting for a leader is pointless if too few voters will be running to elect one.
     const bool needs_leader = wait_mode == StartWait::leader && start.plan.can_form_quorum;
     const Deadline deadline(context.timeout);
     std::optional<Deadline> settling;  // grace period, in case an apparent failure is transient
     bool has_announced = false;
+
     while (true) {
         if (auto exit_error = find_early_exits(launched)) return *exit_error;
         ClusterView view = observe_while_waiting(start.survey.cluster, deadline);
         TRY_VOID(check_status_allowed());
         if (is_start_complete(view, launched, needs_leader)) return view;
+
+        // Report a cause only once it has lasted for kFailureSettleTime, or when the time is up.
         const auto cause = find_permanent_failure(start, view, launched);
         if (cause && !settling) settling.emplace(kFailureSettleTime);
         if (!cause) settling.reset();
         if (cause && (settling->has_expired() || deadline.has_expired())) return *cause;
+
+        // If the daemons are up and only other voters are missing, say so once, or the command would appear to hang.
         const std::string missing = describe_missing_voters(view);
         const bool lacks_only_votes = !cause && !missing.empty();
         if (lacks_only_votes && !has_announced && is_start_complete(view, launched, false)) {
@@ -246,6 +275,7 @@ Result<ClusterView> wait_until_started(const Context& context, const PreparedSta
                 "waiting for a leader; the election requires votes from members that are not responding: " + missing);
             has_announced = true;
         }
+
         if (deadline.wait_to_poll(kStartPollInterval)) continue;
         if (is_interrupted())
             return error(Errc::failed, "interrupted; the members that were started are still running");
@@ -266,10 +296,12 @@ void print_started_note(const Context& context, const PreparedStart& start,
         line += fmt::format("{}{} is already running (pid {})", line.empty() ? "" : "  ", member.spec.name,
                             pid ? std::to_string(*pid) : "unknown");
     }
+
     for (const LaunchedProcess& daemon : launched)
         if (!daemon.exit_code)
             line += fmt::format("{}{} started (pid {})", line.empty() ? "" : "  ", daemon.program.member.spec.name,
                                 daemon.pid);
+
     if (!line.empty()) print_note(context, line);
 }
 
@@ -285,6 +317,7 @@ Json started_to_json(const PreparedStart& start, const std::vector<LaunchedProce
                         .add("name", daemon.program.member.spec.name)
                         .add("pid", static_cast<int>(daemon.pid))
                         .add("state", "started"));
+
     const bool has_leader = view != nullptr && view->leader != nullptr;
     return Json::object()
         .add("members", members)
@@ -316,9 +349,11 @@ Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, Prep
     const auto responded = wait_until_responding(context, launched);
     std::ranges::for_each(launched, poll_exit);  // also picks up the PIDs of daemons started by systemd
     if (!context.is_json()) print_started_note(context, start, launched);
+
     if (!responded) return responded.error();
     if (wait_mode == StartWait::none) return std::optional<ClusterView>();
 
+    // A daemon may listen at another address than cluster.toml says, so also query it through its admin socket.
     add_unlisted_endpoints(context, start.survey.cluster);
     TRY(view, wait_until_started(context, start, launched, wait_mode));
     return std::optional(std::move(view));
@@ -353,11 +388,14 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
 
     const GatewayAddresses gateways = start_planned_gateways(context, start, options.nodes);
     std::optional<ClusterView>& view = *waited;
+    // With --wait none, there is no view of the cluster, and the command does not wait for the gateways either.
     if (!view) {
         print_gateway_addresses(context, cluster, gateways);
         return Report(started_to_json(start, launched, nullptr, gateways));
     }
 
+    // Wait for the gateways to register, because only then do they open their Kafka ports. If no local gateway is
+    // serving, only check the gateways once, for the summary.
     if (gateways.urls.empty())
         check_gateways(cluster, *view, kGatewayCheckTimeout);
     else
@@ -367,6 +405,7 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
     if (!context.is_json()) print_note(context, format_summary(*view));
     print_gateway_addresses(context, cluster, gateways);
     print_kafka_warnings(context, *view);
+
     Report report(started_to_json(start, launched, &*view, gateways));
     if (!conf::has_config_index(*cluster.spec)) report.hint(cluster_file_hint(cluster, *view));
     return report;
@@ -379,6 +418,7 @@ void add_start(Command& raftctl) {
                                                .summary = "start this machine's members",
                                                .examples = "raftctl start\nraftctl start n2 --wait ready",
                                                .is_local = true});
+
     StartOptions& options = command.set_handler(run_start);
     command.add_string("MEMBER", options.nodes, "members to start; default: all on this machine");
     command.add_choice(

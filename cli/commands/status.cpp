@@ -43,6 +43,7 @@ StatusRow member_status_row(const MemberView& member) {
     auto add = [&notes](const std::string& note) { notes += (notes.empty() ? "" : "  ") + note; };
     if (!member.status)
         return {member.name, "-", {member_state_name(member), tone}, "-", "-", "-", "-", member.client, {notes, tone}};
+
     const pb::Status& status = *member.status;
     if (status.has_install()) add("snapshot: " + view::to_string(status.install()));
     for (const std::string& alarm : status.alarms()) add(alarm);
@@ -64,6 +65,7 @@ std::string format_status(const ClusterView& view, bool color, size_t width) {
     std::string text = format_table(rows, "lllrrrll", false), footnotes;
     if (longest_line_length(text) > width)
         for (StatusRow& row : rows) {
+            // The header has no cell for notes.
             if (row.size() < 9) continue;
             const auto& [notes, tone] = row.back();
             if (!notes.empty())
@@ -71,6 +73,7 @@ std::string format_status(const ClusterView& view, bool color, size_t width) {
                              colorize(escape_unprintable(notes), color ? tone : Highlight::none) + "\n";
             row.pop_back();
         }
+
     return format_table(rows, "lllrrrll", color) + footnotes + format_other_processes(view, color) +
            format_colored_summary(view, color) + "\n";
 }
@@ -114,6 +117,7 @@ Result<Report> report_status(const Context& context, const LocatedCluster& clust
     const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kStatusQueryTimeout));
     if (is_interrupted()) return interrupted_error();
     TRY_VOID(check_status_allowed());
+
     if (view.members.empty()) {
         record_member_attempts(view.failed_endpoints);
         const EndpointAttempt& first = view.failed_endpoints.front();
@@ -136,12 +140,14 @@ Result<Report> report_status(const Context& context, const LocatedCluster& clust
 }
 
 Result<ExitCode> run_status(const Context& context, const StatusOptions& options) {
+    // On a terminal, --watch is the same as `top`.
     if (options.watch && context.output == Output::text && terminal_columns() != 0)
         return context.raftctl->run(context, {"top"});
     TRY(cluster, find_cluster(context));
 
     for (;;) {
         const ExitCode exit = print_report(context, report_status(context, cluster, options));
+        // Stop repeating after an interrupt, a denial or a failed write. The empty write reports an earlier failure.
         const bool can_repeat = exit != ExitCode::interrupted && check_status_allowed() && write_stdout("");
         if (!options.watch || !can_repeat) return exit;
         if (!sleep_while_following(kWatchInterval)) return is_interrupted() ? ExitCode::interrupted : ExitCode::success;

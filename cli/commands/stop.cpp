@@ -23,6 +23,7 @@ void warn_if_quorum_lost(Report& report, const LocatedCluster& cluster) {
     const VoterCount up = view.count_voters_up();
     if (up.matching == 0) return;  // the whole cluster was stopped
 
+    // A quorum of running voters is enough only if they can also write.
     if (up.has_quorum()) {
         const auto can_write = [](const MemberView& member) { return member.status && !find_write_alarm(member); };
         if (view.count_voters(can_write).has_quorum()) return;
@@ -41,6 +42,8 @@ void warn_if_quorum_lost(Report& report, const LocatedCluster& cluster) {
 Result<conf::ClusterSpec> load_to_stop(const Context& context, const std::string& file) {
     const Result<conf::ClusterSpec> spec = load_with_warnings(context, file);
     if (spec || spec.error().code != Errc::bad_input) return spec;
+
+    // A mistake in cluster.toml must not keep the user from stopping the members.
     TRY_VOID(conf::check_cluster_section(file));
     const conf::ClusterSpec on_disk = reconstruct_cluster_spec(file);
     if (on_disk.members.empty()) return spec;
@@ -60,6 +63,7 @@ Result<Report> run_stop(const Context& context, const StopOptions& options) {
     TRY(stopped, stop_with_gateways(context, members, stopped_gateways, options.kill));
     TRY_VOID(no_hidden_members);
 
+    // Look again, so that the command does not report success while a selected member is still running.
     const Survey after = survey_machine(cluster, SurveyScope::all_users);
     TRY_VOID(check_no_other_members(after, members, options.nodes));
 

@@ -68,16 +68,20 @@ Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange
         range.from = from;
         return {};
     }
+
+    // Without --from, show the last records. A pattern cannot count back from its end, so it starts at LSN 1.
     const bool is_pattern = range.scope.is_pattern();
     range.from = is_pattern ? From::lsn(1) : From::last(kDefaultTailRecords);
     if (options.lines == "all") {
         range.from = From::first();
     } else if (!options.lines.empty()) {
+        // A number with fewer than 19 digits cannot overflow.
         bool is_numeric =
             options.lines.size() < 19 && options.lines.find_first_not_of("0123456789") == std::string::npos;
         if (!is_numeric)
             return error(Errc::bad_input,
                          fmt::format("invalid value `{}` for -n: expected a number or `all`", options.lines));
+
         const uint64_t count = std::stoull(options.lines);
         if (is_pattern && count != 0)
             return error(Errc::bad_input, "-n cannot count back from the end of a pattern; use a time instead",
@@ -85,6 +89,7 @@ Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange
         range.from = count == 0 ? From::end() : From::last(count);
         range.counts_back_from_to = !options.to.empty() && options.to != "end" && count != 0;
     } else if (!options.to.empty() && !is_pattern) {
+        // --to alone selects everything up to that point.
         range.from = From::first();
     }
     return {};
@@ -95,6 +100,8 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
     TRY_VOID(check_data_flag(context, options.data, "raftctl tail"));
     if (context.output != Output::text && options.framing != Framing::lines)
         return error(Errc::bad_input, "--format cannot be used with JSON output", "omit --format or -o");
+
+    // The length prefix leaves no place for columns.
     const std::pair<const char*, bool> columns[] = {
         {"--with-lsn", options.with_lsn},
         {"--with-position", options.with_position},
@@ -104,6 +111,7 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
         if (is_set && options.framing == Framing::length)
             return error(Errc::bad_input, std::string(flags) + " cannot be used with --format length",
                          "raftctl tail -o jsonl");
+
     if (context.output != Output::text && !options.exec.empty())
         return error(Errc::bad_input, "--exec cannot be used with JSON output", "omit -o");
     return {};
@@ -113,6 +121,7 @@ Result<TailRange> parse_tail_range(const Context& context, const TailFlags& opti
     TailRange range;
     range.scope = named_scope(options.topic);
     range.count = options.count;
+
     TRY_VOID(check_output_flags(context, options));
     if (options.follow && context.output == Output::json)
         return error(Errc::bad_input, "-f cannot be used with -o json, which prints a single document",
@@ -123,17 +132,24 @@ Result<TailRange> parse_tail_range(const Context& context, const TailFlags& opti
     // The shell would report success for a blank command, so the cursor would pass every record.
     if (!options.exec.empty() && options.exec.find_first_not_of(" \t\n") == std::string::npos)
         return error(Errc::bad_input, "the command for --exec must not be blank");
+
     TRY_VOID(set_range_start(options, now_ms, range));
     if (options.allow_gaps && !range.scope.is_log())
         return error(Errc::bad_input, "--allow-gaps applies only to the entire log", "use --skip-trimmed with --topic");
+
     range.options.follow = options.follow;
+    // A plain read skips gaps unless --strict is given. A consumer must not miss records unnoticed, so a read with a
+    // cursor skips gaps only with --allow-gaps.
     range.options.allow_gaps = options.cursor.empty() ? !options.strict : options.allow_gaps;
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.stale, options.follow));
     if (options.stale && !options.follow) range.options.max_staleness = to_max_staleness(max_lag);
     range.options.member = client::unless_zero(options.node);
+
+    // `--to end` is the default, except that a read with -f has no end.
     if (options.follow && options.to == "end")
         return error(Errc::bad_input, "-f cannot be used with --to end", "omit -f or --to");
     if (options.to.empty() || options.to == "end") return range;
+
     TRY(to, parse_location(options.to, now_ms));
     if (to == Location::first())
         return error(Errc::bad_input, "invalid value for --to: expected a number, `end` or a time");
@@ -145,6 +161,7 @@ Result<TailRange> parse_tail_range(const Context& context, const TailFlags& opti
 
 /// Returns the position of the first record after --to, or std::nullopt if there is no such record yet.
 Result<std::optional<Position>> first_position_after(Client& client, const TailRange& range, bool stale) {
+    // Start a separate read just after --to. Its first record is the answer.
     TailOptions options = range.options;
     options.follow = false;
     if (stale && !options.max_staleness) options.max_staleness = to_max_staleness(0);
@@ -152,13 +169,16 @@ Result<std::optional<Position>> first_position_after(Client& client, const TailR
     options.allow_gaps = true;
     const Location after = range.to ? From(*range.to + 1) : From::unix_ms(range.to_ms + 1);
     Tail tail = client.tail(client::in_scope(after, range.scope), options);
+
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
+        // The position after --to counts even if it has no record, because of a gap or a trim.
         if (const Lsn gap = client::Admin::first_gap(tail);
             gap != Lsn{} && range.to && as_position(gap) == *range.to + 1)
             return std::optional(as_position(gap));
         if (record && *record) return std::optional((*record)->position_in(range.scope));
         if (is_interrupted()) return error(Errc::failed, "interrupted");
+        // `not_found` means that the read starts beyond the end or was trimmed. Either ends the loop.
         if (!record && record.error().code != Errc::not_found) return record.error();
         if (!record && record.error().reason == Reason::trimmed && range.to) return std::optional(*range.to + 1);
     }
@@ -168,16 +188,20 @@ Result<std::optional<Position>> first_position_after(Client& client, const TailR
 /// If the log extends past --to, fixes the end of `range` at a position, so that -n counts back from there and
 /// -f does not wait for more records.
 Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
+    // A pattern counts in LSNs, so its end is already fixed. It only has to stop following if the log is past that LSN.
     if (range.scope.is_pattern() && range.to) {
         if (stale) return {};  // the tail itself ends at that LSN
         TRY(end, client.locate(Location::end()));
         range.options.follow &= end <= *range.to;
         return {};
     }
+
     TRY(after, first_position_after(client, range, stale));
     if (!after) return {};
     range.to = *after - 1;
+    // If even the first record is after --to, the range is empty.
     if (*range.to == Position{}) range.count = 0;
+
     if (!range.counts_back_from_to) return {};
     range.from = *after - std::min(*range.from.count(), raw(*range.to));
     return {};
@@ -193,9 +217,12 @@ Result<std::optional<Position>> find_end_after_gaps(Client& client, const TailRa
         if (!topic || !topic->has_gaps) return std::optional<Position>();
         return std::optional(std::min(to, topic->next_position - 1));
     }
+
+    // The entire log has gaps only between its first LSN and `gapless_lsn`.
     const Result<RetentionInfo> log = client.retention();
     if (!log && is_outage(log.error())) return log.error();
     if (!log || log->gapless_lsn <= log->first_lsn) return std::optional<Position>();
+
     const Position last = std::min(to, as_position(log->next_lsn) - 1);
     const Position gapless = as_position(log->gapless_lsn);
     const bool is_gapless = last >= gapless && last - gapless + 1 >= count;
@@ -208,14 +235,19 @@ Result<void> count_back_over_gaps(Client& client, TailRange& range, uint64_t cou
     if (range.scope.is_pattern() || range.count == 0) return {};
     TRY(end, find_end_after_gaps(client, range, count));
     if (!end) return {};
+
     const Position last = *end;
     TRY(first, client.locate(Location::first(), range.scope));
     if (last < first) return {};
+
     TailOptions options = range.options;
     options.follow = false;
-    options.allow_gaps = true;  // the tail that follows reports them
+    options.allow_gaps = true;  // the main read reports them
     options.to = client::in_scope(last, range.scope);
     options.topic = range.scope;
+
+    // Read a span that ends at `last`, and keep the positions of its last `count` records. If there are too few, read a
+    // span that is four times as long, until it reaches the first record.
     std::deque<Position> found;
     for (uint64_t span = count, start = 0; found.size() < count && start != raw(first); span *= 4) {
         start = raw(last) - std::min(span - 1, last - first);
@@ -227,6 +259,8 @@ Result<void> count_back_over_gaps(Client& client, TailRange& range, uint64_t cou
             if (found.size() > count) found.pop_front();
         }
     }
+
+    // With fewer than `count` records in all, show all of them.
     range.from = found.size() == count ? From(found.front()) : From::first();
     return {};
 }
@@ -255,6 +289,8 @@ Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string
     const auto cursor = client.cursor(name, scope);
     if (cursor) return cursor;
     if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
+
+    // The cursor is missing. The hint creates it at the oldest available record.
     TRY(first, client.locate(Location::first(), scope));
     return error(
         Errc::not_found,
@@ -271,13 +307,17 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     TRY(scope, find_scope(context, client, options.topic));
     range.scope = scope;
+
+    // Remember -n first, because resolve_range_end() replaces it with a position.
     const std::optional<uint64_t> last_count = options.cursor.empty() ? range.from.count() : std::nullopt;
     if (range.counts_back_from_to || (options.follow && !options.to.empty()))
         TRY_VOID(resolve_range_end(client, range, options.stale));
+
     // Only the leader reports where the log has gaps, so a read of it that need not reach the leader counts LSNs.
     const bool can_find_gaps = (!options.stale && options.node.empty()) || !range.scope.is_log();
     if (can_find_gaps && options.cursor.empty()) TRY_VOID(note_earlier_topics(context, client, range));
     if (last_count && can_find_gaps) TRY_VOID(count_back_over_gaps(client, range, *last_count));
+
     if (!options.exec.empty()) {
         TRY(cursor, prepare_cursor(context, client, range.scope, options.cursor));
         range.exec_cursor = cursor;
@@ -294,8 +334,11 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
 /// then starts at its first record. Returns false if the wait was interrupted or standard output was closed.
 Result<bool> wait_for_range(const Context& context, const TailFlags& options, ClusterConnection& connection,
                             TailRange& range) {
+    // With --exec, the records do not go to standard output, so the wait does not end when that is closed.
     const auto wait = options.exec.empty() ? sleep_while_following : sleep_interruptibly;
     auto resolved = resolve_range(context, options, connection, range);
+
+    // Only a missing topic and an outage are worth waiting for. Each is announced at most once.
     for (bool was_missing = false, has_noted = false; !resolved && options.follow; has_noted = true) {
         if (is_interrupted()) return false;
         const Error& cause = resolved.error();
@@ -311,9 +354,11 @@ Result<bool> wait_for_range(const Context& context, const TailFlags& options, Cl
         } else if (!has_noted) {
             print_note(context, cause.message + (options.node.empty() ? "; waiting for a leader" : "; waiting"));
         }
+
         if (!wait(kTopicPollInterval)) return false;
         resolved = resolve_range(context, options, connection, range);
     }
+
     if (!resolved) return resolved.error();
     range = *resolved;
     return true;
@@ -330,6 +375,7 @@ public:
           escape_(::isatty(STDOUT_FILENO) != 0) {}
 
     ExitCode run() {
+        // Text output does not show the topics' names, so the member need not send them.
         if (context_.output == Output::text) connection_.admin.omit_topic_names();
         connection_.admin.start_tails_lazily();
         if (context_.output == Output::json) output_ = "{\"schema\":1,\"records\":[";
@@ -342,6 +388,7 @@ public:
             if (printed_ == 0)
                 if (auto checked = check_start(tail); !checked) return fail_run(checked.error());
             note_gap(tail, record && *record ? (*record)->lsn : Lsn{UINT64_MAX});
+
             if (record && *record) {
                 on_record(tail, **record);
                 continue;
@@ -350,6 +397,7 @@ public:
             // No record is ready, so the reader gets the buffered ones now.
             if (!flush()) return finish_output(ExitCode::success);
             note_if_waiting(tail);
+
             if (tail.has_ended()) {
                 if (const auto exit = reopen_or_end(tail)) return *exit;
             } else if (!wait_for_records(tail)) {
@@ -375,6 +423,7 @@ private:
     /// Handles the end of `tail`: replaces it, sets `is_done_`, or returns the exit code if the command ends early.
     std::optional<ExitCode> reopen_or_end(Tail& tail) {
         const auto [failure, nearest] = client::Admin::ending(tail);
+        // A topic that was deleted does not come back, because a new one with its name has another ID.
         if (failure && failure->reason == Reason::no_topic) return fail_run(*failure);
 
         // A following tail times out only if it has never reached a member.
@@ -391,6 +440,7 @@ private:
             return std::nullopt;
         }
 
+        // Any other failure ends the command, unless it is about trimmed records that may be skipped.
         const bool has_skipped =
             range_.scope.is_pattern() ? accept_loss(*failure, tail) : skip_trimmed_records(*failure, nearest);
         if (!has_skipped) return fail_tail(*failure, nearest);
@@ -414,6 +464,7 @@ private:
 
     /// Returns true if a trimmed start is an error. `first` means whatever is left, and so does -n without a topic.
     bool is_strict() const {
+        // A warning becomes an error with --strict, or if it would be discarded and the user has named the start.
         const bool cannot_warn = options_.strict || (DataOutputGuard::is_discarding() && !options_.from.empty());
         return cannot_warn && options_.from != "first" && (range_.scope.is_topic() || !options_.from.empty());
     }
@@ -424,9 +475,12 @@ private:
         const Position first = tail.trimmed_before().value_or(Position{});
         if (first == Position{} || has_checked_start_) return {};
         has_checked_start_ = true;
+
+        // A reader that asks for whatever is left of the log has missed nothing.
         const bool wants_rest = options_.from == "first" || options_.lines == "all" || has_cursor() ||
                                 (options_.from.empty() && options_.lines.empty() && options_.to.empty());
         if (wants_rest && range_.scope.is_log()) return {};
+
         const std::string message = trimmed_before_message(range_.scope, first);
         // Other topics of a pattern may have records before `first`.
         const std::string start = range_.scope.is_pattern() ? "first" : std::to_string(raw(first));
@@ -450,6 +504,7 @@ private:
     void note_if_waiting(const Tail& tail) {
         if (has_noted_wait_ || !range_.options.follow || !tail.is_caught_up()) return;
         has_noted_wait_ = true;
+
         const Position last = tail.last_position().value_or(Position{});
         if (printed_ == 0 && range_.from.number() > last + 1)
             print_note(context_, fmt::format("waiting for {0} {1}; the last record is {0} {2}", range_.scope.unit(),
@@ -461,6 +516,7 @@ private:
         const std::string& pattern = range_.scope.name();
         const bool is_empty_pattern_read = range_.scope.is_pattern() && printed_ == 0;
         if (!is_empty_pattern_read || has_cursor() || options_.stale) return;
+
         const Pattern parsed = Pattern::parse(pattern).value();  // the tail has accepted it
         const auto topics = client_.topics(parsed.literal());
         if (topics && std::ranges::none_of(*topics, [&](const TopicInfo& topic) { return parsed.covers(topic.name); }))
@@ -472,17 +528,23 @@ private:
         const bool has_range = !options_.lines.empty() || !options_.from.empty() || !options_.to.empty();
         if (has_range || has_cursor() || options_.follow) return;
         if (range_.scope.is_pattern() || range_.from == From::first()) return;
+        // Nothing was omitted if no earlier record is available.
         if (first.position_in(range_.scope) == Position{1} || tail.trimmed_before()) return;
+
         note_default_limit(context_, fmt::format("reading only the last {} records; use -n all to read all of them",
                                                  kDefaultTailRecords));
     }
 
     void on_record(const Tail& tail, const Record& record) {
+        // A time in --to is applied here, because open_tail() passes on only an end that is a position.
         is_done_ = timestamp_ms(record) > range_.to_ms;
         if (is_done_) return;
+
         if (printed_ == 0) note_if_limited_by_default(tail, record);
         format_record(tail, record);
         ++printed_;
+
+        // Write in large blocks. The read ends after --count records, or if standard output accepts no more.
         is_done_ = (output_.size() >= kOutputBufferBytes && !flush()) || printed_ >= range_.count;
     }
 
@@ -495,6 +557,7 @@ private:
             write_record(output_, options_.framing, as_bytes(record.data), escape_);
             return;
         }
+
         const std::string json = last_record_to_json(tail, options_.data);
         if (context_.output == Output::jsonl)
             output_.append(json).append("\n");
@@ -507,6 +570,7 @@ private:
         // document.
         const bool is_deferred = context_.output == Output::json && !is_done_ && output_.size() < kOutputBufferBytes;
         if (is_deferred || output_.empty()) return !output_closed_;
+
         has_written_ = true;
         if (!output_closed_ && !write_stdout(output_)) output_closed_ = true;
         output_.clear();
@@ -526,10 +590,12 @@ private:
     /// is closed with an "error" field, and an error after a complete document is printed as text.
     ExitCode fail_run(const Error& failure) {
         const Error explained = explain_failure(failure);
+        // An error without a message stands for an interrupt.
         if (explained.message.empty()) return finish_on_interrupt();
         if (context_.output != Output::json || !has_written_) return fail(context_, explained);
         if (is_done_) return fail_as_text(context_, explained);
 
+        // Close the array of records, and continue the open document with the fields of the error document.
         ExitCode exit{};
         {
             const OutputCapture capture;
@@ -545,9 +611,11 @@ private:
     bool is_at_end(const Error& failure, Position nearest) const {
         // All records up to the --to time have been trimmed.
         if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found) return true;
+
         // A pattern starts at LSN 1 by default, which is the end of an empty log.
         const bool is_default_start =
             range_.scope.is_pattern() && options_.from.empty() && failure.reason != Reason::trimmed;
+        // A start that was computed, unlike one that the user has typed, may be just past the last record.
         return (has_cursor() || has_skipped_ || is_default_start) && failure.code == Errc::not_found &&
                range_.from.number() == nearest + 1;
     }
@@ -556,13 +624,17 @@ private:
     /// returns true. Returns false if `failure` must be reported instead, for example with --strict. A reader
     /// with a cursor skips records only with --skip-trimmed, but then also in the middle of the range.
     bool skip_trimmed_records(const Error& failure, Position first) {
+        // A gap is not a trim. Only TailOptions::allow_gaps skips it.
         if (failure.reason == Reason::gap) return false;
+
         bool is_trimmed = failure.code == Errc::not_found && raw(first) > 0 && range_.from != From::first() &&
                           range_.from.number() <= first;
         const bool can_skip = has_cursor() ? failure.reason == Reason::trimmed && options_.skip_trimmed
                                            : is_trimmed && !is_strict() && printed_ == 0;
         if (!can_skip) return false;
+        // If the whole range was trimmed, there is nothing to skip to.
         if (range_.to && *range_.to < first) return false;
+
         print_warning(context_, fmt::format("{}; starting from that {}", failure.message, range_.scope.unit()));
         range_.from = first;
         has_skipped_ = true;
@@ -588,8 +660,11 @@ private:
                       fmt::format("records that cursor {} has not read were trimmed; the oldest available {} is {}",
                                   options_.cursor, range_.scope.unit(), nearest),
                       skip_trimmed_hint(range_.scope));
+
         if (printed_ > 0 && context_.output == Output::text)
             failure.message += fmt::format(" (after {} records)", printed_);
+
+        // A start beyond the end is not an error with -f, which waits for it.
         if (failure.code == Errc::not_found && range_.from.number() > nearest)
             failure.hint = fmt::format("raftctl tail{} --from {} -f", topic_flag(range_.scope), *range_.from.number());
         if (failure.reason == Reason::gap)
@@ -620,6 +695,7 @@ Result<TailFlags> apply_all_partitions(TailFlags options) {
     if (!options.all_partitions) return options;
     if (Scope(options.topic).is_pattern())
         return error(Errc::bad_input, "--all-partitions needs the name of one topic, not a pattern");
+
     TRY_VOID(client::check_partitioned_name(options.topic));
     options.topic += "@*";
     return options;
@@ -632,18 +708,24 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
 
     // Use a separate clock, so that usage errors are reported before connecting.
     TRY(range, parse_tail_range(context, options, unix_ms(client::make_asio_runner({})->clock().wall())));
+
     client::SessionOptions session;
+    // Readers spread over the members. A stale read tries the endpoints in the given order instead.
     session.starts_at_random_endpoint = !options.stale;
     bool can_cancel = true;  // becomes false for --exec, because the cursor must still be saved after Ctrl-C
     session.should_cancel = [&can_cancel] { return can_cancel && is_interrupted(); };
+
+    // With -f, the command waits through an outage. A stale read needs no leader.
     Requirement requirement = options.stale ? Requirement::member : Requirement::leader;
     if (options.follow) requirement = Requirement::eventual_member;
     auto connected = connect(context, session, requirement);
     if (!connected && options.follow && is_outage(connected.error()))  // the wait has ended
         return is_interrupted() ? ExitCode::interrupted : ExitCode::success;
     TRY(connection, std::move(connected));
+
     TRY(has_range, wait_for_range(context, options, connection, range));
     if (!has_range) return is_interrupted() ? ExitCode::interrupted : finish_output(ExitCode::success);
+
     can_cancel = options.exec.empty();
     if (!options.exec.empty())
         return run_exec_consumer(context, connection,
@@ -668,6 +750,7 @@ void add_tail(Command& raftctl) {
                                                .summary = "show the last records, or follow the log",
                                                .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
     TailFlags& options = command.set_handler(run_tail);
+
     command.add_string("-n,--lines N", options.lines,
                        "number of records to show, or `all`; default 10. Gaps left by deleted records count too");
     command.add_flag("-f,--follow", options.follow,
@@ -685,6 +768,7 @@ void add_tail(Command& raftctl) {
     command.add_string("--from LOCATION", options.from, "where to start: an LSN, first, end, @TIME or -2h");
     command.add_string("--to LOCATION", options.to, "where to stop, inclusive: an LSN, end, @TIME or -2h");
     command.add_number("--count N", options.count, "stop after this many records");
+
     Flag format =
         command.add_choice("--format", options.framing, framing_names(), "record format, as for append; default lines");
     add_data_flag(command, options.data);
@@ -694,12 +778,14 @@ void add_tail(Command& raftctl) {
             .needs(topic);
     Flag with_time = command.add_flag("--with-time", options.with_time, "show the timestamp (UTC) before each record");
     const auto [with_key, with_headers] = options.columns.add_flags(command);
+
     Flag stale = command.add_flag("--stale", options.stale,
                                   "read from a member without contacting the leader; results may be stale");
     command.add_duration("--max-lag DUR", options.max_lag,
                          "with --stale, exit with code 4 if the member may be lagging by more than this duration");
     Flag strict = command.add_flag("--strict", options.strict,
                                    "fail if the start of the range was trimmed, or at a gap in the entire log");
+
     Flag cursor =
         command.add_string("--cursor CURSOR", options.cursor, "start at this cursor, which only --exec advances");
     Flag exec = command.add_string(
@@ -713,6 +799,7 @@ void add_tail(Command& raftctl) {
         command.add_flag("--allow-gaps", options.allow_gaps,
                          "if topics have deleted records after the cursor, skip their LSNs instead of failing");
     Flag node = command.add_string("--member MEMBER", options.node, "read from this member");
+
     for (Flag flag : {exec, skip_trimmed, allow_gaps}) flag.needs(cursor);
     for (Flag flag : {format, with_lsn, with_position, with_time, with_key, with_headers, stale, node})
         exec.excludes(flag);

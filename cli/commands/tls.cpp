@@ -134,6 +134,7 @@ Result<WrittenPaths> renew_remote_member(const Context& context, const LocatedCl
         return error(Errc::bad_input,
                      fmt::format("{} has no member named `{}`", cluster.spec->name, options.nodes.front()),
                      "run raftctl status to list the members");
+
     TRY_VOID(check_new_tls_dir(options.into));
     TRY(id, find_member_id(context, *member));
 
@@ -159,6 +160,7 @@ Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const Cl
                 "machine";
         return failure;
     }
+
     WrittenPaths written;
     DirectoryBuilder builder;  // replaces files one by one; an error does not undo earlier renewals
     const IssueOptions issue_options{options.days, true};
@@ -236,6 +238,8 @@ Result<Report> tls_init(const Context& context, const TlsOptions& options) {
     if (is_generated(cluster.file)) return environment_decides_error("enable TLS");
     TRY_VOID(check_unambiguous_target(context, cluster));
     TRY(lock, lock_cluster(context, cluster));
+
+    // A second CA would issue certificates that the existing members reject.
     if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::external) return external_ca_error();
     if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::remote)
         return remote_ca_error(cluster.dir,
@@ -244,6 +248,7 @@ Result<Report> tls_init(const Context& context, const TlsOptions& options) {
 
     DirectoryBuilder builder;
     TRY(setup, set_up_cluster_tls(builder, cluster.dir, *cluster.spec, {options.days}));
+    // Keep the certificates even if writing the settings fails, because a member whose settings enable TLS needs them.
     builder.commit();
     TRY_VOID(write_tls_settings(builder, setup));
     return report_tls_init(cluster, setup);
@@ -255,6 +260,7 @@ Result<Report> tls_renew(const Context& context, const TlsOptions& options) {
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
                                "run raftctl tls renew MEMBER --into DIR on that machine, then move the files "
                                "from DIR to MEMBER/tls here"));
+
     if (options.nodes.empty()) warn_of_unlisted_members(context, cluster);
     const bool is_remote = !options.into.empty();
     TRY(written,
@@ -265,6 +271,7 @@ Result<Report> tls_renew(const Context& context, const TlsOptions& options) {
     for (const std::string& file : written) files.push_back(is_remote ? file : relative_to_cluster(cluster, file));
     Report report(
         Json::object().add("written", Json::string_array(files)).add("reload_pids", Json::string_array(pids)));
+
     if (is_remote)
         return report.note(
             fmt::format("created {}: move the files to {}/tls on its machine (create the directory if "
@@ -318,11 +325,13 @@ void add_tls(Command& raftctl) {
                                 .group = "security",
                                 .summary = "create, renew and revoke certificates",
                                 .examples = "raftctl tls init\nraftctl tls client ingest --permissions append"});
+
     Command& init = tls.add_subcommand({.name = "init",
                                         .summary = "create any missing CAs, certificates and TLS settings",
                                         .examples = "raftctl tls init\nraftctl tls init --days 90",
                                         .is_local = true});
     add_days_flag(init, init.set_handler(tls_init));
+
     Command& renew = tls.add_subcommand({.name = "renew",
                                          .summary = "issue new certificates to members and raftctl itself",
                                          .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2",
@@ -332,6 +341,7 @@ void add_tls(Command& raftctl) {
                      "members to renew; default: all on this machine, and raftctl itself");
     renew.add_string("--into DIR", renew_options.into, "write the files for one remote member to this directory");
     add_days_flag(renew, renew_options);
+
     add_tls_users(tls);
     add_tls_revoke(tls);
     tls.add_subcommand({.name = "show",

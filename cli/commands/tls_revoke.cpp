@@ -57,6 +57,7 @@ Result<CertificateInfo> read_certificate(const std::string& path) {
     std::error_code ec;
     for (const char* name : {"/member.pem", "/gate.pem", "/tls.crt", "/client.pem"})
         if (std::filesystem::exists(path + name, ec)) file = path + name;
+
     TRY(text, conf::read_text_file(file));
     if (const size_t count = count_leaf_certificates(text); count > 1)
         return error(Errc::bad_input, fmt::format("{} has {} certificates besides those of CAs", file, count),
@@ -67,9 +68,14 @@ Result<CertificateInfo> read_certificate(const std::string& path) {
 Result<ClientKeys> read_client_key(const LocatedCluster& cluster, const std::string& path) {
     TRY(info, read_certificate(path));
     const std::optional<Principal> principal = parse_principal(info.uri);
+
+    // A certificate from another CA has no client name, so its first host serves as the name. The leader refuses the
+    // revocation if the hosts identify a member or a gateway.
     const bool is_external = !principal || io::asio::has_external_certificate(cluster.tls_dir);
     if (is_external && !info.hosts.empty())
         return ClientKeys{info.hosts.front().substr(0, proto::kCallerNameBytesMax), {info.key_id}, info.hosts};
+
+    // Of the cluster's own certificates, those of members have a member ID, and those of gateways have hosts.
     if (!principal || principal->member != NodeId{} || !info.hosts.empty()) return not_a_client_error(path);
     const std::optional<ClusterId> id = cluster.spec ? cluster.spec->id : observe(cluster, kChangeQueryTimeout).id;
     if (id && *id != principal->cluster) return error(Errc::bad_input, path + " belongs to another cluster");
@@ -81,6 +87,7 @@ Result<ClientKeys> find_client_keys(const LocatedCluster& cluster, const std::st
     const CaLocation ca = cluster.spec ? locate_ca(cluster.dir, *cluster.spec) : CaLocation::remote;
     if (ca == CaLocation::none)
         return error(Errc::not_found, cluster.spec->name + " has no certificates", "raftctl tls init");
+
     const bool may_be_name = target.find('/') == std::string::npos;
     const bool has_list = ca == CaLocation::local && may_be_name;
     IssuedKeys issued;
@@ -89,12 +96,16 @@ Result<ClientKeys> find_client_keys(const LocatedCluster& cluster, const std::st
         issued = std::move(found);
     }
 
+    // The keys of a name take precedence over a file with that name. If the CA's list may be incomplete, the known keys
+    // are still revoked.
     std::optional<Error> doubt;
     if (has_list && !issued.is_complete) doubt = unknown_keys_error(cluster, target, issued);
     if (!issued.ids.empty()) return ClientKeys{.name = target, .ids = issued.ids, .doubt = doubt};
     if (cluster.spec && conf::find_member(*cluster.spec, target) != nullptr) return not_a_client_error(target);
     if (std::error_code ec; !may_be_name || std::filesystem::exists(target, ec))
         return read_client_key(cluster, target);
+
+    // The target is neither a known name nor a file.
     if (doubt) return *doubt;
     if (has_list)
         return error(Errc::not_found, "no client certificate was issued to " + target,
@@ -130,6 +141,7 @@ Result<TokenChange> revoke_keys(const Context& context, const LocatedCluster& cl
     const WallTime now = client::make_asio_runner({})->clock().wall();
     const Result<TokenChange> change = change_tokens(context, cluster, std::bind_front(plan_key_revocation, keys, now));
     if (change || change.error().code != Errc::unknown || !includes_own_key(cluster, keys)) return change;
+
     const Result<pb::TokenTable> table = query_tokens(context, cluster);
     if (table || table.error().code != Errc::denied) return change;
     return TokenChange{.version = UINT64_MAX};
@@ -157,15 +169,18 @@ std::vector<std::string> find_unconfirmed(const Context& context, const LocatedC
     std::set<std::string> confirmed;  // a member stays confirmed if it misses a later query
     for (const Deadline deadline(context.timeout);;) {
         const ClusterView view = observe_while_waiting(cluster, deadline);
+
         std::vector<std::string> names;
         bool is_waiting = view.leader == nullptr && !is_own_key;  // the leader knows the state of the gateways
         for (const MemberView& member : view.members) {
+            // If raftctl's own key was revoked, a member confirms the change by denying the query.
             if (has_applied(member, change) || (is_own_key && member.is_denied)) confirmed.insert(member.name);
             if (confirmed.contains(member.name)) continue;
             names.push_back(member.name);
             is_waiting |= !is_stopped(member);
         }
         if (is_waiting && deadline.wait_to_poll(kConfirmationPollInterval)) continue;
+
         // A removed member receives no more entries, so waiting would not help, but it serves reads until it stops.
         for (const MemberView& other : view.non_members)
             if (!has_applied(other, change)) names.push_back(other.name + " (not a member)");
@@ -196,6 +211,7 @@ Result<Report> tls_revoke(const Context& context, const RevokeOptions& options) 
     report.note(fmt::format("revoked {} of {}: {}", format_count(ids.size(), "key"), escape_unprintable(keys.name),
                             fmt::join(ids, " ")),
                 Formats::all);
+    // The known keys are revoked, but the command fails if the client may have others.
     if (keys.doubt) report.fail(*keys.doubt, Formats::all);
     if (!is_own_key) return report;
 
@@ -260,10 +276,12 @@ void add_tls_revoke(Command& tls) {
                     "a revoked certificate, run raftctl tls client; for raftctl's own, delete tls/client.* and run "
                     "raftctl tls init")
         .required();
+
     tls.add_subcommand({.name = "revoked",
                         .summary = "list the revoked keys",
                         .examples = "raftctl tls revoked\nraftctl tls revoked -o json"})
         .set_handler(tls_revoked);
+
     Command& unrevoke = tls.add_subcommand({.name = "unrevoke",
                                             .summary = "remove a key from the list of revoked keys",
                                             .examples = "raftctl tls unrevoke 9c41d07be2a35f68\n"

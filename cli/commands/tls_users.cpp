@@ -26,6 +26,7 @@ Result<Report> tls_client(const Context& context, const TlsUserOptions& options)
     TRY(cluster, load_cluster_file(context));
     const Principal principal{cluster.spec->id, {}, permissions, options.user};
     TRY(uri, make_principal_uri(principal));
+
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec, "run this command on that machine"));
 
@@ -49,7 +50,9 @@ Result<Report> tls_gateway(const Context& context, const TlsUserOptions& options
     const bool has_permissions = options.permissions.plain != Permissions{};
     const Principal principal{
         cluster.spec->id, {}, has_permissions ? options.permissions.plain : kDefaultGatewayPermissions, options.user};
+    // This only validates the name.
     TRY_VOID(make_principal_uri(principal));
+
     TRY(lock, lock_cluster(context, cluster));
     TRY(cas, require_local_cas(cluster.dir, *cluster.spec,
                                "run this command with --into DIR on that machine, then move the files from "
@@ -76,6 +79,7 @@ Result<Report> tls_gateway(const Context& context, const TlsUserOptions& options
     DirectoryBuilder builder;
     WrittenPaths written;
     TRY_VOID(ensure_certificate(builder, cas, holder, {options.days, true}, written));
+    // Keep a copy of a remote member's certificate, so that a renewal here preserves its hosts and permissions.
     if (listed != nullptr && !member) TRY_VOID(save_gateway_certificate(builder, cluster.dir, holder));
     builder.commit();
 
@@ -83,6 +87,8 @@ Result<Report> tls_gateway(const Context& context, const TlsUserOptions& options
     report.note(fmt::format("created a gateway certificate for {} in {} (permissions: {})",
                             fmt::join(holder.hosts, ", "), member ? options.user + "/tls" : dir,
                             text_of(holder.principal.permissions)));
+
+    // The next step depends on whether the gateway belongs to a local member, to a remote one, or to none.
     const bool needs_public_address = member && conf::is_loopback(member->spec.http) && !options.hosts.empty();
     if (needs_public_address || (member && !conf::has_gateway(member->spec)))
         return report.hint("raftctl member set " + options.user + " --http 0.0.0.0:7301");
@@ -106,6 +112,7 @@ void add_tls_users(Command& tls) {
     options.permissions.add_to(client);
     client.add_string("--into DIR", options.into, "directory to create; default: USER-tls");
     client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
+
     Command& gateway = tls.add_subcommand({.name = "gateway",
                                            .summary = "create an HTTPS certificate for a gateway",
                                            .examples = "raftctl tls gateway n1 --host log.example.org --host 10.0.0.1\n"

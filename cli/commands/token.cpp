@@ -38,10 +38,12 @@ std::optional<conf::Token> find_token(const pb::TokenTable& table, const std::st
 Result<pb::ChangeTokens> plan_creation(const conf::Token& token, const pb::TokenTable& table) {
     pb::ChangeTokens change;
     const std::optional<conf::Token> existing = find_token(table, token.name);
+    // The same token is already there if an earlier attempt was committed.
     if (existing == token) return change;
     if (existing)
         return error(Errc::conflict, token.name + " already has a token",
                      "revoke it first with raftctl token revoke " + token.name);
+
     pb::TokenInfo& put = *change.add_put();
     put.set_name(token.name);
     put.set_permissions(text_of(token.permissions));
@@ -51,19 +53,23 @@ Result<pb::ChangeTokens> plan_creation(const conf::Token& token, const pb::Token
 
 pb::ChangeTokens plan_token_revocation(const conf::Token& token, const pb::TokenTable& table) {
     pb::ChangeTokens change;
+    // Compare the whole token, so that a newer one with the same name is not revoked.
     if (find_token(table, token.name) == token) change.add_revoke(token.name);
     return change;
 }
 
 Result<Report> token_create(const Context& context, const TokenOptions& options) {
     TRY(permissions, options.permissions.resolve());
+    // This only validates the name.
     TRY_VOID(make_principal_uri({{}, {}, permissions, options.user}));
+
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     if (cluster.spec && cluster.tls_dir.empty() && locate_ca(cluster.dir, *cluster.spec) == CaLocation::none)
         return error(Errc::not_found, fmt::format("tokens require TLS, but {} has no certificates", cluster.spec->name),
                      "raftctl tls init");
 
+    // The token has 256 random bits. The cluster stores only its hash.
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
     const conf::Token row{options.user, permissions, conf::hash_token(token)};
@@ -75,6 +81,7 @@ Result<Report> token_create(const Context& context, const TokenOptions& options)
     report.note(fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
                             options.user, text_of(permissions)),
                 Formats::all);
+
     return report.fail_if_unwritten(
         error(Errc::failed, fmt::format("created a token for {}, but it is lost", options.user),
               fmt::format("raftctl token revoke {}; then repeat the command", options.user)));
@@ -118,6 +125,7 @@ std::optional<conf::Tokens> load_shown_tokens(Context context) {
         print_note(context, "tokens and revocations are shown only while the cluster is running");
         return std::nullopt;
     }
+
     const auto table = query_tokens(context, *cluster);
     if (table) return tokens_of(*table);
     print_warning(context, "cannot list the cluster's tokens: " + table.error().message);
@@ -131,6 +139,7 @@ void add_token(Command& raftctl) {
                                 .group = "security",
                                 .summary = "manage the tokens of HTTP and Kafka clients",
                                 .examples = "raftctl token create alice --permissions read\nraftctl token list"});
+
     Command& create =
         token.add_subcommand({.name = "create",
                               .summary = "create a token and print it once",
@@ -139,11 +148,13 @@ void add_token(Command& raftctl) {
     TokenOptions& options = create.set_handler(token_create);
     create.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
     options.permissions.add_to(create);
+
     token
         .add_subcommand({.name = "list",
                          .summary = "list the tokens and their permissions",
                          .examples = "raftctl token list\nraftctl token list -o json"})
         .set_handler(token_list);
+
     Command& revoke =
         token.add_subcommand({.name = "revoke",
                               .summary = "revoke a token and close its connections",

@@ -19,16 +19,19 @@ Result<ExitCode> run_top(const Context& context) {
     if (context.output != Output::text || terminal_columns() == 0)
         return error(Errc::bad_input, "top requires a terminal",
                      "use raftctl status --watch -o jsonl to print the status once per second");
+
     const bool color = is_color_enabled(context, STDOUT_FILENO);
     RateHistory rates;
     {
         const AlternateScreen screen;
+        // The timer only measures the time between two samples.
         auto timer = std::make_unique<Deadline>(kTopTimerMax);
         do {
             ClusterView view = observe_with_gateways(cluster, kTopQueryTimeout);
             TRY_VOID(check_status_allowed());
             rates.sample(view, timer->elapsed());
             timer = std::make_unique<Deadline>(kTopTimerMax);
+            // The escape sequences move the cursor to the top and clear the screen.
             if (!is_interrupted()) write_stdout("\x1b[H\x1b[J" + format_top(view, rates, terminal_columns(), color));
         } while (screen.sleep_until_quit(kTopInterval) && write_stdout(""));
     }

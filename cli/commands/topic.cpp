@@ -57,6 +57,7 @@ std::string format_topic_list(const std::vector<TopicInfo>& topics) {
     std::set<TopicId> listed;
     for (size_t index = 0; index < topics.size(); ++index) {
         if (listed.contains(topics[index].id)) continue;
+
         const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
         const auto [low, high] = std::ranges::minmax_element(partitions, {}, &TopicInfo::next_position);
         rows.push_back({topics[index].name, std::to_string(partitions.size()), std::to_string(raw(low->next_position)),
@@ -79,6 +80,7 @@ std::string format_topic_list(const std::vector<TopicInfo>& topics) {
 
 Result<Report> topic_list(const Context& context, const TopicOptions& options) {
     std::string prefix = options.prefix;
+    // Accept a pattern such as `order/*` for its prefix.
     if (prefix.ends_with('*')) prefix.pop_back();
     TRY(connection, connect(context));
     TRY(topics, connection.client.topics(prefix));
@@ -148,6 +150,7 @@ Result<std::vector<TopicExtent>> find_extents(Client& client, const std::vector<
     for (const TopicInfo& topic : partitions) {
         TopicExtent& extent = extents.emplace_back(TopicExtent{topic});
         const auto located = client.locate(Location::first(), topic.scope());
+        // Without the read permission, the extent stays unknown.
         if (!located && located.error().code != Errc::denied) return located.error();
         if (!located) continue;
         extent.first = std::min(*located, topic.next_position);
@@ -167,6 +170,7 @@ std::string format_topic_description(const std::vector<TopicExtent>& extents, co
                          size ? format_bytes(*size) : "-"});
         bytes = bytes && size ? std::optional(*bytes + *size) : std::nullopt;
         last_write_ms = std::max(last_write_ms, topic.last_write_ms);
+        // A topic that has had records was written, even if the time is not known.
         if (topic.next_position != Position{1}) last_write = "unknown";
     }
     if (last_write_ms) last_write = format_time_ms(static_cast<int64_t>(*last_write_ms));
@@ -183,6 +187,7 @@ std::string format_topic_description(const std::vector<TopicExtent>& extents, co
                      {"retention", retention},
                      {"first position", extents[0].first ? std::to_string(raw(*extents[0].first)) : unreadable},
                      {"next position", std::to_string(raw(topic.next_position))}});
+
     rows.push_back({"size", bytes ? "about " + format_bytes(*bytes) + size_note : unreadable});
     rows.push_back({"last write", last_write});
     if (topic.settings != TopicInfo::Settings{}) rows.push_back({"settings", format_topic_settings(topic.settings)});
@@ -214,10 +219,12 @@ Result<Report> topic_describe(const Context& context, const TopicOptions& option
 Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std::string& name, int64_t count) {
     auto partitions = client::create_partitioned_topic(client, name, count);
     if (!partitions && partitions.error().reason == Reason::topic_exists) {
+        // Some of the partitions exist. If the code is `unknown`, a lost attempt of this call may have created them.
         const Error exists = partitions.error();
         partitions = client::find_partitions(client, name);
         const bool has_count = partitions && std::ssize(*partitions) == count;
         if (!has_count && exists.code == Errc::unknown) return exists;
+        // If partition 0 is missing, the existing partitions are left over from an earlier topic.
         if (!partitions && partitions.error().reason == Reason::no_topic)
             return wrap_error(
                 exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
@@ -225,6 +232,7 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
         if (partitions)
             for (TopicInfo& partition : *partitions) partition.may_be_new = exists.code == Errc::unknown;
     }
+
     if (!partitions || std::ssize(*partitions) == count) return partitions;
     return error(Errc::conflict, Reason::topic_exists,
                  fmt::format("topic {} already exists with {}", name, format_count(partitions->size(), "partition")),
@@ -319,6 +327,7 @@ Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<Topi
 Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name) {
     const auto partitions = client::find_partitions(client, name);
     if (partitions || partitions.error().reason != Reason::no_topic) return partitions;
+
     TRY(remaining, client.topics(name + ":"));
     std::erase_if(remaining, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
     if (remaining.empty()) return partitions;
@@ -435,6 +444,7 @@ Report report_deletion(const std::vector<TopicInfo>& topics, const std::optional
 Result<Report> topic_delete(const Context& context, const TopicOptions& options) {
     TRY(given, check_topic_arguments(options));
     TRY(connection, connect(context));
+    // Refuse before anything is deleted if the erasure could not follow.
     if (options.erase) TRY_VOID(check_may_erase(connection.client));
     const auto found = select_deleted_topics(context, connection.client, given, options);
     if (!found) return options.erase ? with_erasure_hint(found.error()) : found.error();
@@ -448,6 +458,7 @@ Result<Report> topic_delete(const Context& context, const TopicOptions& options)
     TRY(topics, delete_confirmed(connection.client, selected));
     warn_of_replacements(context, connection.client, given);
     const std::string deleted = "deleted " + format_topic_subject(topics);
+
     if (!options.erase)
         return report_deletion(topics, std::nullopt)
             .summary(deleted + "; " + describe_erasure_outlook(connection, find_end_lsn(topics)) + "\n");
@@ -467,15 +478,18 @@ void add_topic(Command& raftctl) {
                                              .group = "records",
                                              .summary = "manage named streams within the log",
                                              .examples = "raftctl topic list\nraftctl append --topic orders hello"});
+
     Command& list = topic.add_subcommand({.name = "list",
                                           .summary = "list topics and their next positions",
                                           .examples = "raftctl topic list\nraftctl topic list orders/ -o jsonl"});
     list.add_string("PREFIX", list.set_handler(topic_list).prefix, "list only the names that start with this prefix");
+
     Command& describe =
         topic.add_subcommand({.name = "describe",
                               .summary = "show a topic's retention, positions, size and last write",
                               .examples = "raftctl topic describe orders\nraftctl topic describe orders -o json"});
     describe.add_string("TOPIC", describe.set_handler(topic_describe).name, "topic to describe").required();
+
     Command& create =
         topic.add_subcommand({.name = "create",
                               .summary = "create topics unless they exist",
@@ -486,6 +500,7 @@ void add_topic(Command& raftctl) {
     create.add_number("--partitions N", creation.partitions,
                       "give each topic N partitions for Kafka clients, named TOPIC, TOPIC:1 and so on",
                       {1, kTopicsPerCommandMax});
+
     Command& remove =
         topic.add_subcommand({.name = "delete",
                               .summary = "delete topics and their cursors",

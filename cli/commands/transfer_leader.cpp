@@ -33,6 +33,8 @@ uint64_t choose_successor(const ClusterView& view, const pb::MemberList& list) {
         const auto member = std::ranges::find(view.members, id, &MemberView::id);
         return member != view.members.end() && member->status && member->is_connected && !find_write_alarm(*member);
     };
+
+    // Rank the voters by whether they can write, and then by how much of the log they have.
     uint64_t successor = 0;
     std::pair<bool, uint64_t> best;
     for (const auto& follower : view.leader->status->followers())
@@ -77,6 +79,7 @@ Result<void> check_can_lead(const LocatedCluster& cluster, const ClusterView& vi
             return error(Errc::unavailable, fmt::format("{} is not running: {}", member.name, member.failure),
                          "raftctl start " + member.name);
 
+    // Any other problem may be transient, so the member gets a short time to recover.
     const auto can_lead = [to](const ClusterView& current, const DownPredicate&) {
         const auto target = std::ranges::find(current.members, to, &MemberView::id);
         return target == current.members.end() ||
@@ -103,6 +106,7 @@ Result<Report> run_transfer_leader(const Context& context, const TransferOptions
             TRY(response, query_leader(context, cluster, request));
             if (response.has_error()) return decode_error(response.error());
         }
+
         if (!deadline.wait_to_poll(kTransferPollInterval))
             return is_interrupted() ? interrupted_error() : transfer_failed_error(view, to);
         view = observe(cluster, kTransferQueryTimeout);

@@ -31,8 +31,10 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     if (before > retention.next_lsn)
         return error(Errc::not_found,
                      fmt::format("cannot trim before LSN {}: the log's next LSN is {}", before, retention.next_lsn));
+
     TRY(effect, predict_trim(client, ProposedTrim{before}));
     if (effect.loss.empty()) return effect;
+
     // A trim must remain possible if the leader cannot list topics.
     const auto names = find_default_topics(client);
     if (names && !names->empty())
@@ -119,11 +121,15 @@ Result<Report> run_erase(const Context& context, const TrimOptions& options) {
 Result<Position> resolve_trim_point(const Context& context, Client& client, const Scope& scope,
                                     const ParsedLocation& given, const std::string& text) {
     Location location = given;
+    // A relative time counts back from the log's time if that is earlier, so that a fast clock on this machine does not
+    // delete records that are too young.
     if (given.is_relative) {
         TRY(estimate, client::Admin(client).estimate_trim({}));
         location = limit_by_log_time(given, estimate.time_ms);
     }
+
     TRY(position, resolve_location(context, client, scope, location, text));
+    // Never delete by timestamps that are unreliable.
     if (location.time_ms()) TRY_VOID(client::Admin(client).check_time(*location.time_ms()));
     return position;
 }
@@ -146,13 +152,16 @@ Error held_error(const TrimResult& result) {
 
 Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.before.empty()) return run_erase(context, options);
+
     TRY(given, parse_location_argument(options.before));
     TRY(connection, connect(context));
     Client& client = connection.client;
+    // Refuse before anything is trimmed if the erasure could not follow.
     if (options.erase) TRY_VOID(check_may_erase(client));
     TRY(scope, find_scope(context, client, options.topic));
 
-    // Any other position belongs to one partition, so the user cannot have meant the others.
+    // Erasing a topic to its end must not leave the records of other partitions. Any other position belongs to one
+    // partition, so the user cannot have meant the others.
     const bool erases_whole_topic = options.erase && scope.is_topic() && given == Location::end();
     if (erases_whole_topic) TRY_VOID(check_single_partition(client, options.topic));
     TRY(position, resolve_trim_point(context, client, scope, given, options.before));
@@ -162,12 +171,15 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
     Json json = scope.is_topic() ? Json::object().add("topic", options.topic).add("before_position", position)
                                  : Json::object().add("before_lsn", before);
+
     if (options.confirm.dry_run && effect && !effect->loss.empty()) print_note(context, kWholeFilesNote);
     if (options.confirm.dry_run && effect && !effect->hold.cursor.empty()) {
         print_warning(context, fmt::format("the trim would stop at LSN {}, because cursor {} holds the later records",
                                            effect->hold.lsn, effect->hold.cursor));
         json.add("held_by", effect->hold.cursor);
     }
+
+    // If the hint repeats this command, it must name the position that was previewed, and not a relative time.
     const Context resolved = with_resolved_location(context, options.before, position);
     if (auto end = confirm_trim(resolved, connection, options.confirm, effect, json)) return *end;
 
@@ -175,6 +187,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
                                  : trim_as_previewed(client, before, effect));
     if (effect && !effect->overtaken.empty())
         print_warning(context, "this trim overtakes " + format_overtaken_cursors(effect->overtaken));
+    // If a hold has stopped the trim early, the command fails, although the records before the hold are trimmed.
     if (result.held_at && *result.held_at < before) return held_error(result);
 
     // The trim is reported at once, because an erasure can take long, and can fail.
@@ -188,6 +201,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
         json.add("first_lsn", result.first_lsn).add("rules", rules_to_json(result.rules));
     }
     json.add("overtaken_cursors", overtaken_cursors_json(effect));
+
     if (options.erase)
         return report_erasure(client, erase_trimmed(context, connection, scope, result), options.topic, std::move(json),
                               "the trim succeeded, but ");

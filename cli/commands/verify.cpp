@@ -40,6 +40,9 @@ public:
                 alarm != nullptr && alarm->kind == AlarmKind::log_removed)
                 comparison_.differences.push_back({"corruption", member.name, "", 0, 0, "", "its log is missing"});
         }
+
+        // The members must reach the leader's commit index. A leader knows that index only once it has committed in its
+        // term; until then, the longest log is the target.
         const bool has_leader = view.leader != nullptr && view.leader->status->has_committed_in_term();
         if (has_leader) comparison_.target_index = view.leader->status->commit_index();
     }
@@ -63,6 +66,7 @@ public:
     /// Compares the members' log hash chains and archive lists.
     void compare() {
         wait_for_commit_indexes();
+
         apply_replies(query_snapshots(endpoints(), 0, context_.timeout, cluster_id_),
                       [](MemberReport& member, const pb::Response& response) {
                           if (response.has_snapshots()) member.snapshots = response.snapshots();
@@ -70,6 +74,7 @@ public:
                       });
         for (const MemberReport& member : members_)
             if (!member.failure.empty()) comparison_.not_compared.push_back({member.name, "log", member.failure});
+
         compare_chains(
             members_, options_.from,
             [this](const MemberReport& source, const pb::ChainRequest& chain_request) {
@@ -84,8 +89,10 @@ public:
     /// interrupted.
     bool read_back() {
         pb::Request request;
+        // The ID of a run must not be 0. The first request starts the scan, and repeating it polls the progress.
         request.mutable_verify()->set_run(random_number() | 1);
         request.mutable_verify()->set_from_lsn(options_.from);
+
         Deadline deadline(context_.timeout);
         while (true) {
             const uint64_t progress = poll_read_back(request);
@@ -94,6 +101,7 @@ public:
             if (!deadline.wait_to_poll(kVerifyPollInterval)) break;
         }
         if (is_interrupted()) return false;
+
         for (const MemberReport& member : members_)
             if (member.chain && (!member.read_back || !member.read_back->done()))
                 comparison_.not_compared.push_back({member.name, "files", read_failures_[member.name]});
@@ -115,12 +123,14 @@ private:
                               if (response.has_chain()) member.chain = response.chain();
                               return response.has_chain();
                           });
+
             uint64_t progress = 0, lagging = 0;
             for (const MemberReport& member : members_) {
                 if (!member.chain || !member.failure.empty()) continue;
                 progress += member.chain->commit_index();
                 lagging += member.chain->commit_index() < comparison_.target_index;
             }
+
             deadline.restart_on_progress(progress);
             if (lagging == 0 || !deadline.wait_to_poll(kVerifyPollInterval)) return;
         }
@@ -160,8 +170,10 @@ private:
             endpoints.push_back(member.client);
             pending.push_back(&member);
         }
+
         const auto replies =
             query_each(endpoints, request, std::min(context_.timeout, kVerifyQueryTimeout), cluster_id_);
+
         uint64_t entries = 0, total = 0;
         bool all_done = true;
         for (size_t i = 0; i < pending.size(); ++i) {
@@ -175,11 +187,13 @@ private:
                 refused_.insert(pending[i]->name);
             all_done &= refused_.contains(pending[i]->name) || (pending[i]->read_back && pending[i]->read_back->done());
         }
+
         for (const MemberReport& member : members_)
             if (member.read_back) {
                 entries += member.read_back->entries();
                 total += member.read_back->entries_total();
             }
+        // Print the progress in steps of 5%.
         if (is_progress_enabled(context_) && total != 0 && entries * 20 / total != last_progress_step_) {
             last_progress_step_ = entries * 20 / total;
             print_note(context_, fmt::format("read back: {}%", entries * 100 / total));
@@ -200,16 +214,19 @@ private:
 Json verification_to_json(const MemberReport& member) {
     Json json = Json::object();
     json.add("name", member.name).add("reachable", member.chain.has_value());
+
     if (member.chain)
         json.add("first_index", member.chain->base_index() + 1)
             .add("commit_index", member.chain->commit_index())
             .add("commit_lsn", member.chain->commit_lsn());
     else
         json.add_null("first_index").add_null("commit_index").add_null("commit_lsn");
+
     if (member.snapshots)
         json.add("archives", member.snapshots->archives_size()).add("snapshot_index", member.snapshots->index());
     else
         json.add_null("archives").add_null("snapshot_index");
+
     const bool is_read_back = member.read_back && member.read_back->done();
     return json.add("bytes_read", is_read_back ? std::optional(member.read_back->bytes()) : std::nullopt)
         .add("error", null_if_empty(member.failure));
@@ -327,6 +344,7 @@ Result<Report> run_verify(const Context& context, const VerifyOptions& options) 
         if (is_interrupted()) return interrupted_error();
     }
     TRY_VOID(check_any_responded(verification.members()));
+
     if (const uint64_t last = verification.last_lsn(); last != 0 && options.from > last)
         return error(Errc::not_found, fmt::format("nothing was compared: the last record is LSN {}", last),
                      "raftctl verify");

@@ -43,6 +43,8 @@ Result<void> pin_cluster_id(const Context& context, LocatedCluster& cluster, con
         TRY_VOID(check_status_allowed());
         cluster.expected_id = view.id;
         if (view.id) break;
+
+        // Only a cluster that is not reachable yet is worth waiting for.
         const Errc code = cluster_error_code(view);
         if (code != Errc::unreachable || !deadline.wait_to_poll(kWaitPollInterval))
             return error(code, format_summary(view), next_step_hint(view, cluster));
@@ -56,6 +58,7 @@ Result<void> pin_cluster_id(const Context& context, LocatedCluster& cluster, con
 Result<void> wait_for_members(const Context& context, LocatedCluster& cluster, const WaitOptions& options) {
     const Deadline deadline(context.timeout);
     TRY_VOID(pin_cluster_id(context, cluster, deadline));
+
     auto settled = wait_for_stable_members(context, cluster);
     auto is_retryable = [&settled] {
         return !settled && (settled.error().code == Errc::unavailable || settled.error().code == Errc::unreachable);
@@ -63,6 +66,7 @@ Result<void> wait_for_members(const Context& context, LocatedCluster& cluster, c
     while (is_retryable() && deadline.wait_to_poll(kWaitPollInterval))
         settled = wait_for_stable_members(context, cluster);
     TRY(list, std::move(settled));
+
     if (options.condition == WaitCondition::members_stable) return {};
     const pb::MemberInfo* member = find_by_name(list, options.member);
     if (member == nullptr) return no_such_member_error(list, options.member);
@@ -92,6 +96,8 @@ Result<Report> wait_for_status(const Context& context, const LocatedCluster& clu
             return error(Errc::conflict, "another cluster has taken the members' addresses during the wait",
                          "raftctl status");
 
+        // A healthy cluster includes its gateways. With Kafka listeners, waiting for a leader includes the gateways'
+        // registration, which opens those ports.
         if (view.is_intact && options.condition == WaitCondition::healthy) check_gateways(cluster, view, query_timeout);
         if (options.condition == WaitCondition::leader && view.leader != nullptr) wait_for_kafka(context, cluster);
         if (is_interrupted()) return interrupted_error();
@@ -133,6 +139,7 @@ void add_wait(Command& raftctl) {
                                                .group = "running",
                                                .summary = "wait until the cluster meets a condition",
                                                .examples = "raftctl wait leader --timeout 30s\nraftctl wait lsn 1000"});
+
     command
         .add_subcommand({.name = "leader",
                          .summary = "wait until there is a leader",
@@ -143,12 +150,14 @@ void add_wait(Command& raftctl) {
                          .summary = "wait until appends are accepted and all members and their gateways are up",
                          .examples = "raftctl wait healthy\nraftctl wait healthy --timeout 1m"})
         .set_handler(run_wait, {.condition = WaitCondition::healthy});
+
     Command& lsn = command.add_subcommand({.name = "lsn",
                                            .summary = "wait until the record with this LSN is committed",
                                            .examples = "raftctl wait lsn 1000\nraftctl wait lsn 1000 --timeout 5m"});
     lsn.add_number("N", lsn.set_handler(run_wait, {.condition = WaitCondition::lsn}).lsn,
                    "log sequence number (LSN) to wait for", {1})
         .required();
+
     Command& caught_up =
         command.add_subcommand({.name = "caught-up",
                                 .summary = "wait until the member has caught up with the leader",
@@ -157,6 +166,7 @@ void add_wait(Command& raftctl) {
         .add_string("MEMBER", caught_up.set_handler(run_wait, {.condition = WaitCondition::caught_up}).member,
                     "member to wait for")
         .required();
+
     command
         .add_subcommand({.name = "members-stable",
                          .summary = "wait until no membership change is in progress",

@@ -52,6 +52,7 @@ bool is_possibly_present(const std::string& path) {
 std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster& cluster, const ClusterView& view) {
     std::map<std::string, LocalProcessInfo> states;
     if (!cluster.spec) return states;
+
     for (const conf::MemberSpec& member : cluster.spec->members)
         if (!member.data.empty() && member.id != NodeId{}) {  // the member's directory may be missing
             LocalProcessInfo& state = states[member.name];
@@ -59,6 +60,8 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
             state.data_dir = conf::resolve_relative_to_file(cluster.file, member.data);
             state.has_data = is_possibly_present(state.data_dir);
         }
+
+    // For the members whose directories exist, add what their processes, logs and disks show.
     auto local = local_members(cluster, {});
     for (const LocalMember& member : local ? *local : std::vector<LocalMember>{}) {
         LocalProcessInfo& state = states[member.spec.name];
@@ -68,11 +71,15 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
         state.data_dir = member.data_dir;
         state.has_data = is_possibly_present(layout::identity_file(member.data_dir));
         if (!state.is_running) state.exit_reason = find_exit_reason(read_log_tail(daemon_of(member), kWhyLogLines));
+
         // A member cannot log why it exited if its log file is on the disk that failed.
         const int write_errno = state.is_running ? 0 : probe_write_errno(member.data_dir);
         if (is_disk_failure(write_errno)) state.disk_errno = write_errno;
+
         if (const auto replacement = find_replacement(member))
             state.replacement = {replacement->message, replacement->hint};
+
+        // A member that runs but does not respond may be listening at another address.
         const MemberView* observed = view.find(member.spec.name);
         if (state.is_running && (observed == nullptr || !observed->status))
             state.client_address = query_own_address(member, cluster);
@@ -86,12 +93,16 @@ void add_address_findings(const LocatedCluster& cluster, const ClusterView& view
     if (!cluster.spec || view.state == ClusterState::healthy) return;
     const auto local = local_members(cluster, {});
     if (!local) return;
+
     std::vector<Finding> causes;
     for (const AddressProblem& problem : find_address_problems(cluster, *local)) {
         const bool is_loopback = problem.kind == AddressProblem::Kind::loopback;
         const MemberView* observed = view.find(problem.member);
         const bool has_responded = observed != nullptr && observed->status;
+        // A member that responds has its address, so only listening on loopback can still be a problem for it.
         if (problem.is_harmless || (!is_loopback && has_responded)) continue;
+
+        // This cause explains the member's silence, and a restart would not cure it.
         std::erase_if(findings, [&](const Finding& finding) {
             return finding.member == problem.member && finding.cause == "member_silent";
         });
@@ -102,6 +113,7 @@ void add_address_findings(const LocatedCluster& cluster, const ClusterView& view
                 finding.hint = problem.hint;
             }
         }
+
         causes.push_back({is_loopback ? "listens_on_loopback" : "address_unavailable", problem.member, problem.message,
                           problem.hint});
     }
@@ -158,6 +170,7 @@ Result<Report> run_why(const Context& context, const WhyOptions& options) {
     TRY_VOID(check_status_allowed());
 
     std::vector<Finding> findings = diagnose(view, collect_local_state(cluster, view), options.lsn);
+    // If a recovery has replaced the cluster, its addresses do not matter anymore.
     if (std::ranges::count(findings, view::kClusterReplacedCause, &Finding::cause) == 0)
         add_address_findings(cluster, view, findings);
     add_kept_space_hint(cluster, findings);
