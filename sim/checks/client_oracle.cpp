@@ -50,6 +50,7 @@ std::string ClientOracle::encode_key(RecordId id) {
     const std::string key(random.below(1 + random.below(60)), 'k');  // includes the empty key
     RecordMetadata metadata{static_cast<int64_t>(id.seq), random.chance(0.25)};
     if (random.chance(0.95)) metadata.key = key;
+
     std::string item;
     metadata.encode(item);
     return item;
@@ -62,6 +63,7 @@ bool ClientOracle::decode(ByteView record, RecordId& id) {
     std::memcpy(&id.client, record.data() + 4, 4);
     std::memcpy(&id.seq, record.data() + 8, 8);
     if (magic != kRecordMagic && magic != kIncompressibleMagic) return false;
+
     const std::byte* expected = (magic == kRecordMagic ? ramp_bytes : random_bytes)(id.seq, record.size());
     return std::memcmp(record.data() + kRecordBytesMin, expected, record.size() - kRecordBytesMin) == 0 &&
            id.client != 0 && id.seq != 0;
@@ -70,6 +72,9 @@ bool ClientOracle::decode(ByteView record, RecordId& id) {
 std::vector<Lsn> ClientOracle::find_records(ByteView bytes) const {
     std::vector<Lsn> lsns;
     const std::string_view text = as_text(bytes);
+
+    // Both magic numbers end with the same byte, so one search finds both kinds of records. A record starts three bytes
+    // before that byte.
     constexpr auto kLastMagicByte = static_cast<char>(kRecordMagic >> 24);
     for (size_t at = text.find(kLastMagicByte, 3); at != text.npos; at = text.find(kLastMagicByte, at + 1)) {
         RecordId id;
@@ -88,17 +93,23 @@ ClientOracle::RecordState& ClientOracle::state_of(RecordId id) {
 }
 
 void ClientOracle::assign_lsn(RecordId id, uint64_t lsn, const char* verb) {
+    // An LSN holds only one record. A second one means that committed entries were replaced or that members disagree.
     if (lsn >= records_by_lsn_.size()) records_by_lsn_.resize(std::max<size_t>(lsn + 1, records_by_lsn_.size() * 2));
     RecordId& existing = records_by_lsn_[lsn];
     if (existing.client != 0 && (existing.client != id.client || existing.seq != id.seq))
         fail_run("{} was {} at LSN {}, which already holds {}", describe(id), verb, lsn, describe(existing));
     existing = id;
+
+    // A record has only one LSN. A second one means that a retry appended the record again.
     RecordState& state = state_of(id);
     if (state.lsn != 0 && state.lsn != lsn)
         fail_run("{} was {} at LSN {} but is also at LSN {}", describe(id), verb, lsn, state.lsn);
     state.lsn = lsn;
+
+    // A client must not learn an LSN before it is committed, because a new leader could still replace the entry.
     if (raw(checker_.committed_lsn_end()) <= lsn)
         fail_run("{} was {} at LSN {} before it was committed", describe(id), verb, lsn);
+    // A restored record was submitted to the source cluster, so this oracle does not know how it was sent.
     if (checker_.topics && id.client < first_source_client_) check_location(id, state);
 }
 
@@ -120,20 +131,27 @@ void ClientOracle::on_submitted(RecordId first, const client::EncodedBatch& batc
 
 void ClientOracle::check_topic_result(RecordId first, const client::AppendReceipt& result) {
     const Submission& sent = submissions_[state_of(first).submission];
+
     if (result.outcome == Outcome::committed && result.first_lsn != Lsn{}) {
         const auto [topic, position] = topics().locate(result.first_lsn);
+        // The receipt must name the record's topic and position. The receipt for a retry may lack the position, because
+        // the cluster may no longer know it.
         const bool is_forgotten = result.is_duplicate && result.first_position == Position{};
         if (result.topic != topic || (result.first_position != position && !is_forgotten))
             fail_run("{} was acknowledged at position {} of topic {} but is at position {} of topic {}",
                      describe(first), result.first_position, result.topic, position, topic);
         coverage_.hit(CoveragePoint::topic_append_repeated, result.is_duplicate && result.first_position != Position{});
     }
+
     if (result.outcome != Outcome::refused) return;
     coverage_.hit(CoveragePoint::topic_limit, result.error->reason == Reason::topic_limit);
+
     if (result.error->reason == Reason::no_topic) {
         topics().check_missing(sent.topic, result.topic, sent.sent_at);
         coverage_.hit(CoveragePoint::topic_append_deleted, result.topic != kNoTopic);
     } else if (result.refusal == client::Refusal::condition) {
+        // The position in the refusal must have been the topic's end at some time during the request, and must differ
+        // from the expected one. Otherwise the condition was tested against a stale state, or was in fact met.
         const TopicChecker::Topic& topic = topics().at(result.topic);
         const Position observed = result.next_position;
         if (observed == sent.expected_position || observed < topic.position_at(sent.sent_at.lsn_end) ||
@@ -147,11 +165,13 @@ void ClientOracle::on_acked(RecordId first, uint32_t count, Lsn lsn, Lsn lsn_min
     if (lsn < lsn_min)
         fail_run("{} was acknowledged at LSN {}, but all LSNs below {} were committed before it was sent",
                  describe(first), lsn, lsn_min);
+
     for (uint32_t i = 0; i < count; ++i) {
         RecordId id{first.client, first.seq + i};
         assign_lsn(id, raw(lsn) + i, "acknowledged");
         state_of(id).status = AppendStatus::acked;
     }
+
     acked_ += count;
     acked_end_ = std::max(acked_end_, lsn + count);
     coverage_.hit(CoveragePoint::append_committed);
@@ -193,11 +213,15 @@ void ClientOracle::add_restored_records(const std::vector<RecordId>& records) {
 void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
     RecordId id;
     if (!decode(record, id)) fail_run("the record at LSN {} does not match any record that a client sent", lsn);
+
     RecordState& state = state_of(id);
+    // The source cluster's clients keep running after a restore. Their records may appear only where the backup had
+    // them.
     if (id.client >= first_source_client_ && state.lsn != raw(lsn))
         fail_run("{} was sent to another cluster but is in the log at LSN {}", describe(id), lsn);
     if (state.status == AppendStatus::refused)
         fail_run("{} was refused but is in the log at LSN {}", describe(id), lsn);
+
     if (state.status == AppendStatus::unknown && state.lsn == 0) coverage_.hit(CoveragePoint::append_unknown_landed);
     assign_lsn(id, raw(lsn), "delivered");
 }
@@ -205,22 +229,30 @@ void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
 void ClientOracle::on_delivered(const client::StreamRecord& record) {
     const bool is_foreign = !foreign_prefix.empty() && as_text(record.data).starts_with(foreign_prefix);
     if (is_foreign) {
+        // Another checker verifies this record. Mark its LSN as seen, so that check_complete() does not miss it.
         records_by_lsn_.resize(std::max<size_t>(raw(record.lsn) + 1, records_by_lsn_.size()));
         records_by_lsn_[raw(record.lsn)].client = UINT32_MAX;
     } else {
         on_delivered(record.lsn, record.data);
     }
+
     if (!checker_.topics) return;
-    // A member that was removed from the cluster takes no part in later rounds.
+    // Compaction must not be undone on any member. A member that was removed from the cluster is exempt, because it
+    // takes no part in later rounds and may still serve the record.
     if (removed.contains(record.lsn) && !checker_.retention->compaction().was_ever_sent_by_removed(record.lsn))
         fail_run("LSN {} was delivered after compaction had removed it", record.lsn);
     if (topics().locate(record.lsn) != TopicChecker::TopicPosition{record.topic, record.position})
         fail_run("LSN {} was delivered as position {} of topic {}", record.lsn, record.position, record.topic);
     if (is_foreign) return;
+
+    // A record comes with the name of its topic. The name may be missing if the topic has been deleted.
     const TopicChecker::Topic* topic = record.topic != kNoTopic ? &topics().at(record.topic) : nullptr;
     const bool may_lack_name = topic == nullptr || topic->deleted_at != Index{};
     if (record.topic_name.empty() ? !may_lack_name : topic == nullptr || record.topic_name != topic->name)
         fail_run("LSN {} was delivered with the wrong topic name `{}`", record.lsn, record.topic_name);
+
+    // The metadata must be what the client sent. The submission of a restored record is unknown, so any form that a
+    // client could have sent is accepted.
     const RecordId id = records_by_lsn_[raw(record.lsn)];
     const Submission& sent = submissions_[state_of(id).submission];
     const bool is_restored = id.client >= first_source_client_;
@@ -245,6 +277,9 @@ std::string ClientOracle::describe_lsn(Lsn lsn) const {
 
 void ClientOracle::check_next(std::string_view reader, Lsn next, Lsn found, bool allows_gaps) const {
     if (found == next) return;
+
+    // A reader must get every LSN once and in order. One that allows gaps may pass the records that files may omit, but
+    // no others.
     const Lsn required = allows_gaps ? skip_gap(next) : next;
     if (found < next || found > required)
         fail_run("{} (allow_gaps={}) returned LSN {} when its next LSN was {}, expected at most {}", reader,
@@ -253,7 +288,11 @@ void ClientOracle::check_next(std::string_view reader, Lsn next, Lsn found, bool
 }
 
 void ClientOracle::check_trimmed(std::string_view reader, Lsn next, const Error& failure, bool allows_gaps) const {
+    // A reader whose next record precedes the trim point has really lost it.
     if (next < first_lsn()) return;
+
+    // After the trim point, the only valid reason to fail is a real gap, and only for a reader that does not allow
+    // gaps.
     if (allows_gaps || failure.reason != Reason::gap || skip_gap(next) == next)
         fail_run("{} (allow_gaps={}) failed with `{}`, expected it to go on at {}", reader, allows_gaps,
                  failure.message, describe_lsn(next));
@@ -264,12 +303,15 @@ void ClientOracle::check_complete(Lsn end) const {
     for (Lsn lsn = skip_gap(first_lsn()); lsn < end; lsn = skip_gap(lsn + 1))
         if (raw(lsn) >= records_by_lsn_.size() || records_by_lsn_[raw(lsn)].client == 0)
             fail_run("no client has seen the record at {}", describe_lsn(lsn));
+
+    // Every acknowledged record must have turned up at some LSN. This is required only while the log is complete,
+    // because a record that was acknowledged without an LSN may have been trimmed before any client read it.
     for (uint32_t client = 0; client < records_by_client_.size(); ++client)
         for (uint64_t seq = 0; seq < records_by_client_[client].size(); ++seq)
-            // A record that was acknowledged without an LSN may have been trimmed before any client read it.
             if (records_by_client_[client][seq].status == AppendStatus::acked &&
                 records_by_client_[client][seq].lsn == 0 && checker_.gapless_lsn() == Lsn{1})
                 fail_run("{} was acknowledged but is not in the log", describe({client, seq}));
+
     if (acked_end_ > end)
         fail_run("the log ends at LSN {}, but appends up to LSN {} were acknowledged", end, acked_end_);
 }

@@ -8,13 +8,18 @@ namespace raftd::sim {
 void CompactionChecker::on_batch(const EntryHeader& header, ByteView body) {
     records_.resize(header.lsn_first + header.record_count,
                     {.index = Index{header.index}, .time_ms = header.timestamp_ms});
+
     std::optional<MetadataReader> items = MetadataReader::open(header, body);
     for (uint32_t i = 0; items && i < header.record_count; ++i) {
         const std::optional<RecordMetadata> metadata = RecordMetadata::decode(*items->next());
         if (!metadata || !metadata->key) continue;
+
         const Lsn lsn{header.lsn_first + i};
         Record& record = records_[raw(lsn)];
         record.is_tombstone = metadata->is_null;
+
+        // Link the record to the previous one with the same key. A key that is new to the topic gets the next free
+        // number.
         record.previous = std::exchange(newest_[{header.topic, std::string(*metadata->key)}], lsn);
         record.key = record.previous == Lsn{} ? static_cast<uint32_t>(newest_.size()) : at(record.previous).key;
         if (record.previous != Lsn{}) records_[raw(record.previous)].next = lsn;
@@ -25,11 +30,16 @@ void CompactionChecker::allow_removal(std::span<const Lsn> lsns, const Demands& 
     if (!demands.is_compacted()) return;
     const uint64_t now_ms = clean.timestamp_ms;
     const auto is_settled = [&](Lsn lsn) { return now_ms - at(lsn).time_ms >= demands.lag_ms; };
+
     for (const Lsn lsn : lsns) {
         Record& record = records_[raw(lsn)];
-        // A longer lag does not undo a compaction, so the time of a tombstone that was settled keeps running.
+        // A record can be compacted only after the topic's lag has passed. A longer lag does not undo a compaction, so
+        // the time of a tombstone that was settled earlier keeps running.
         if (record.settled_ms == 0 && !is_settled(lsn)) break;
         if (record.settled_ms == 0) record.settled_ms = now_ms;
+
+        // A record may be missing once its successor is settled too, or if it is a tombstone whose time is over. If the
+        // policy has changed, the shortest tombstone time counts, because readers were promised no more than that.
         record.is_superseded |= record.next != Lsn{} && is_settled(record.next);
         const bool has_expired = record.is_tombstone && now_ms - record.settled_ms >= demands.tombstone_ms;
         if (has_expired && (record.expired_after_ms == 0 || demands.tombstone_ms < record.expired_after_ms))
@@ -66,6 +76,9 @@ bool ReplayedTable::skip(const CompactionChecker& model, Lsn lsn, uint64_t now_m
     const CompactionChecker::Record& record = model.at(lsn);
     const auto value = values_.find(record.key);
     const bool has_older_value = value != values_.end() && value->second.lsn < lsn;
+
+    // A reader that holds a value must get the key's tombstone within the tombstone time, or it would keep a deleted
+    // key forever. A slower reader has no such guarantee.
     if (record.is_final_tombstone() && has_older_value && now_ms - value->second.opened_ms < record.expired_after_ms)
         fail_run("a reader got the value at LSN {}, but {} ms later not its tombstone at LSN {}, which stays for {} ms",
                  value->second.lsn, now_ms - value->second.opened_ms, lsn, record.expired_after_ms);

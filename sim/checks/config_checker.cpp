@@ -72,6 +72,7 @@ bool ConfigChecker::is_member(const Configuration& membership, NodeId id) {
 
 bool ConfigChecker::has_quorum(const Configuration& membership, const std::function<bool(NodeId)>& agrees) {
     for (const auto* voter_set : {&membership.current, &membership.incoming}) {
+        // The incoming voters need a majority of their own only during joint consensus.
         if (voter_set == &membership.incoming && !membership.is_joint()) break;
         size_t voter_count = 0, agreeing = 0;
         for (const Member& member : *voter_set) {
@@ -103,11 +104,14 @@ std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index
                                                  const Proposer& proposer) {
     std::vector<Ref>& stack = stacks_[member];
     if (configs_[stack.back()].index == index && configs_[stack.back()].chain == chain) return std::nullopt;
+
+    // An entry that is already known was validated when its leader created it, so this member only copies it.
     auto [it, is_new] = by_position_.try_emplace({index, chain}, static_cast<Ref>(configs_.size()));
     if (!is_new) {
         stack.push_back(it->second);
         return std::nullopt;
     }
+
     const Ref before = stack.back();
     TrackedConfig proposed{.index = index,
                            .chain = chain,
@@ -120,9 +124,11 @@ std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index
     proposed.config.infos = *infos;
     for (const auto* voter_set : {&membership.current, &membership.incoming})
         for (const Member& listed : *voter_set) proposed.id_max = std::max(proposed.id_max, listed.id);
+
     if (auto violation = check_proposal(configs_[before], proposed, proposer))
         return fmt::format("created configuration {} after {}: {}", text_of(membership),
                            text_of(configs_[before].config.membership), *violation);
+
     track_promotions(configs_[before], proposed);
     configs_.push_back(std::move(proposed));
     stack.push_back(it->second);
@@ -132,11 +138,16 @@ std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index
 
 std::optional<std::string> ConfigChecker::check_proposal(const TrackedConfig& before, const TrackedConfig& proposed,
                                                          const Proposer& proposer) const {
+    // Only one change may be in progress, or two configurations could have disjoint majorities. A new leader knows that
+    // the previous change is committed only after it has committed an entry of its own term.
     if (before.index > proposer.commit) return "the previous configuration is not committed";
     if (!proposer.has_committed_in_term) return "the leader has not committed an entry of its own term";
+
     if (auto violation = check_transition(before.config.membership, proposed.config.membership)) return violation;
     if (auto violation = check_ids(before, proposed)) return violation;
     if (auto violation = check_names(proposed)) return violation;
+
+    // A new voter that is far behind would stall commits while it catches up. The leader itself has the whole log.
     for (NodeId id : voter_ids(proposed.config.membership.incoming)) {
         if (is_voter(before.config.membership, id) || id == NodeId{proposer.member}) continue;
         const uint64_t lag = proposer.lag(id);
@@ -154,6 +165,9 @@ std::optional<std::string> ConfigChecker::check_transition(const Configuration& 
         for (size_t i = 1; i < voter_set->size(); ++i)
             if ((*voter_set)[i - 1].id >= (*voter_set)[i].id) return "member IDs are duplicated or not sorted";
     }
+
+    // The voters change only in the sequence C_old, C_old,new, C_new, so that the majorities of consecutive
+    // configurations overlap. Learners do not vote, so they can change in a single step.
     if (before.is_joint()) {
         if (after.is_joint() || after.current != before.incoming) return "C_old,new must be followed by C_new";
         return std::nullopt;
@@ -172,6 +186,9 @@ std::optional<std::string> ConfigChecker::check_ids(const TrackedConfig& before,
             const std::string label = fmt::format("member {}", member.id);
             auto info = proposed.config.infos.find(member.id);
             if (info == proposed.config.infos.end()) return label + " has no name or address";
+
+            // An ID stands for one data directory forever. Another directory under the same ID would lack the votes and
+            // the acknowledged entries of the first.
             auto known = before.config.infos.find(member.id);
             if (known != before.config.infos.end()) {
                 if (known->second.incarnation != info->second.incarnation) return label + " changed its incarnation";
@@ -203,12 +220,14 @@ void ConfigChecker::track_promotions(const TrackedConfig& before, TrackedConfig&
         if (member.promote)
             proposed.promotion_proposers[member.id] =
                 intent != before.promotion_proposers.end() ? intent->second : proposed.proposer;
+
         const Member* old_member = find_in_set(before.config.membership.current, member.id);
         bool is_promoted = after.is_joint() && !member.learner && old_member != nullptr && old_member->promote;
         if (is_promoted) coverage_.hit(CoveragePoint::promoted_by_itself);
         if (is_promoted && intent != before.promotion_proposers.end() && intent->second != proposed.proposer)
             coverage_.hit(CoveragePoint::promoted_by_another_leader);
     }
+
     if (before.config.membership.is_joint() && before.proposer != proposed.proposer)
         coverage_.hit(CoveragePoint::joint_left_by_another_leader);
 }
@@ -227,6 +246,7 @@ void ConfigChecker::record_commit_coverage(uint32_t member, const TrackedConfig&
     coverage_.hit(CoveragePoint::config_committed);
     const Configuration& current = entry.config.membership;
     if (current.is_joint()) return coverage_.hit(CoveragePoint::joint_committed);
+
     const TrackedConfig& before = configs_[entry.previous];
     if (!before.config.membership.is_joint()) return;
     const auto is_kept = [&](NodeId id) { return find_in_set(current.current, id) != nullptr; };

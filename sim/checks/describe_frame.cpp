@@ -76,6 +76,7 @@ std::string describe_frame(const proto::FrameHeader& header, ByteView payload) {
                 return fmt::format("append-no term={} why={} hint={} last={} round={}", m.term, m.reason,
                                    entry_id_text(m.hint_index, m.hint_term), m.last, m.round);
             });
+
         case FrameType::request_vote:
             return describe_fixed<proto::RequestVote>(payload, [](const auto& m) {
                 return fmt::format("{} term={} last={}", (m.flags & 1) != 0 ? "pre-vote" : "vote", m.term,
@@ -86,19 +87,23 @@ std::string describe_frame(const proto::FrameHeader& header, ByteView payload) {
                 return fmt::format("{}-{} term={}", (m.flags & 1) != 0 ? "pre-vote" : "vote",
                                    (m.flags & 2) != 0 ? "yes" : "no", m.term);
             });
+
         case FrameType::read_index: return "read-index";
         case FrameType::read_index_response: return "read-index-ok";
         case FrameType::timeout_now: return "timeout-now";
         case FrameType::install_snapshot:
         case FrameType::file_request:
         case FrameType::file_chunk: return snapshot_text(header, payload);
+
         case FrameType::hello: return "hello";
         case FrameType::hello_accept: return "hello-ok";
         case FrameType::hello_reject: return "hello-no";
         case FrameType::join_request: return "join";
         case FrameType::join_response: return "join-response";
+
         case FrameType::append: return append_text(header, payload);
         case FrameType::append_response: return append_done_text(payload);
+
         case FrameType::tail_open: return "tail-open";
         case FrameType::tail_data:
             return describe_fixed<proto::TailData>(payload, [](const auto& m) {
@@ -110,6 +115,7 @@ std::string describe_frame(const proto::FrameHeader& header, ByteView payload) {
                 return fmt::format("tail-end code={} lsn={}", static_cast<uint32_t>(m.code), m.lsn);
             });
         case FrameType::tail_close: return "tail-close";
+
         case FrameType::progress: return "progress";
         case FrameType::request: return "request";
         case FrameType::response: return "answer";

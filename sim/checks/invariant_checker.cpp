@@ -13,8 +13,13 @@ namespace raftd::sim {
 using raft::Role;
 
 namespace {
+
 constexpr uint64_t kStateCheckInterval = 16;  // states are compared at one index in 16, on average
-}
+
+// The flags of proto::RequestVote and proto::VoteResponse.
+constexpr uint32_t kPreVoteFlag = 1, kGrantedFlag = 2;
+
+}  // namespace
 
 InvariantChecker::InvariantChecker(Kernel& kernel, uint32_t count, const LogPoint& base,
                                    const daemon::ClusterConfig& genesis, uint64_t lag_max, Coverage& coverage)
@@ -56,6 +61,7 @@ const InvariantChecker::EntryVersion* InvariantChecker::find_version(uint64_t in
 std::optional<uint64_t> InvariantChecker::chain_at(uint64_t index, const LogPoint& end) const {
     uint64_t at = raw(end.index), chain = end.chain;
     if (at < index) return std::nullopt;
+
     for (; at > index; --at) {
         const EntryVersion* found = find_version(at, chain);
         if (found == nullptr) return std::nullopt;
@@ -66,17 +72,24 @@ std::optional<uint64_t> InvariantChecker::chain_at(uint64_t index, const LogPoin
 
 void InvariantChecker::check_promises(uint32_t number, const HardState& hard, const LogPoint& last) const {
     const Member& member = members_[number];
+
+    // A member that forgets its term or its vote could vote twice in one term, and so elect two leaders.
     if (hard.term < member.sent_term)
         fail(number, "would restart in term {} after sending a message in term {}", hard.term, member.sent_term);
     auto vote = member.votes.find(hard.term);
     if (vote != member.votes.end() && vote->second != hard.vote)
         fail(number, "would restart without its vote for member {} in term {}", vote->second, hard.term);
+
+    // A leader may have committed an entry because of this member's acknowledgment, so the entry must survive.
     if (member.acked_index == 0) return;
     if (raw(last.index) < member.acked_index)
         fail(number, "would restart with a log that ends at entry {} after acknowledging entry {}", last.index,
              member.acked_index);
+
+    // The recovered entry must be the acknowledged one. The committed entry at that index is accepted too: a snapshot
+    // replaces an entry that was never committed, and the member may crash before the checker sees the end of that
+    // turn.
     std::optional<uint64_t> chain = chain_at(member.acked_index, last);
-    // A snapshot replaces an entry that was never committed, and the member may crash before that turn ends.
     const bool is_committed = member.acked_index <= committed() && chain == committed_[member.acked_index];
     if (chain != member.acked_chain && !is_committed)
         fail(number, "would restart with a different entry at index {} than it acknowledged", member.acked_index);
@@ -85,17 +98,20 @@ void InvariantChecker::check_promises(uint32_t number, const HardState& hard, co
 void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
     Member& member = members_[number];
     log_time.on_started(number);
+    // An old disk image breaks the member's promises by design. check_not_stale() ensures that it makes no new ones.
     if (member.stale) return;
+
     LogPoint end = node.log_end();
     raft::Status view = node.core().status();
     check_promises(number, {view.term, view.vote}, end);
+
     if (member.chains.size() - 1 > raw(end.index) || member.chains.back() != end.chain) {
         // A member that joined a restored cluster may have installed its first snapshot just before it
         // crashed. The entries before the restore point are unknown, so the search below must stop there.
         if (end.index >= base_.index && member.chains.size() <= raw(base_.index))
             member.chains.resize(raw(base_.index) + 1, base_.chain);
-        // The crash lost unacknowledged entries or an unsynced truncation. Follow the chain backward until it
-        // joins the tracked log.
+        // The crash lost unacknowledged entries or an unsynced truncation. Follow the chain backward until it joins the
+        // tracked log.
         std::vector<uint64_t> chains(raw(end.index) + 1);
         uint64_t at = raw(end.index), chain = end.chain;
         while (at >= member.chains.size() || member.chains[at] != chain) {
@@ -108,11 +124,14 @@ void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
         std::copy(member.chains.begin(), member.chains.begin() + static_cast<ptrdiff_t>(at) + 1, chains.begin());
         member.chains = std::move(chains);
         coverage_.hit(CoveragePoint::restarted_torn);
+
+        // Bring the tracked configurations in line with the recovered log.
         configs.truncate(number, at);
         const uint64_t base = raw(view.base.index);
         if (base > at) configs.install_snapshot(number, base);
         track_configs(number, member, node, std::max(at, base));
     }
+
     member.removed_at = {};
     member.alive = true;
     member.term = view.term;
@@ -133,6 +152,7 @@ void InvariantChecker::on_stopped(uint32_t number) {
 void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
     Member& member = members_[number];
     if (member.stale) return;
+
     const raft::Core& core = node.core();
     LogPoint end = node.log_end();
     Term term = core.term();
@@ -140,10 +160,13 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
     configs.begin_turn(number);
     first_lsn_ = std::max(first_lsn_, node.state().trim_point());
     gapless_lsn_ = std::max(gapless_lsn_, node.state().gapless_lsn());
+
+    // The log is tracked first, because the checks of a new leader and of the commit index use the updated copy.
     member.last_before_turn = member.chains.size() - 1;
     member.truncated_to = UINT64_MAX;
     if (raw(end.index) + 1 != member.chains.size() || end.chain != member.chains.back())
         track_log(number, member, node, end);
+
     Term previous_leader_term = member.role == Role::leader ? member.term : Term{};
     if (term != member.term || role != member.role) {
         if (term < member.term) fail(number, "its term decreased");
@@ -155,18 +178,23 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
         term_max_ = std::max(term_max_, term);
         if (elected) check_new_leader(number, member);
     }
+
     if (const Index at = core.state().removed_at_index; at != member.removed_at) {
         check_removed(number, number, at);
         member.removed_at = at;
         coverage_.hit(CoveragePoint::removed_member_told);
     }
+
     if (core.commit() != member.commit) track_commit(number, member, node, core.commit(), previous_leader_term);
+
     if (node.state().applied() != member.applied) {
         member.applied = node.state().applied();
         check_size_limit(number, node.state());
         check_shares(number, node.state());
         if (on_applied) on_applied(node.state());
-        // Sampling by chain value makes all members choose the same indexes.
+
+        // Comparing the whole state after every turn would be slow, so only a sample is compared. Sampling by chain
+        // value makes all members choose the same indexes.
         if (node.state().point().chain % kStateCheckInterval == 0) check_state(number, node.state());
     }
 }
@@ -174,8 +202,12 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
 void InvariantChecker::check_state(uint32_t number, const state::State& state) {
     if (state.applied() > Index{committed()}) fail(number, "applied an uncommitted entry");
     if (members_[number].divergent) return;
+
     if (retention) retention->check_state(fmt::format("the state of n{}", number), state);
     if (topics && state.applied() == Index{committed()}) topics->check_table(state.topics());
+
+    // Equal logs must give equal states. A difference reveals an apply step that is not deterministic, or a state that
+    // was saved or loaded incorrectly.
     const uint64_t digest = state.digest();
     auto [at, is_new] = states_.try_emplace(state.applied(), StateDigest{digest, number});
     if (at->second.digest != digest)
@@ -208,6 +240,7 @@ void InvariantChecker::check_size_limit(uint32_t number, const state::State& sta
     const uint64_t total = archives.bytes_total(), start = archives.marks().front().bytes_before;
     retained_bytes_max_ = std::max(retained_bytes_max_, total - std::min(total, trimmed_bytes_));
     trimmed_bytes_ = std::max(trimmed_bytes_, start);
+
     const state::RetentionState& policy_state = state.retention();
     const uint64_t limit =
         policy_state.policy().bytes != 0 ? policy_state.policy().bytes : 1 + state.point().chain % (total - start + 1);
@@ -215,10 +248,16 @@ void InvariantChecker::check_size_limit(uint32_t number, const state::State& sta
     const uint64_t kept_records = archives.record_bytes_total() - mark.record_bytes_before;
     const uint64_t kept_by_own_age = archives.own_age_bytes_total() - mark.own_age_bytes_before;
     const uint64_t kept = std::max(kept_records - kept_by_own_age, total - mark.bytes_before - kept_records);
+
+    // The allowed excess follows from ArchiveBounds::merge_close_marks(), which lets a mark cover one of this many
+    // parts of the log.
     const state::ArchiveLimits& limits = state.limits().archive;
     const uint64_t parts = std::max<uint64_t>((limits.marks_max - limits.marks_max / 64 - 3) / 2, 1);
     uint64_t excess_max = std::max(limits.bytes + entry_bytes_max_, retained_bytes_max_ / parts);
     for (const auto& [id, checkpoint] : policy_state.checkpoints()) excess_max += checkpoint.received;
+
+    // Too little would mean the loss of records that the policy promises, and too much would fill the disk. Less
+    // than the limit is correct only if nothing is dropped.
     if ((kept < limit && mark.bytes_before != start) || kept > limit + excess_max)
         fail(number, "a size limit of {} bytes keeps {} bytes, but the excess must be between 0 and {} bytes", limit,
              kept, excess_max);
@@ -235,12 +274,15 @@ void InvariantChecker::check_archives(uint32_t number, const std::vector<snapsho
 }
 
 void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::Node& node, const LogPoint& end) {
+    // Find the last entry that the turn has left unchanged. Equal chain values imply equal prefixes.
     uint64_t before = member.chains.size() - 1, last = raw(end.index);
     uint64_t keep = std::min(before, last);
     for (; keep > 0; --keep) {
         std::optional<LogPoint> point = node.log_at(Index{keep});
         if (!point || point->chain == member.chains[keep]) break;
     }
+
+    // Only a follower truncates its log, and never a committed entry. A leader may step down and truncate in one turn.
     if (keep < before) {
         if (member.role == Role::leader && node.core().role() == Role::leader && node.core().term() == member.term)
             fail(number, "truncated its own log to entry {} while it was the leader", keep);
@@ -250,11 +292,15 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         coverage_.hit(CoveragePoint::config_cut, configs.truncate(number, keep));
         if (before - keep >= 10) coverage_.hit(CoveragePoint::log_cut_long);
         member.chains.resize(keep + 1);
+
+        // A follower may discard acknowledged entries that conflict with a newer leader's log. Its promise then covers
+        // only the rest.
         if (member.acked_index > keep) {
             member.acked_index = keep;
             member.acked_chain = member.chains[keep];
         }
     }
+
     const uint64_t base = raw(node.core().state().log.base().index);
     if (base > keep) {  // an installed snapshot replaced the log
         if (base > committed()) fail(number, "installed a snapshot that includes uncommitted entries");
@@ -266,6 +312,9 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         if (base > last || (base == last && end.chain != committed_[base]))
             fail(number, "installed a snapshot that conflicts with the committed log");
     }
+
+    // Record the new entries. An entry that no log has had before was just created by this member, so the other
+    // checkers see it now.
     for (uint64_t at = keep + 1; at <= last; ++at) {
         std::optional<LogPoint> point = at == last ? end : node.log_at(Index{at});
         if (!point) fail(number, "a new entry is not in memory");
@@ -280,6 +329,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         record_entry(number, *point, member.chains.back());
         member.chains.push_back(point->chain);
     }
+
     track_configs(number, member, node, keep);
 }
 
@@ -294,6 +344,7 @@ void InvariantChecker::track_configs(uint32_t number, Member& member, const daem
         const daemon::ClusterConfig& newest = node.config_history().active();
         const uint64_t commit = raw(core.commit());
         const Term term = find_version(index, chain)->term;
+
         ConfigChecker::Proposer proposer{
             number, commit, commit < member.chains.size() && find_version(commit, member.chains[commit])->term == term,
             [&](NodeId id) { return lag(number, id); }, lag_max_};
@@ -311,6 +362,7 @@ uint64_t InvariantChecker::lag(uint32_t number, NodeId id) const {
     if (raw(id) >= members_.size()) return last;
     const Member& follower = members_[raw(id)];
     uint64_t at = std::min({last, follower.acked_index, uint64_t{follower.chains.size() - 1}});
+
     while (at > 0 && leader_state.chains[at] != follower.chains[at]) --at;
     return last - at;
 }
@@ -347,15 +399,19 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
     uint64_t at = raw(point.index);
     if (at >= versions_.size()) versions_.resize(at + 1);
     for (const EntryVersion& known : versions_[at]) {
+        // The entry is a copy of a known one.
         if (known.chain == point.chain) return;
+        // A leader creates only one entry per index, so index and term must identify the entry (Raft's Log Matching).
         if (known.term == point.term)
             fail(number, "has a second, different entry at index {} in term {}", at, point.term);
     }
+
     const uint64_t timestamp_ms = raw(point.timestamp_ms);
     const EntryVersion& before = *find_version(at - 1, chain_before);
     if (auto violation = log_time.check_timestamp(timestamp_ms, before.timestamp_ms, before.stamped_at,
                                                   [&] { return voters_at(number); }))
         fail(number, "{}", *violation);
+
     // Timestamps stall while a leader's clock is behind. Later entries may make up for the stall, also in steps.
     const auto advance_ms = static_cast<int64_t>(std::min<uint64_t>(timestamp_ms - before.timestamp_ms, UINT32_MAX));
     const Instant made_up_to = before.stamped_at + milliseconds(advance_ms);
@@ -365,15 +421,22 @@ void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint
 }
 
 void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
+    // A term has at most one leader (Raft's Election Safety). The same member must not win it twice either, for example
+    // after a restart, because it could then create different entries with the same index and term.
     auto [it, is_new] = leaders_.try_emplace(member.term, number);
     if (!is_new && it->second != number)
         fail(number, "became the leader of term {}, which already has leader n{}", member.term, it->second);
     if (!is_new) fail(number, "became the leader of term {} for the second time", member.term);
     check_elected(number, member);
+
     log_time.on_elected(number, voters_at(number));
     coverage_.hit(CoveragePoint::leader_elected);
     for (const Member& other : members_)
         if (&other != &member && other.alive && other.role == Role::leader) coverage_.hit(CoveragePoint::two_leaders);
+
+    // A leader must have every entry that was committed in an earlier term, or it would overwrite that entry (Raft's
+    // Leader Completeness). Later terms do not count, because delayed votes can elect a leader that is already
+    // outdated.
     auto later = commit_by_term_.lower_bound(member.term);
     if (later == commit_by_term_.begin()) return;
     uint64_t needed = std::prev(later)->second;
@@ -394,6 +457,8 @@ void InvariantChecker::check_elected(uint32_t number, const Member& member) cons
     const bool will_vote = ConfigChecker::is_member(newest.config.membership, NodeId{number}) &&
                            configs.is_voter_after(newest.index, NodeId{number});
     if (!is_voter && !is_leaving && !will_vote) fail(number, "became the leader although it is not a voter");
+
+    // The votes are those that were seen on the network, so a candidate that miscounts is caught.
     auto voted_for_it = [&](NodeId id) {
         if (id == NodeId{number}) return true;
         if (raw(id) >= members_.size()) return false;
@@ -411,7 +476,11 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
     if (commit < member.commit) fail(number, "its commit index decreased");
     uint64_t to = raw(commit), known = committed();
     if (to >= member.chains.size()) fail(number, "its commit index is beyond the end of its log");
+
     if (to > known) {
+        // This member is the first to commit these entries, so it must be a leader with a quorum. The last entry must
+        // be from its own term, because a later leader could still replace an older entry that a majority has (figure 8
+        // of the Raft paper).
         Term leader_term = member.role == Role::leader ? member.term : previous_leader_term;
         if (leader_term == Term{}) fail(number, "committed an entry that no leader has committed");
         Term last = find_version(to, member.chains[to])->term;
@@ -420,6 +489,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
         check_majority(number, to, node);
         if (known > 0 && member.chains[known] != committed_[known])
             fail(number, "committed a log that conflicts with earlier committed entries");
+
         for (uint64_t at = known + 1; at <= to; ++at) {
             committed_.push_back(member.chains[at]);
             log_time.on_committed(member.chains[at]);
@@ -429,6 +499,8 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
         }
         configs.commit_upto(number, to);
         lsn_end_ = find_version(to, member.chains[to])->lsn_next;
+
+        // Count the first commits of a term that happen while another member still acts as the leader.
         if (commit_by_term_.empty() || commit_by_term_.rbegin()->first < last)
             for (const Member& other : members_)
                 if (&other != &member && other.role == Role::leader) {
@@ -437,6 +509,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
                     if (configs.active(old) != configs.active(number))
                         coverage_.hit(CoveragePoint::commit_by_other_members);
                 }
+
         commit_by_term_[last] = to;
         last_commit_at_ = kernel_.now();
     } else if (member.chains[to] != committed_[to]) {
@@ -450,6 +523,9 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
 void InvariantChecker::check_majority(uint32_t number, uint64_t index, const daemon::Node& node) const {
     const bool is_durable_locally = raw(node.core().status().durable) >= index;
     if (!is_durable_locally) coverage_.hit(CoveragePoint::leader_disk_behind);
+
+    // The leader counts itself only once its own copy is durable. It may commit without that copy if enough followers
+    // have the entry.
     size_t holders = 0;
     auto holds = [&](NodeId id) {
         if (raw(id) >= members_.size()) return false;
@@ -460,6 +536,7 @@ void InvariantChecker::check_majority(uint32_t number, uint64_t index, const dae
         holders += agrees;
         return agrees;
     };
+
     if (!has_quorum_at(number, holds))
         fail(number, "committed entry {}, which only {} voters acknowledged", index, holders);
 }
@@ -479,6 +556,9 @@ uint32_t InvariantChecker::leader() const {
 
 void InvariantChecker::record_sent_term(uint32_t number, Term term) {
     Member& member = members_[number];
+
+    // The terms that a member sends never decrease. Frames that are sent at the same instant are not compared, because
+    // the frames of a turn are observed connection by connection and not in the order of their creation.
     if (member.last_sent_at != kernel_.now()) {
         member.last_sent_at = kernel_.now();
         member.earlier_sent_term = member.sent_term;
@@ -503,6 +583,7 @@ void InvariantChecker::count_lost_terms() {
     for (uint32_t i = 1; i < members_.size(); ++i)
         for (auto [term, to] : members_[i].votes)
             if (to == NodeId{i} && !leaders_.contains(term)) ++candidates_by_term[term];
+
     for (auto [term, candidates] : candidates_by_term) {
         coverage_.hit(CoveragePoint::term_lost);
         if (candidates > 1) coverage_.hit(CoveragePoint::vote_split);
@@ -520,11 +601,15 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass kind, c
                                ByteView payload) {
     using proto::FrameType;
     if (on_request && static_cast<FrameType>(header.type) == FrameType::request) on_request(from, payload);
+
+    // Only members make promises. The other hosts are clients and gateways.
     if (from == 0 || from >= members_.size()) return;
     if (on_member_sent && kind == io::ConnClass::client)
         on_member_sent(from, to, static_cast<FrameType>(header.type), payload);
+
     switch (static_cast<FrameType>(header.type)) {
         case FrameType::tail_data: {
+            // Tombstones do not wait for a removed member, so the readers' checks must know what such a member sent.
             const TrackedConfig& current = configs.at(configs.committed());
             const bool is_removed =
                 NodeId{from} <= current.id_max && !ConfigChecker::is_member(current.config.membership, NodeId{from});
@@ -542,6 +627,7 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass kind, c
                 coverage_.hit(CoveragePoint::other_cluster_told);
             break;
         }
+
         case FrameType::append_entries: {
             proto::AppendEntries append;
             if (!proto::read_fixed(payload, append)) break;
@@ -549,28 +635,7 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass kind, c
             reads_.on_append_sent(from, Term{append.term}, append.round, kernel_.now());
             break;
         }
-        case FrameType::append_ack: {
-            proto::AppendAck response;
-            if (!proto::read_fixed(payload, response)) break;
-            check_not_stale(from);
-            record_sent_term(from, Term{response.term});
-            coverage_.hit(CoveragePoint::round_blocked, (response.trailer.flags & proto::kTrailerCleaningBlocked) != 0);
-            Member& member = members_[from];
-            // An acknowledgment from the previous term is valid if a new leader truncated those entries later
-            // in the same turn.
-            if (Term{response.term} < member.term && response.match > member.truncated_to &&
-                response.match <= member.last_before_turn)
-                break;
-            if (response.match >= member.chains.size())
-                fail(from, "acknowledged entry {} in term {}, but its log ends at entry {}", response.match,
-                     response.term, member.chains.size() - 1);
-            if (response.match > member.acked_index) {
-                member.acked_index = response.match;
-                member.acked_chain = member.chains[response.match];
-            }
-            if (on_promise) on_promise(from, false);
-            break;
-        }
+        case FrameType::append_ack: on_append_ack_sent(from, payload); break;
         case FrameType::append_reject: {
             proto::AppendReject reject;
             if (!proto::read_fixed(payload, reject)) break;
@@ -578,45 +643,84 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass kind, c
             if (reject.reason == 0) coverage_.hit(CoveragePoint::append_refused);
             break;
         }
+
         case FrameType::request_vote: {
+            // A candidate has voted for itself. A pre-vote promises nothing, because it changes neither term nor vote.
             proto::RequestVote vote;
-            if (!proto::read_fixed(payload, vote) || (vote.flags & 1) != 0) break;
+            if (!proto::read_fixed(payload, vote) || (vote.flags & kPreVoteFlag) != 0) break;
             check_not_stale(from);
             record_sent_term(from, Term{vote.term});
             record_sent_vote(from, Term{vote.term}, NodeId{from});
             if (on_promise) on_promise(from, true);
             break;
         }
-        case FrameType::vote_response: {
-            proto::VoteResponse vote;
-            if (!proto::read_fixed(payload, vote)) break;
-            if ((vote.flags & 2) == 0) check_removed(from, to, Index{vote.removed_at});
-            if ((vote.flags & 1) != 0) break;
-            record_sent_term(from, Term{vote.term});
-            if ((vote.flags & 2) == 0) {
-                coverage_.hit(CoveragePoint::vote_refused);
-                break;
-            }
-            check_not_stale(from);
-            record_sent_vote(from, Term{vote.term}, NodeId{to});
-            if (on_promise) on_promise(from, true);
-            break;
-        }
-        case FrameType::read_index_response: {
-            proto::ReadIndexResponse response;
-            if (!proto::read_fixed(payload, response) || response.ok == 0) break;
-            auto confirms = [&](NodeId id) {
-                return reads_.has_confirmed(from, Term{response.term}, static_cast<uint32_t>(raw(id)), to, response.id);
-            };
-            if (!has_quorum_at(from, confirms))
-                fail(from,
-                     "confirmed a read for member {} before a majority responded to a "
-                     "message sent after the read arrived",
-                     to);
-            break;
-        }
+        case FrameType::vote_response: on_vote_response_sent(from, to, payload); break;
+        case FrameType::read_index_response: on_read_index_response_sent(from, to, payload); break;
         default: break;
     }
+}
+
+void InvariantChecker::on_append_ack_sent(uint32_t from, ByteView payload) {
+    proto::AppendAck response;
+    if (!proto::read_fixed(payload, response)) return;
+
+    check_not_stale(from);
+    record_sent_term(from, Term{response.term});
+    coverage_.hit(CoveragePoint::round_blocked, (response.trailer.flags & proto::kTrailerCleaningBlocked) != 0);
+
+    // A member may acknowledge only entries that it has, or a leader would commit without a majority. Frames are
+    // observed at the end of the turn, so an acknowledgment from an earlier term is also valid if a new leader
+    // truncated those entries later in the same turn.
+    Member& member = members_[from];
+    if (Term{response.term} < member.term && response.match > member.truncated_to &&
+        response.match <= member.last_before_turn)
+        return;
+    if (response.match >= member.chains.size())
+        fail(from, "acknowledged entry {} in term {}, but its log ends at entry {}", response.match, response.term,
+             member.chains.size() - 1);
+
+    // From now on, the entry counts toward a quorum and must survive a crash.
+    if (response.match > member.acked_index) {
+        member.acked_index = response.match;
+        member.acked_chain = member.chains[response.match];
+    }
+    if (on_promise) on_promise(from, false);
+}
+
+void InvariantChecker::on_vote_response_sent(uint32_t from, uint32_t to, ByteView payload) {
+    proto::VoteResponse vote;
+    if (!proto::read_fixed(payload, vote)) return;
+
+    // A refusal may tell the candidate that it was removed. A false notice would take a member out of service.
+    if ((vote.flags & kGrantedFlag) == 0) check_removed(from, to, Index{vote.removed_at});
+
+    // The answer to a pre-vote promises nothing, and the refusal of a real vote promises only the term.
+    if ((vote.flags & kPreVoteFlag) != 0) return;
+    record_sent_term(from, Term{vote.term});
+    if ((vote.flags & kGrantedFlag) == 0) {
+        coverage_.hit(CoveragePoint::vote_refused);
+        return;
+    }
+
+    check_not_stale(from);
+    record_sent_vote(from, Term{vote.term}, NodeId{to});
+    if (on_promise) on_promise(from, true);
+}
+
+void InvariantChecker::on_read_index_response_sent(uint32_t from, uint32_t to, ByteView payload) {
+    proto::ReadIndexResponse response;
+    if (!proto::read_fixed(payload, response) || response.ok == 0) return;
+
+    // A leader that confirms a read without a fresh quorum may already be deposed, and the read would then miss
+    // what its successor has committed.
+    auto confirms = [&](NodeId id) {
+        return reads_.has_confirmed(from, Term{response.term}, static_cast<uint32_t>(raw(id)), to, response.id);
+    };
+    if (!has_quorum_at(from, confirms))
+        fail(from,
+             "confirmed a read for member {} before a majority responded to a "
+             "message sent after the read arrived",
+             to);
 }
 
 void InvariantChecker::on_peer_frame(uint32_t from, uint32_t to, const proto::FrameHeader& header, ByteView payload) {

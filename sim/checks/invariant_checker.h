@@ -183,6 +183,9 @@ private:
     void record_sent_term(uint32_t number, Term term);
     void record_sent_vote(uint32_t number, Term term, NodeId to);
     void check_not_stale(uint32_t number) const;
+    void on_append_ack_sent(uint32_t from, ByteView payload);
+    void on_vote_response_sent(uint32_t from, uint32_t to, ByteView payload);
+    void on_read_index_response_sent(uint32_t from, uint32_t to, ByteView payload);
     void on_peer_frame(uint32_t from, uint32_t to, const proto::FrameHeader& header, ByteView payload);
     /// Returns the chain value at `index` in the log that ends with `end`, or std::nullopt if it is unknown.
     std::optional<uint64_t> chain_at(uint64_t index, const LogPoint& end) const;

@@ -48,10 +48,12 @@ std::string find_wrong_omission(const RetentionChecker& model, const Holdings& h
         } else if (!may_lack(lsn)) {
             return fmt::format("I2: the files lack {}, which must be present as of entry {}", model.describe(lsn), at);
         } else if (record.is_tombstone && values.contains(record.key)) {
+            // A reader that replays these files would bring the deleted key back.
             return fmt::format("I4: the files lack {}, but still have {}", model.describe(lsn),
                                model.describe(values.at(record.key)));
         }
     }
+
     if (next_kept == holdings.kept.end()) return {};
     return fmt::format("the kept files have LSN {} twice, out of order, or after the archives begin at LSN {}",
                        *next_kept, holdings.archived_from);
@@ -62,9 +64,12 @@ void check_manifest(const RetentionChecker& model, const snapshot::SnapshotManif
     const auto fail = [&](const std::string& problem) {
         fail_run("{}: {}; the manifest is {}", subject, problem, describe_manifest(manifest));
     };
+
+    // Files are judged by the newest entry that has shaped them, which may follow the snapshot's own entry.
     const Index at = std::max(manifest.at.index, manifest.cleaning.as_of);
     if (at > model.committed()) fail(fmt::format("entry {} is not committed; the last is {}", at, model.committed()));
-    // A pruned manifest does not say which later entry has trimmed its archives.
+    // The archives must reach back to the gapless point. A pruned manifest does not say which later entry has trimmed
+    // its archives, so it is judged by the last committed entry.
     const Index trimmed_at = manifest.is_pruned ? model.committed() : at;
     const RetentionChecker::Points& points = model.points(trimmed_at);
     if (manifest.log_start().index >= points.gapless_index)
@@ -72,6 +77,8 @@ void check_manifest(const RetentionChecker& model, const snapshot::SnapshotManif
                          manifest.log_start().index + 1, trimmed_at, points.gapless_index));
     if (!manifest.kept.empty() && !model.points(at).has_plan)
         fail(fmt::format("I5: there are kept files, but no plan as of entry {}", at));
+
+    // A record may be missing if it was dead or superseded at `at`, or if that later trim has removed it.
     const auto may_lack = [&](Lsn lsn) {
         return model.may_be_missing(lsn, at) || (lsn < points.trim_point && model.is_dead(lsn, trimmed_at));
     };

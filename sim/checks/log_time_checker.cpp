@@ -25,6 +25,8 @@ bool LogTimeChecker::has_clock_reached(const ClockModel& clock, uint64_t timesta
     auto has_reached = [&](int64_t offset_ms) {
         return static_cast<int64_t>(timestamp_ms) - (since_start + offset_ms) <= kSkewMsMax;
     };
+
+    // The leader may act on an old report of this clock, so an offset that the clock had recently counts too.
     return has_reached(clock.wall_offset_ms) ||
            std::ranges::any_of(clock.past_offsets, [&](const ClockModel::PastOffset& past) {
                return now - past.until <= kResponseAgeMax && has_reached(past.wall_offset_ms);
@@ -37,9 +39,13 @@ std::optional<std::string> LogTimeChecker::check_timestamp(uint64_t timestamp_ms
     if (timestamp_ms < previous_ms)
         return fmt::format("created an entry with timestamp {} after an entry with timestamp {}", timestamp_ms,
                            previous_ms);
+
+    // A step that the elapsed time explains is always valid.
     int64_t elapsed_ms = (kernel_.now() - previous_at).ms();
     if (timestamp_ms - previous_ms <= static_cast<uint64_t>(elapsed_ms * kRateMax + kJumpMsMin)) return std::nullopt;
     if (clocks_.empty()) return std::nullopt;
+
+    // A larger jump needs the clocks of a majority. Otherwise one wrong clock could make records expire on all members.
     const std::vector<uint32_t> voter_list = voters();
     auto agreeing = static_cast<size_t>(std::ranges::count_if(
         voter_list, [&](uint32_t number) { return has_clock_reached(*clocks_[number - 1], timestamp_ms); }));
@@ -70,11 +76,17 @@ std::optional<std::string> LogTimeChecker::check_expiry(ByteView entry) {
     const EntryHeader& header = *cursor.next();
     if (header.kind == EntryKind::batch) uncommitted_[header.chain] = {point_after(header).lsn_next, kernel_.now()};
     if (header.kind != EntryKind::command) return std::nullopt;
+
+    // An expiry and a trim by age both name an LSN and an age limit. Other commands yield LSN 0, which precedes every
+    // batch.
     const pb::Command command = state::decode_command(cursor.body());
     const pb::KeepStep::Expire& expire = command.request().keep().expire();
     const bool is_trim = command.request().has_trim() && command.trim_reason() == pb::Command::AGE;
     const Lsn before{is_trim ? command.request().trim().before() : expire.before()};
     const uint64_t limit_ms = is_trim ? command.age_ms() : expire.age_ms();
+
+    // It is enough to check the newest batch that expires. Its true age is scaled up for fast clocks and skew. A batch
+    // is exempt if a later leader started with wrong clocks, which it cannot tell from a long downtime.
     const auto later = std::ranges::upper_bound(batches_, before, {}, &Batch::end);
     if (later == batches_.begin()) return std::nullopt;
     const Batch& newest = *std::prev(later);

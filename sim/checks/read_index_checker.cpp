@@ -11,6 +11,8 @@ void ReadIndexChecker::on_append_sent(uint32_t number, Term term, uint64_t round
         leader.rounds.clear();
         leader.confirmed_at.clear();
     }
+
+    // Only the first message of a round counts, because a response does not say which message of the round it answers.
     if (!leader.rounds.empty() && leader.rounds.back().number >= round) return;
     leader.rounds.push_back({round, now});
     if (leader.rounds.size() > kRoundsKept) leader.rounds.pop_front();
@@ -19,6 +21,7 @@ void ReadIndexChecker::on_append_sent(uint32_t number, Term term, uint64_t round
 void ReadIndexChecker::on_append_response(uint32_t number, uint32_t from, Term term, uint64_t round) {
     Leader& leader = leaders_[number];
     if (leader.term != term) return;
+
     auto found = std::lower_bound(leader.rounds.begin(), leader.rounds.end(), round,
                                   [](const Round& it, uint64_t wanted) { return it.number < wanted; });
     if (found == leader.rounds.end() || found->number != round) return;
@@ -30,6 +33,7 @@ void ReadIndexChecker::on_read_request(uint32_t number, uint32_t from, uint64_t 
     Leader& leader = leaders_[number];
     if (!leader.reads.try_emplace({from, id}, now).second) return;
     leader.read_order.emplace_back(from, id);
+
     if (leader.read_order.size() <= kReadsKept) return;
     leader.reads.erase(leader.read_order.front());
     leader.read_order.pop_front();
@@ -40,6 +44,9 @@ bool ReadIndexChecker::has_confirmed(uint32_t number, Term term, uint32_t follow
     auto read = leader.reads.find({from, id});
     if (read == leader.reads.end() || follower == number) return true;
     auto confirmed = leader.confirmed_at.find(follower);
+
+    // A response to a message that was sent before the read arrived proves nothing: another leader may have been
+    // elected and have committed entries in between.
     return leader.term == term && confirmed != leader.confirmed_at.end() && confirmed->second >= read->second;
 }
 

@@ -50,10 +50,14 @@ void RetentionChecker::on_committed(uint64_t chain) {
     const auto entry = uncommitted_.extract(chain);
     CHECK(!entry.empty());
     const auto& [header, body] = entry.mapped();
+
+    // Note the newest checkpoint before the entry is applied, so that check_advance() notices if the entry drops it.
     const std::optional<std::pair<Index, Lsn>> checkpoint = find_newest_checkpoint(replayed_);
     replayed_.apply(header, as_bytes(body));
     if (header.kind == EntryKind::batch) apply_batch(header, as_bytes(body));
     if (header.kind != EntryKind::command) return follow_points(header, pb::Command::default_instance());
+
+    // Apply the command to the model, and compare the result with the daemon's state.
     const pb::Command command = state::decode_command(as_bytes(body));
     const pb::Request& request = command.request();
     apply_command(header, request);
@@ -62,6 +66,8 @@ void RetentionChecker::on_committed(uint64_t chain) {
     check_state("the replayed state", replayed_);
     upkeep_count_ += request.has_keep() || request.has_take_snapshot();
     if (request.keep().has_advance()) check_advance(checkpoint);
+
+    // Remember the situation at this entry, by which the erasure is judged when it completes.
     if (request.has_erase()) {
         std::set<TopicId>& compacted = compacted_at_erasure_[committed()];
         for (const TopicId id : existing_)
@@ -71,6 +77,7 @@ void RetentionChecker::on_committed(uint64_t chain) {
         purges_[committed()] = replayed_.cleaning().erasure().purged_upto.lsn;
         coverage_.hit(CoveragePoint::erasure_round);
     }
+
     if (!request.keep().has_clean() || !replayed_.has_plan()) return;
     check_plan();
     follow_plan();
@@ -81,9 +88,11 @@ void RetentionChecker::restore(ByteView entries) {
         if (header->kind == EntryKind::batch) apply_batch(*header, cursor.body());
         if (header->kind == EntryKind::command) apply_command(*header, state::decode_command(cursor.body()).request());
     }
+
     for (auto& [id, topic] : tracked_) topic.is_of_first_level = true;
     follow_deletions(committed());
     follow_trim_point();
+    // A restore pauses the limits until an operator resumes them.
     is_paused_ = has_limits();
     check_state("the restored state", replayed_);
 }
@@ -93,6 +102,9 @@ void RetentionChecker::restore(ByteView entries) {
 /// Returns the rule for the topic `name`, or nullptr if there is no such rule.
 const pb::RuleChange* RetentionChecker::rule_of(const std::string& name) const {
     const size_t base_length = without_partition(name).size();
+
+    // The longest pattern wins, and an exact name wins over a prefix of the same length. The name without the partition
+    // also counts as exact.
     for (size_t length = name.size() + 1; length-- > 0;) {
         const std::string prefix = name.substr(0, length);
         if ((length == name.size() || length == base_length) && rules_.contains(prefix)) return &rules_.at(prefix);
@@ -109,6 +121,7 @@ Demands RetentionChecker::demands_of(TopicId id) const {
         demands = {.age_ms = rule->age_ms(), .bytes_max = rule->bytes_max(), .tombstone_ms = rule->tombstone_ms()};
         if (!rule->pattern().ends_with('*')) return demands;
     }
+
     const Settings& own = tracked_.at(id).settings;
     if (own.retention_ms() != 0) demands.age_ms = as_rule_limit(own.retention_ms());
     if (own.retention_bytes() != 0) demands.bytes_max = as_rule_limit(own.retention_bytes());
@@ -116,6 +129,8 @@ Demands RetentionChecker::demands_of(TopicId id) const {
         demands.age_ms = 0;
         demands.bytes_max = 0;
     }
+
+    // A topic is compacted if its settings say so or, if they say nothing, if its rule does.
     const bool compacts = own.cleanup() == Settings::UNSET ? demands.is_compacted() : own.cleanup() != Settings::DELETE;
     if (own.tombstone_ms() != 0) demands.tombstone_ms = own.tombstone_ms();
     if (demands.tombstone_ms == 0) demands.tombstone_ms = kKafkaTombstoneMs;
@@ -155,6 +170,7 @@ void RetentionChecker::apply_command(const EntryHeader& header, const pb::Reques
     if (request.has_trim_topic()) apply_trim(at, request.trim_topic());
     if (request.keep().has_expire() && !is_paused_) apply_expiry(header, request.keep().expire());
     if (request.keep().has_clean() && !is_paused_) allow_compaction(header);
+
     for (const TopicId id : existing_) tracked_.at(id).was_compacted |= demands_of(id).is_compacted();
 }
 
@@ -195,16 +211,25 @@ void RetentionChecker::apply_trim(Index at, const pb::TrimTopic& trim) {
     const TopicId id{trim.topic()};
     const Position before{trim.before()};
     if (!existing_.contains(id) || before > tracked_.at(id).next_position()) return;
+
+    // A trim for a size limit has no effect if the rules were paused or the limit was changed after the leader proposed
+    // it.
     const bool is_for_size = trim.bytes_max() != 0;
     if (is_for_size && (is_paused_ || trim.bytes_max() != demands_of(id).bytes_max)) return;
+
+    // The trim's LSN takes effect even if its position is already dead.
     const Position end = tracked_.at(id).next_position();
     for (Position position = before; position < end && lsn_of(id, position) < Lsn{trim.lsn()}; ++position)
         records_[raw(lsn_of(id, position))].is_passed_by_trim = true;
     if (before <= first_position(id, at)) return;
+
     if (before < end) check_trim_lsn(at, trim);
+
+    // A size limit must leave at least its amount. Less means that the leader has miscounted the topic's bytes.
     if (const uint64_t left = tracked_.at(id).bytes_from(before); left < trim.bytes_max())
         fail_run("entry {} trims topic {} before position {} and leaves {} bytes, expected at least its limit of {}",
                  at, topics_.at(id).name, before, left, trim.bytes_max());
+
     raise_floor(id, before, at);
     coverage_.hit(is_for_size ? CoveragePoint::size_trimmed : CoveragePoint::topic_trimmed);
 }
@@ -225,11 +250,15 @@ void RetentionChecker::check_trim_lsn(Index at, const pb::TrimTopic& trim) const
 void RetentionChecker::apply_expiry(const EntryHeader& header, const pb::KeepStep::Expire& expire) {
     const Index at{header.index};
     for (const TopicId id : existing_) {
+        // An expiry applies to every topic whose own age limit is at most the age in the command.
         const uint64_t limit_ms = demands_of(id).age_ms.value_or(0);
         if (limit_ms == 0 || limit_ms > expire.age_ms()) continue;
+
         const TopicChecker::Topic& topic = topics_.at(id);
         const Position first = std::min(topic.position_at(Lsn{expire.before()}), tracked_.at(id).next_position());
         if (!raise_floor(id, first, at)) continue;
+
+        // The newest record that has died, at position `first - 1`, must have reached the limit.
         if (const uint64_t actual_ms = header.timestamp_ms - topic.times_ms[raw(first) - 2]; actual_ms < limit_ms)
             fail_run("entry {} expires position {} of topic {} after {} ms, but it must be kept for {} ms", at,
                      first - 1, topic.name, actual_ms, limit_ms);
@@ -278,19 +307,28 @@ void RetentionChecker::follow_points(const EntryHeader& header, const pb::Comman
     const Points before = points_.rbegin()->second, after = points_of(replayed_);
     if (after == before) return;
     points_[committed()] = after;
+
+    // Only a trim may move the trim point. Cleaning must never make a record dead.
     if (after.trim_point != before.trim_point && !command.request().has_trim())
         fail_run("I1: entry {} is not a trim, but moves the trim point from LSN {} to {}", committed(),
                  before.trim_point, after.trim_point);
+    // Files may already omit records before the gapless points, so the log cannot become complete there again.
     if (after.gapless_lsn < before.gapless_lsn || after.gapless_index < before.gapless_index)
         fail_run("entry {} lowers the gapless points from LSN {} and entry {} to LSN {} and entry {}", committed(),
                  before.gapless_lsn, before.gapless_index, after.gapless_lsn, after.gapless_index);
+    // Without a plan, no file is rewritten, so the log is complete from the trim point on.
     if (after.has_plan ? after.gapless_lsn < after.trim_point : after.gapless_lsn != after.trim_point)
         fail_run("I5: after entry {}, the gapless LSN is {} and the trim point is {}, {} a plan", committed(),
                  after.gapless_lsn, after.trim_point, after.has_plan ? "with" : "without");
+
+    // A hold promises its consumer every record. A hold with a size limit is exempt, because it gives way at that
+    // limit.
     for (const auto& [name, cursor] : replayed_.retention().cursors())
         if (cursor.hold && cursor.hold_bytes_max == 0 && cursor.held_from() < after.gapless_lsn)
             fail_run("entry {} raises the gapless LSN to {}, but cursor {} has a hold at LSN {}", committed(),
                      after.gapless_lsn, name, cursor.held_from());
+
+    // A trim by age must not remove a record that is younger than the age in the command.
     if (after.trim_point == before.trim_point || command.trim_reason() != pb::Command::AGE) return;
     const uint64_t age_ms = header.timestamp_ms - compaction_.at(after.trim_point - 1).time_ms;
     if (age_ms < command.age_ms())
@@ -320,6 +358,9 @@ void RetentionChecker::check_plan() const {
             "I5: round {} covers the log before entry {} and LSN {}, but it must be complete from entry {} and "
             "LSN {} on",
             plan.round, plan.upto.first, plan.upto.lsn, now.gapless_index, now.gapless_lsn);
+
+    // The cleaner drops whatever precedes a topic's floor in the plan, and everything of a topic that has no row. A
+    // floor that is too high would therefore destroy live records on all members.
     for (const TopicId id : existing_) {
         const TopicChecker::Topic& topic = topics_.at(id);
         const state::PlanRow* row = plan.find(id);
@@ -329,6 +370,9 @@ void RetentionChecker::check_plan() const {
             fail_run("I1: round {} of entry {} keeps topic {} from position {} on ({} a row), which omits {}",
                      plan.round, committed(), topic.name, kept_from, row != nullptr ? "with" : "without",
                      describe(lost));
+
+        // A topic must keep its last record, or a Kafka consumer might never reach its end. The first feature level
+        // does not have this rule.
         const bool sweeps_end = row != nullptr && row->sweep_before > lsn_of(id, tracked_.at(id).next_position() - 1);
         if (sweeps_end && !tracked_.at(id).is_of_first_level)
             fail_run("round {} of entry {} lets topic {} lose its last record", plan.round, committed(), topic.name);
@@ -348,6 +392,7 @@ void RetentionChecker::follow_plan() {
     }
     planned_members_ = std::move(members);
     confirmed_ = plan.confirmed;
+
     std::set<uint32_t> keys;
     for (const state::PlanRow& row : plan.rows)
         for (Lsn lsn = std::max(row.previous_compact_before, row.lsn); lsn < row.compact_before; ++lsn)
@@ -364,6 +409,7 @@ void RetentionChecker::check_state(std::string_view holder, const state::State& 
         const state::TopicFloor floor = floor_of(topic, state.trim_point());
         const Position actual = std::max(floor.position, topics_.at(floor.topic).position_at(floor.lsn));
         const Position expected = first_position(floor.topic, at);
+        // A floor that is too low would serve dead records, and one that is too high would hide live ones.
         if (actual < expected || find_required(floor.topic, expected, actual, at) != Lsn{})
             fail_run(
                 "I1: as of entry {}, topic {} starts at position {} in {}, expected position {}; its floor is "
@@ -423,6 +469,8 @@ bool RetentionChecker::may_lack_marks(TopicId id, Position unread) const {
     if (first == Position{1} || unread >= topic.next_position()) return false;
     if (tracked_.at(id).is_of_first_level || is_passed_by_trim(lsn_of(id, unread))) return true;
 
+    // A topic has at most PositionMarks::kTopicMarksMax marks. With more runs of consecutive LSNs than that, it gives
+    // up marks, each of which leaves only a short span of time uncertain.
     uint64_t runs = 1;
     for (size_t at = 1; at < topic.lsns.size(); ++at) runs += topic.lsns[at] != topic.lsns[at - 1] + 1;
     const uint64_t span_ms = topic.times_ms[raw(unread) - 1] - topic.times_ms[raw(first) - 2];
@@ -434,6 +482,8 @@ bool RetentionChecker::is_covered(Lsn lsn, const pb::EraseRequest& request, Inde
     if (lsn >= before || raw(lsn) >= records_.size()) return false;
     if (is_dead(lsn, at)) return true;
 
+    // A superseded record is covered only if its topic was compacted at the request, and its successor precedes both
+    // the request and its bound.
     const TopicId topic = topics_.locate(lsn).topic;
     const bool is_selected = !request.omits_superseded() && (request.topic() == 0 || TopicId{request.topic()} == topic);
     if (!is_selected || !compacted_at_erasure_.at(at).contains(topic)) return false;
@@ -447,6 +497,7 @@ std::string RetentionChecker::describe(Lsn lsn) const {
     const auto [id, position] = topics_.locate(lsn);
     std::string text = fmt::format("LSN {} (entry {}, ", lsn, record.index);
     text += id == kNoTopic ? "no topic" : fmt::format("position {} of topic {} {}", position, topics_.at(id).name, id);
+
     const Index died_at = records_[raw(lsn)].died_at;
     text += died_at == Index{} ? ", not dead" : fmt::format(", dead since entry {}", died_at);
     if (record.key != 0) text += record.is_tombstone ? ", a tombstone" : ", a value with a key";
@@ -459,12 +510,13 @@ bool RetentionChecker::is_erasable(Lsn lsn, Index at) const {
     return is_dead(lsn, at) && (points(at).has_plan || lsn < points(at).trimmed_archives_end);
 }
 
-// Members round a lag up.
 bool RetentionChecker::is_overwritten(Lsn lsn, bool trusts_time) const {
     const Lsn next = compaction_.at(lsn).next;
     if (is_paused_ || next == Lsn{} || !is_live(lsn, committed())) return false;
     const Demands demands = demands_of(topics_.locate(lsn).topic);
     if (!demands.is_compacted()) return false;
+
+    // Members round a lag up, so the successor must be clearly older than the lag.
     const uint64_t age_ms = raw(replayed_.point().timestamp_ms) - compaction_.at(next).time_ms;
     return demands.lag_ms == 0 || (trusts_time && age_ms > demands.lag_ms * 2);
 }
@@ -472,6 +524,7 @@ bool RetentionChecker::is_overwritten(Lsn lsn, bool trusts_time) const {
 bool RetentionChecker::is_expiring(Lsn lsn, uint64_t tombstone_ms) const {
     if (is_paused_ || !compaction_.at(lsn).is_tombstone || !is_live(lsn, committed())) return false;
     const TopicId id = topics_.locate(lsn).topic;
+    // After the first feature level, the last record of a topic stays even if it is a tombstone.
     if (replayed_.feature_level() != kFirstFeatureLevel && lsn == topics_.at(id).lsns.back()) return false;
     const Demands demands = demands_of(id);
     return demands.is_compacted() && demands.tombstone_ms <= tombstone_ms;

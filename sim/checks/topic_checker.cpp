@@ -39,10 +39,14 @@ void TopicChecker::on_committed(uint64_t chain) {
 void TopicChecker::apply_batch(const EntryHeader& header) {
     if (const Index deleted_at = at(header.topic).deleted_at; deleted_at != Index{})
         fail_run("entry {} appends to topic {}, which entry {} deleted", header.index, header.topic, deleted_at);
+
+    // Positions are consecutive. A gap or a repetition means that a leader has assigned them from a wrong end of the
+    // topic.
     Topic& topic = topics_.at(header.topic);
     if (header.position != topic.next_position())
         fail_run("entry {} has position {} in topic {}, expected position {}", header.index, header.position,
                  header.topic, topic.next_position());
+
     locations_.resize(header.lsn_first);
     for (uint32_t i = 0; i < header.record_count; ++i) {
         locations_.push_back({header.topic, header.position + i});
@@ -54,13 +58,18 @@ void TopicChecker::apply_batch(const EntryHeader& header) {
 void TopicChecker::apply_command(Index index, const std::string& body) {
     pb::Command command;
     CHECK(command.ParseFromString(body));
+
     for (const pb::TopicInfo& deleted : command.request().delete_topics().topics()) {
         const TopicId id{deleted.id()};
         const Topic& topic = at(id);
+        // A repeated deletion has no effect.
         if (topic.deleted_at != Index{}) continue;
         if (deleted.name() != topic.name) fail_run("entry {} deletes topic {} with the wrong name", index, id);
         remove(id, index);
     }
+
+    // A creation is all or nothing. It fails if it would exceed the limit, or add a partition to an existing topic
+    // although the command forbids that.
     std::set<std::string> added;
     for (const std::string& name : command.request().create_topics().names())
         if (!ids_.contains(name)) added.insert(name);
@@ -69,6 +78,7 @@ void TopicChecker::apply_command(Index index, const std::string& body) {
         return ids_.contains(std::string(base_name_of(name)));
     };
     if (command.request().create_topics().keeps_partition_counts() && std::ranges::any_of(added, extends_topic)) return;
+
     for (TopicId id = make_topic_id(index, 0); const std::string& name : added) {
         topics_[id].name = name;
         ids_[name] = id;
@@ -94,6 +104,8 @@ TopicId TopicChecker::find(const std::string& name) const {
 
 void TopicChecker::check_missing(const std::string& name, TopicId id, const CommitMark& since) const {
     const TopicId current = find(name);
+    // A topic with a known ID is missing only if it was deleted. A name may also be missing if its topic was created
+    // after the request began.
     if (id != kNoTopic ? at(id).deleted_at == Index{} : current != kNoTopic && creation_index(current) <= since.index)
         fail_run("topic {} ({}) was reported as missing, but it exists", name, id != kNoTopic ? id : current);
 }
