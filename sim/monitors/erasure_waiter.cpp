@@ -17,6 +17,7 @@ void ErasureWaiter::start(const pb::EraseRequest& request) {
     erasure_.Clear();
     client_.restart(cluster_.committed_addresses());
     send();
+
     ++generation_;
     kernel_.schedule_in(kErasurePollInterval, actor_, 0, generation_);
 }
@@ -37,6 +38,7 @@ void ErasureWaiter::fire(uint32_t, uint64_t generation) {
         if (response && static_cast<Errc>(response->error().code()) == Errc::bad_input)
             fail_run("a valid request for erasure was refused: {}", response->error().message());
         if (response && !response->has_error()) erasure_ = response->retained().erasure();
+
         if (erasure_.state() == pb::Erasure::DONE) {
             coverage_.hit(CoveragePoint::erasure_done);
             return check_done();
@@ -46,6 +48,7 @@ void ErasureWaiter::fire(uint32_t, uint64_t generation) {
         client_.restart(cluster_.committed_addresses());
         send();
     }
+
     kernel_.schedule_in(kErasurePollInterval, actor_, 0, generation_);
 }
 
@@ -54,6 +57,9 @@ void ErasureWaiter::check_done() const {
     const RetentionChecker& model = *cluster_.checker().retention;
     const Index at{erasure_.ticket().index()};
     const auto is_covered = [&](Lsn lsn) { return model.is_covered(lsn, request_, at); };
+
+    // The erasure must be complete on every member. A member that a fault has corrupted or made diverge is exempt,
+    // because the model does not describe its files.
     for (const auto& [id, info] : cluster_.checker().configs.committed_config().infos) {
         const auto member = static_cast<uint32_t>(raw(id));
         if (cluster_.is_corrupt_or_stale(member) || cluster_.checker().is_divergent(member)) continue;
@@ -75,6 +81,7 @@ bool ErasureWaiter::exists(const pb::Erasure::Obstacle& obstacle, const std::set
     const RetentionChecker& model = *cluster_.checker().retention;
     const state::RetentionState& retention = model.replayed().retention();
     const std::string &kind = obstacle.kind(), &subject = obstacle.subject();
+
     if (kind == proto::kObstacleHold)
         return retention.cursors().contains(subject) && retention.cursors().at(subject).hold;
     if (kind == proto::kObstacleCheckpoint || kind == proto::kObstacleUpload)

@@ -66,10 +66,12 @@ bool FileChecker::is_trusted(uint32_t member) const {
 
 void FileChecker::on_starting(uint32_t member) {
     cluster_.storage(member).on_name_changed = std::bind_front(&FileChecker::on_name_changed, this, member);
+
     members_[member].published.reset();
     on_published(member, "starts");
     refresh_durable(member);
     check_durable(member, "at its start");
+
     const std::optional<Manifest>& manifest = members_[member].published;
     coverage_.hit(CoveragePoint::started_with_as_of, manifest && manifest->cleaning.as_of != Index{});
 }
@@ -77,6 +79,8 @@ void FileChecker::on_starting(uint32_t member) {
 void FileChecker::on_name_changed(uint32_t member, std::string_view from, std::string_view to) {
     if (violation_ || !from.starts_with(snapshot_path(""))) return;
     const std::string_view name = from.substr(from.rfind('/') + 1);
+
+    // This function runs inside a disk call, which must not throw. A violation is therefore thrown by a separate event.
     try {
         if (to == snapshot_path(layout::kCurrentFile)) on_published(member, "publishes");
         if (snapshot::is_archive_name(name)) on_deleted(member, name);
@@ -90,8 +94,10 @@ void FileChecker::on_name_changed(uint32_t member, std::string_view from, std::s
 const FileContent* FileChecker::read_content(uint32_t member, const ArchiveInfo& file) {
     const std::string name = file.name();
     if (const auto known = contents_.find(name); known != contents_.end()) return &known->second;
+
     const Result<std::string> entries = decompress(cluster_.storage(member).durable_bytes(snapshot_path(name)));
     if (entries) return &contents_.emplace(name, FileContent::of(*entries)).first->second;
+    // A file must be durable before a manifest lists it. Only injected corruption excuses an unreadable one.
     if (cluster_.is_corrupt_or_stale(member)) return nullptr;
     fail_run("n{} lists {}, but a power loss would leave it unreadable: {}", member, name, entries.error().message);
 }
@@ -104,9 +110,11 @@ void FileChecker::on_published(uint32_t member, std::string_view occasion) {
     known.published = parse_manifest(
         storage.visible_bytes(manifest_path(storage.visible_bytes(snapshot_path(layout::kCurrentFile)))));
     if (!known.published) return;
+
     const Manifest& manifest = *known.published;
     known.finished_max = std::max(known.finished_max, manifest.cleaning.finished);
     if (!is_trusted(member)) return;
+
     check_round(member, manifest);
     std::vector<Lsn> kept;
     for (const ArchiveInfo& file : manifest.kept) {
@@ -115,6 +123,7 @@ void FileChecker::on_published(uint32_t member, std::string_view occasion) {
         kept.insert(kept.end(), content->lsns.begin(), content->lsns.end());
     }
     check_manifest(model_, manifest, kept, fmt::format("n{} {} a wrong snapshot", member, occasion));
+
     count_sweep(manifest, kept);
     if (previous && previous->at == manifest.at) on_revised(member, *previous, manifest);
 }
@@ -135,6 +144,7 @@ void FileChecker::on_revised(uint32_t member, const Manifest& before, const Mani
         coverage_.hit(CoveragePoint::as_of_set);
         if (on_as_of_raised) on_as_of_raised(member);
     }
+
     for (const ArchiveInfo& file : after.kept) {
         if (snapshot::contains_archive(before.kept, file)) continue;
         const size_t sources = snapshot::find_overlapping(before.kept, file.first(), file.last()).size() +
@@ -145,6 +155,7 @@ void FileChecker::on_revised(uint32_t member, const Manifest& before, const Mani
             coverage_.hit(sources > 1 ? CoveragePoint::kept_merged : CoveragePoint::kept_rewritten);
         if (on_kept) on_kept(member, file);
     }
+
     for (size_t number = 0; on_replaced && number < before.file_count(); ++number) {
         const ArchiveInfo& source = before.file(number);
         if (!snapshot::contains_archive(after.kept, source) && !snapshot::contains_archive(after.archives, source))
@@ -156,6 +167,9 @@ void FileChecker::check_round(uint32_t member, const Manifest& manifest) {
     const snapshot::CleaningProgress& progress = manifest.cleaning;
     if (progress.finished == 0) return;
     Round& round = rounds_.try_emplace(progress.finished, Round{member, progress.digest}).first->second;
+
+    // The digest of a round must be the same on all members. The files can be compared only if no later round has begun
+    // to change them.
     const bool is_result = progress.started == progress.finished;
     if (is_result && !round.manifest) round.manifest = manifest;
     if (progress.digest != round.digest || (is_result && manifest.kept != round.manifest->kept))
@@ -187,6 +201,9 @@ bool FileChecker::refresh_durable(uint32_t member) {
 
 void FileChecker::on_deleted(uint32_t member, std::string_view name) {
     if (cluster_.storage(member).has_capacity_limit()) members_[member].deleted_for_space.emplace(name);
+
+    // A deletion can lose records only if the durable manifest still lists the file, for example because its successor
+    // is not synced yet. A manifest that has just become durable is checked as well.
     const bool is_new = refresh_durable(member);
     const std::optional<Manifest>& manifest = members_[member].durable;
     if (is_new || (manifest && manifest->find_file(name) != nullptr))
@@ -198,23 +215,29 @@ void FileChecker::on_deleted(uint32_t member, std::string_view name) {
 void FileChecker::check_durable(uint32_t member, std::string_view occasion) {
     const std::optional<Manifest>& manifest = members_[member].durable;
     if (!manifest || !is_trusted(member)) return;
+
     const SimStorage& storage = cluster_.storage(member);
     const std::vector<std::string> durable = storage.durable_paths();
     const auto is_present = [&](const ArchiveInfo& file) {
         const std::string path = snapshot_path(file.name());
         return storage.exists(path) && std::ranges::binary_search(durable, path);
     };
+
+    // Collect the records that the remaining files have.
     Holdings holdings{{}, manifest->log_start().lsn_next};
     for (size_t number = 0; number < manifest->file_count(); ++number) {
         const ArchiveInfo& file = manifest->file(number);
         const bool is_kept = number < manifest->kept.size();
         if (!is_present(file)) {
+            // An injected fault may have destroyed the file.
             if (cluster_.is_corrupt_or_stale(member)) return;
             const bool is_trimmed = !is_kept && file.last() < model_.replayed().first_needed_index();
             if (!is_trimmed && !members_[member].deleted_for_space.contains(file.name()))
                 fail_run("I2: {}, n{} has no durable copy of {}, which its durable manifest lists: {}", occasion,
                          member, file.name(), describe_manifest(*manifest));
             if (is_kept) continue;
+            // The archives are now complete only after the missing one, so the records of the earlier ones count
+            // individually.
             for (Lsn lsn = holdings.archived_from; lsn < file.before.lsn_next; ++lsn) holdings.kept.push_back(lsn);
             holdings.archived_from = file.end.lsn_next;
         } else if (is_kept) {
@@ -223,6 +246,7 @@ void FileChecker::check_durable(uint32_t member, std::string_view occasion) {
             holdings.kept.insert(holdings.kept.end(), content->lsns.begin(), content->lsns.end());
         }
     }
+
     const Index at = model_.committed();
     const std::string problem =
         find_wrong_omission(model_, holdings, at, [&](Lsn lsn) { return model_.may_be_missing(lsn, at); });
@@ -235,10 +259,12 @@ void FileChecker::check_durable(uint32_t member, std::string_view occasion) {
 /// snapshot that the member is still fetching.
 void FileChecker::check_erased(uint32_t member) {
     if (!cluster_.is_serving(member) || cluster_.is_corrupt_or_stale(member) || !is_trusted(member)) return;
+
     const daemon::Node& node = *cluster_.node(member);
     const Index purge = node.erased_index();
     if (purge == members_[member].audited_purge || node.snapshot() == nullptr) return;
     members_[member].audited_purge = purge;
+
     const Lsn before = model_.purged_before(purge);
     const auto check = [&](const std::vector<Lsn>& lsns, const std::string& file) {
         for (const Lsn lsn : lsns)
@@ -246,6 +272,7 @@ void FileChecker::check_erased(uint32_t member) {
                 fail_run("n{} reports that the purge of entry {} before LSN {} is complete, but {} still has {}",
                          member, purge, before, file, model_.describe(lsn));
     };
+
     const SimStorage& storage = cluster_.storage(member);
     for (size_t number = 0; number < node.snapshot()->file_count(); ++number) {
         const ArchiveInfo& file = node.snapshot()->file(number);
@@ -253,6 +280,7 @@ void FileChecker::check_erased(uint32_t member) {
         if (file.before.lsn_next < before && storage.exists(snapshot_path(file.name())))
             check(read_content(member, file)->lsns, file.name());
     }
+
     for (const std::string& path : storage.paths())
         if (path.ends_with(".wal")) check(oracle_.find_records(storage.visible_bytes(path)), path);
 }
@@ -267,6 +295,7 @@ std::string FileChecker::find_record(uint32_t member, const std::function<bool(L
     for (const std::string& path : storage.paths()) {
         const std::vector<std::byte> bytes = storage.visible_bytes(path);
         std::vector<Lsn> lsns = oracle_.find_records(bytes);
+        // The bytes of a record are not visible in a compressed file.
         if (path.ends_with(".zst")) {
             const Result<std::string> content = decompress(bytes);
             if (!content && unreadable == Unreadable::report)
@@ -284,8 +313,10 @@ std::string FileChecker::find_unfinished(uint32_t member) const {
     const state::State& committed = model_.replayed();
     const uint64_t round = committed.has_plan() ? committed.cleaning().plan()->round : 0;
     if (manifest == nullptr) return round == 0 ? "" : fmt::format("has no snapshot, expected round {}", round);
+
     if (manifest->cleaning.finished != round || manifest->cleaning.as_of != Index{})
         return fmt::format("has {}, expected finished={} as_of=0", describe_manifest(*manifest), round);
+
     const Index needed = round != 0 ? committed.cleaning().plan()->upto.first : committed.first_needed_index();
     if (manifest->archives.size() > 1 && manifest->archives.front().last() < needed)
         return fmt::format("still has the archive {}, expected none before entry {}", manifest->archives.front().name(),
@@ -301,6 +332,7 @@ std::string FileChecker::find_excess(uint32_t member) {
         if (!cluster_.storage(member).exists(snapshot_path(file.name()))) return "lacks the file " + file.name();
         if (const FileContent* content = read_content(member, file)) bytes += content->batch_bytes;
     }
+
     const uint64_t weight = model_.live_weight();
     if (bytes <= 2 * weight + kExcessBytesMax) return {};
     return fmt::format("has {} bytes of batches and gaps, expected at most twice the live weight of {} plus {}, in {}",

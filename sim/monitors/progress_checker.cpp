@@ -45,10 +45,13 @@ void ProgressChecker::check() {
         else if (since == kNever)
             since = now;
     };
+
+    // Record since when each member and each link has been healthy.
     const std::vector<uint32_t> machines = cluster_.machines();
     std::erase_if(members_, [&](const auto& member) { return cluster_.is_retired(member.first); });
     for (uint32_t i : machines) {
         Member& member = members_[i];
+        // A member may have restarted between two checks.
         if (member.start_count != cluster_.start_count(i)) member.healthy_since = kNever;
         member.start_count = cluster_.start_count(i);
         update(member.healthy_since, is_healthy(i));
@@ -57,6 +60,7 @@ void ProgressChecker::check() {
         if (has_grown && raw(last) < cluster_.checker().committed() && cluster_.disk(i).read_bytes_per_second != 0)
             slow_catch_up_at_ = now;
     }
+
     auto update_link = [&](uint32_t a, uint32_t b, bool up) {
         update(links_.try_emplace({a, b}, kNever).first->second,
                up && !network_.is_blocked(a, b) && !network_.is_blocked(b, a));
@@ -65,7 +69,10 @@ void ProgressChecker::check() {
         for (size_t j = i + 1; j < machines.size(); ++j) update_link(machines[i], machines[j], true);
         for (const auto& client : clients_) update_link(machines[i], 100 + client->number(), client->is_running());
     }
+
     for (const auto& client : clients_) check_reader(*client);
+
+    // Progress is required only if some quorum has been healthy and connected for the whole window.
     if (now - last_check_ < window_) return;
     const Instant cutoff = now - window_;
     const InvariantChecker& checker = cluster_.checker();
@@ -74,7 +81,8 @@ void ProgressChecker::check() {
     if (!can_extend_to_quorum(0, stable_members(cutoff), cutoff)) return;
     last_check_ = now;
     if (!all_healthy) coverage_.hit(CoveragePoint::majority_whole);
-    // A commit may need the member with the shortest log, and slow reads can make its catch-up take any time.
+    // Such a quorum must commit, unless the leader has nothing to commit. A run with slow reads is also excused while a
+    // member catches up, because a commit may need that member and its catch-up can take any time.
     if (checker.last_commit_at() < cutoff && slow_catch_up_at_ < cutoff && !checker.is_leader_idle())
         throw Violation(
             FailureKind::liveness,
@@ -90,9 +98,14 @@ void ProgressChecker::check_reader(const SimClient& client) {
         coverage_.hit(CoveragePoint::reader_passed_pause, std::ranges::any_of(members_, [&](const auto& member) {
                           return cluster_.is_paused(member.first);
                       }));
+
+    // The wait starts again when the reader advances or has nothing to wait for, and when the leader changes.
     const bool is_behind = position && leader != 0 && cluster_.node(leader)->state().point().lsn_next > position->next;
     if (!is_behind || position != reader.position || leader != reader.leader) reader = {position, leader, now};
     if (now - reader.since <= window_ / 2) return;
+
+    // The stall is a bug only if the reader could reach a stable quorum that includes the leader. It then should have
+    // left the member that does not serve it.
     MemberSet candidates = stable_members(cutoff);
     for (const auto& [number, member] : members_)
         if (!is_connected(number, 100 + client.number(), cutoff)) candidates &= ~(MemberSet{1} << (number - 1));
@@ -121,6 +134,8 @@ ProgressChecker::MemberSet ProgressChecker::stable_members(Instant cutoff) const
 /// reach.
 bool ProgressChecker::can_extend_to_quorum(MemberSet group, MemberSet candidates, Instant cutoff) const {
     if (group != 0 && is_quorum(group)) return is_reachable_by_client(group, cutoff);
+
+    // Try each candidate that is connected to the whole group, and backtrack if it leads to no quorum.
     while (candidates != 0) {
         const auto number = static_cast<uint32_t>(std::countr_zero(candidates)) + 1;
         candidates &= candidates - 1;
