@@ -93,6 +93,7 @@ void SimDisk::queue_write(Op op) {
 
 void SimDisk::start_metadata_op(Op op, Duration time) {
     start(op);
+
     uint32_t slot;
     if (free_slots_.empty()) {
         slot = static_cast<uint32_t>(metadata_ops_.size());
@@ -102,6 +103,7 @@ void SimDisk::start_metadata_op(Op op, Duration time) {
         free_slots_.pop_back();
         metadata_ops_[slot] = std::move(op);
     }
+
     ++metadata_op_count_;
     kernel_.schedule_in(time, actor_, metadata_op_done, slot);
 }
@@ -115,6 +117,7 @@ void SimDisk::start(Op& op) {
             uint64_t bytes = 0;
             op.error = storage_.write(*op.file, op.offset, scratch_, bytes);
             if (op.error == 0 && bytes != op.bytes) op.error = ENOSPC;
+
             Duration latency = random_latency(model_.write_latency + model_.sync_latency, op.bytes);
             if (const uint64_t rate = model_.write_bytes_per_second; rate != 0)
                 latency = latency + Duration{static_cast<int64_t>(op.bytes * 1'000'000'000 / rate)};
@@ -134,18 +137,22 @@ void SimDisk::start(Op& op) {
 /// file is unsuitable, removes it and returns false.
 bool SimDisk::start_recycle(Op& op) {
     const std::string temp_path = op.path + io::kUnfinishedSuffix;
+
     int error = 0;
     op.file = storage_.open(op.recycled_path, false, false, false, error);
     if (error == 0 && storage_.size_of(op.recycled_path) == op.bytes)
         error = storage_.rename(op.recycled_path, temp_path);
     else
         error = EINVAL;
+
+    // The old name must be durably gone before the content changes.
     if (error == 0) {
         sync_dir_or_exit(parent_of(op.path));
         uint64_t bytes = 0;
         error = storage_.write(*op.file, 0, std::vector<std::byte>(op.zeroed_bytes), bytes);
     }
     if (error == 0) return true;
+
     op.file = nullptr;
     storage_.remove(std::exchange(op.recycled_path, {}));
     storage_.remove(temp_path);
@@ -155,10 +162,12 @@ bool SimDisk::start_recycle(Op& op) {
 
 void SimDisk::fire(uint32_t kind, uint64_t data) {
     if (storage_.is_down()) throw ProcessExit(ProcessExit::power_loss, ExitCode::ok, "power cut");
+
     if (kernel_.now() < model_.hung_until) {
         kernel_.schedule(model_.next_poll(kernel_.now()), actor_, kind, data);
         return;
     }
+
     if (kind == write_done) {
         Op op = std::move(write_queue_.front());
         write_queue_.pop_front();

@@ -26,9 +26,11 @@ ConnId SimNetwork::Endpoint::connect(ConnClass kind, std::string_view address) {
 }
 
 int SimNetwork::Endpoint::listen(ConnClass kind, std::string_view address) {
+    // A process cannot bind to its own name while that name does not resolve.
     if (network_.has_slow_name(machine_.host()) &&
         lookups.find(host_of(address), network_.kernel_.now()).addresses.empty())
         return EADDRNOTAVAIL;
+
     auto [it, is_new] = network_.listeners_.try_emplace(network_.listener_key(address, machine_.host()), this);
     if (!is_new) return EADDRINUSE;
     listening_[std::string(address)] = kind;
@@ -42,10 +44,12 @@ void SimNetwork::Endpoint::send(ConnId id, std::span<const Slice> parts) {
     size_t end = 0;
     Conn* conn = find_conn(id, end);
     if (conn == nullptr) return;
+
     Socket& from = conn->ends[end];
     if (from.unflushed.empty() && from.partial_frame.empty()) dirty_.push_back(static_cast<uint64_t>(id));
     scratch_.swap(from.partial_frame);
     for (const Slice& part : parts) scratch_.insert(scratch_.end(), part.view().begin(), part.view().end());
+
     ByteView rest(scratch_);
     while (rest.size() >= proto::kFrameHeaderBytes) {
         proto::FrameHeader header;
@@ -56,6 +60,7 @@ void SimNetwork::Endpoint::send(ConnId id, std::span<const Slice> parts) {
         from.unflushed.push_back(Slice::copy_of(rest.first(header.length)));
         rest = rest.subspan(header.length);
     }
+
     from.partial_frame.assign(rest.begin(), rest.end());
     scratch_.clear();
 }
@@ -96,9 +101,11 @@ void SimNetwork::Endpoint::abort(ConnId id) {
     size_t end = 0;
     Conn* conn = find_conn(id, end);
     if (conn == nullptr) return;
+
     conn->ends[end].drop_in_flight();
     conn->ends[end].last_arrival = network_.kernel_.now();  // the reset does not wait for the discarded frames
     conn->ends[end].arrival_scheduled = false;
+
     network_.enqueue_close(*conn, end, CloseReason::reset);
     network_.release_end(*conn, end);
 }

@@ -20,6 +20,7 @@ std::byte* FileImage::mutable_block(uint64_t number) {
 
 void FileImage::resize(uint64_t bytes) {
     if (bytes < size_) {
+        // Clear the rest of the last block, so that the old bytes do not return if the file grows again.
         zero(bytes, std::min(size_, (bytes + kBlockBytes - 1) / kBlockBytes * kBlockBytes));
         uint64_t kept = (bytes + kBlockBytes - 1) / kBlockBytes;
         if (blocks_.size() > kept) blocks_.resize(kept);
@@ -29,6 +30,7 @@ void FileImage::resize(uint64_t bytes) {
 
 uint64_t FileImage::read(uint64_t offset, MutableBytes into) const {
     if (offset >= size_) return 0;
+
     uint64_t total = std::min<uint64_t>(into.size(), size_ - offset);
     for (uint64_t done = 0; done < total;) {
         uint64_t number = (offset + done) / kBlockBytes, block_offset = (offset + done) % kBlockBytes;

@@ -39,6 +39,7 @@ FileId SimFiles::open(std::string_view path, io::OpenMode mode, int& error) {
         storage_.open(path, mode == create_new || mode == truncate, mode == create_new, mode == truncate, error);
     check_power(error);
     if (node == nullptr) return io::kNoFile;
+
     for (size_t i = 0; i < handles_.size(); ++i)
         if (handles_[i] == nullptr) {
             handles_[i] = std::move(node);

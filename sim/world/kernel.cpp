@@ -24,6 +24,8 @@ ScheduledEvent EventQueue::pop() {
     heap_.pop_back();
     size_t count = heap_.size(), at = 0;
     if (count == 0) return first;
+
+    // Move the former last event down from the root until none of its children is earlier.
     for (;;) {
         size_t child = at * 4 + 1;
         if (child >= count) break;
@@ -52,8 +54,10 @@ bool Kernel::step() {
     ScheduledEvent next = queue_.pop();
     CHECK_GE(next.at, now_.ns);
     now_ = Instant{next.at};
+
     Actor* actor = actors_[next.actor];
     if (actor == nullptr) return true;
+
     ++event_count_;
     add_to_hash(static_cast<uint64_t>(next.at));
     add_to_hash(uint64_t{next.actor} << 32 | next.kind);

@@ -82,6 +82,7 @@ struct Machine::Workers : io::Worker {
         } else if (!queues_[queue].empty()) {
             schedule(queue);
         }
+
         io::Completed done{io::Token{}, 0, io::kNoFile, std::move(job)};
         machine_.post({machine_.local_now(), std::move(done)}, kCompletions);
     }
@@ -97,8 +98,11 @@ private:
         machine_.files_.set_in_job(true);
         job.run(machine_.files_);
         machine_.files_.set_in_job(false);
+
+        // A job must not throw, so an exit that it has caused takes effect only now.
         if (machine_.storage_.is_down()) throw ProcessExit(ProcessExit::power_loss, ExitCode::ok, "power cut");
         if (machine_.files_.pending_exit()) throw ProcessExit(*machine_.files_.pending_exit());
+
         const uint64_t rate = machine_.disk_model_.read_bytes_per_second;
         if (rate == 0) return {};
         return {static_cast<int64_t>((machine_.storage_.bytes_read() - read_before) * 1'000'000'000 / rate)};
@@ -156,6 +160,7 @@ void Machine::post(io::Event&& event, uint8_t priority) {
 
 void Machine::fire(uint32_t kind, uint64_t data) {
     if (exit_status_) return;
+
     try {
         switch (kind) {
             case turn: turn_scheduled_ = false; break;
@@ -184,12 +189,14 @@ void Machine::process_inbox() {
 /// Runs a turn immediately or, if `can_wait`, sometimes after a delay so that more events can accumulate.
 void Machine::schedule_turn(bool can_wait) {
     if (inbox_.empty() || paused_ || turn_scheduled_) return;
+
     if (can_wait && random_.chance(turn_model.batch_chance)) {
         turn_scheduled_ = true;
         auto wait = static_cast<int64_t>(random_.below(static_cast<uint64_t>(turn_model.batch_delay_max.ns) + 1));
         kernel_.schedule_in(Duration{wait}, actor_, turn, 0);
         return;
     }
+
     run_turn();
 }
 
@@ -199,16 +206,20 @@ void Machine::collect_turn_events() {
     if (inbox_.size() > 1)
         std::stable_sort(inbox_.begin(), inbox_.end(),
                          [](const PendingEvent& a, const PendingEvent& b) { return a.priority < b.priority; });
+
     uint64_t bytes = 0;
     size_t count = 0;
     while (count < inbox_.size() && count < io::kTurnEventsMax && bytes < io::kTurnBytesMax) {
         if (auto* frame = std::get_if<io::Frame>(&inbox_[count].event.payload)) bytes += frame->bytes.size();
         ++count;
     }
+
     if (count == inbox_.size()) {
         turn_events_.swap(inbox_);
         return;
     }
+
+    // The remaining events get another turn right away.
     auto end = inbox_.begin() + static_cast<ptrdiff_t>(count);
     turn_events_.assign(std::make_move_iterator(inbox_.begin()), std::make_move_iterator(end));
     inbox_.erase(inbox_.begin(), end);
@@ -226,7 +237,9 @@ void Machine::run_turn() {
         }
         handler_->end_turn(now);
     }
+
     turn_events_.clear();
+    // The checkers must see the new state before they see the frames that depend on it.
     if (after_turn) after_turn();
     network_->flush();
 }
@@ -235,6 +248,7 @@ void Machine::set_paused(bool paused) {
     if (paused_ == paused) return;
     paused_ = paused;
     if (paused) return;
+
     network_->on_resumed();
     if (!turn_scheduled_) {
         turn_scheduled_ = true;

@@ -16,6 +16,8 @@ std::unique_ptr<NetworkInterface> SimNetwork::attach(Machine& machine) {
 }
 
 SimNetwork::Conn* SimNetwork::find(uint64_t id) {
+    // An ID has the end in bit 0, the slot in the next 16 bits, and then the serial number, which exposes a reused
+    // slot.
     uint64_t slot = id >> 1 & 0xffff;
     if (slot >= conns_.size() || !conns_[slot].in_use || conns_[slot].serial != id >> 17) return nullptr;
     return &conns_[slot];
@@ -31,17 +33,21 @@ uint64_t SimNetwork::dial(Endpoint& dialer, io::ConnClass kind, std::string_view
     conn = Conn{};
     conn.slot = free_slots_.back();
     free_slots_.pop_back();
+
     conn.serial = ++serial_;
     conn.in_use = conn.dialing = true;
     conn.address = address;
     conn.ends[0].endpoint = &dialer;
     conn.ends[0].host = dialer.machine().host();
     conn.ends[0].kind = kind;
+
     auto host = address_hosts_.find(address);
     conn.ends[1].host = host == address_hosts_.end() ? conn.ends[0].host : host->second;
     uint64_t id = id_of(conn, 0);
     const std::string name = host_of(address);
     if (name_server) conn.ends[1].host = name_server(conn.ends[0].host, name);
+
+    // Connect at once if the lookup has completed immediately. Otherwise wait for it, but only for a limited time.
     const io::HostRecord before = dialer.lookups.find(name, kernel_.now());
     conn.is_resolving = true;
     if (look_up(dialer.machine(), name, conn.ends[1].host).completed_lookups != before.completed_lookups)
@@ -49,6 +55,7 @@ uint64_t SimNetwork::dial(Endpoint& dialer, io::ConnClass kind, std::string_view
     else
         kernel_.schedule_in(io::lookup_wait(!before.addresses.empty(), model.user_timeout * 2 / 3), actor_,
                             lookup_timeout, id);
+
     kernel_.schedule_in(model.user_timeout, actor_, dial_timeout, id);
     return id;
 }
@@ -78,6 +85,7 @@ void SimNetwork::finish_query(uint64_t id) {
         query.endpoint->lookups.complete(query.name, {}, "the name server failed");
     else
         query.endpoint->lookups.complete(query.name, {query.name}, "");
+
     for (Conn& conn : conns_)
         if (conn.in_use && conn.ends[0].endpoint == query.endpoint && host_of(conn.address) == query.name)
             connect_resolved(conn);
@@ -104,6 +112,7 @@ void SimNetwork::on_syn(Conn& conn) {
     uint32_t from = conn.ends[0].host, to = conn.ends[1].host;
     if (is_blocked(from, to) || !is_host_up(to) || conn.ends[0].endpoint == nullptr)
         return;  // dial_timeout closes the connection
+
     auto listener = listeners_.find(listener_key(conn.address, to));
     Duration return_delay = random_delay(to, from);
     if (listener != listeners_.end()) {
@@ -118,15 +127,19 @@ void SimNetwork::on_syn(Conn& conn) {
                           principal_of(from)};
         end.endpoint->post({kernel_.now(), std::move(opened)}, end.kind);
     }
+
+    // The reply is sent even without a listener. finish_dial() then reports the refusal.
     kernel_.schedule_in(return_delay, actor_, syn_ack, id_of(conn, 0));
 }
 
 void SimNetwork::finish_dial(Conn& conn) {
     if (is_blocked(conn.ends[1].host, conn.ends[0].host) || conn.ends[0].endpoint == nullptr || conn.ends[0].is_open)
         return;
+
     conn.dialing = false;
     if (conn.ends[1].endpoint == nullptr && conn.ends[1].in_flight.empty())
         return close_end(conn, 0, conn.ends[1].is_open ? CloseReason::reset : CloseReason::refused);
+
     conn.ends[0].is_open = true;
     io::Opened opened{ConnId{id_of(conn, 0)}, conn.ends[0].kind, false, conn.address, principal_of(conn.ends[1].host)};
     conn.ends[0].endpoint->post({kernel_.now(), std::move(opened)}, conn.ends[0].kind);
@@ -154,6 +167,7 @@ void SimNetwork::release_end(Conn& conn, size_t end) {
     conn.ends[end].endpoint = nullptr;
     conn.ends[end].unflushed.clear();
     if (conn.ends[1 - end].endpoint != nullptr) return schedule_timeout_check();
+
     conn.in_use = false;
     conn.ends[0].in_flight.clear();
     conn.ends[1].in_flight.clear();
@@ -166,6 +180,7 @@ void SimNetwork::detach(Endpoint& endpoint) {
     std::erase_if(listeners_, [&](const auto& item) { return item.second == &endpoint; });
     std::erase(notified_, &endpoint);
     std::erase_if(queries_, [&](const auto& item) { return item.second.endpoint == &endpoint; });
+
     for (Conn& conn : conns_) {
         for (size_t end = 0; end < 2 && conn.in_use; ++end) {
             Socket& local = conn.ends[end];
@@ -196,12 +211,14 @@ void SimNetwork::check_timeout(Conn& conn, size_t end) {
     Socket &local = conn.ends[end], &remote = conn.ends[1 - end];
     bool is_reachable =
         !is_blocked(local.host, remote.host) && !is_blocked(remote.host, local.host) && is_host_up(remote.host);
+
     if (is_reachable && remote.endpoint == nullptr && remote.in_flight.empty())
         return close_end(conn, end, CloseReason::reset);
     if (is_reachable) {
         if (local.in_flight.empty()) local.unacked_since = kNever;
         return;
     }
+
     if (local.unacked_since == kNever) local.unacked_since = kernel_.now();
     if (kernel_.now() - local.unacked_since <= model.user_timeout) return;
     abort_end(conn, end, CloseReason::timed_out);
@@ -216,6 +233,8 @@ void SimNetwork::schedule_timeout_check() {
 void SimNetwork::fire(uint32_t kind, uint64_t data) {
     if (kind == timeout_check) {
         timeout_check_scheduled_ = false;
+
+        // The check repeats as long as a blocked link, a host without power or a half-open connection exists.
         bool needs_recheck = !blocked_links_.empty() || !down_hosts_.empty();
         for (Conn& conn : conns_) {
             if (!conn.in_use) continue;
@@ -227,7 +246,8 @@ void SimNetwork::fire(uint32_t kind, uint64_t data) {
     } else if (kind == delayed_frame) {
         DelayedFrame late = std::move(delayed_frames_[data]);
         free_delayed_slots_.push_back(static_cast<uint32_t>(data));
-        if (kernel_.now() > drop_delayed_after_) return;
+        if (kernel_.now() > drop_delayed_after_) return;  // see stop_faults()
+
         Conn* conn = find(late.conn);
         size_t end = late.conn & 1;
         const bool is_open = conn != nullptr && conn->ends[end].endpoint != nullptr && conn->ends[end].is_open;
@@ -248,6 +268,7 @@ void SimNetwork::fire(uint32_t kind, uint64_t data) {
             default: UNREACHABLE();
         }
     }
+
     run_notified_machines();
 }
 
@@ -268,6 +289,7 @@ void SimNetwork::block_link(uint32_t from, uint32_t to, bool blocked) {
         schedule_timeout_check();
         return;
     }
+
     if (blocked_links_.erase({from, to}) == 0) return;
     for (Conn& conn : conns_)
         for (size_t end = 0; end < 2 && conn.in_use; ++end)
@@ -278,10 +300,12 @@ void SimNetwork::block_link(uint32_t from, uint32_t to, bool blocked) {
 void SimNetwork::heal_all() {
     slow_names_.clear();
     failed_name_servers_.clear();
+
     for (auto& [id, query] : queries_) {
         query.is_failing = false;
         kernel_.schedule_in(milliseconds(1), actor_, query_done, id);
     }
+
     auto links = blocked_links_;
     for (auto [from, to] : links) block_link(from, to, false);
     slow_links_.clear();
@@ -291,8 +315,10 @@ void SimNetwork::heal_all() {
 void SimNetwork::stop_faults(const NetModel& healthy) {
     model = healthy;
     heal_all();
+
     // Drop long-delayed frames, because minute-old heartbeats would make a dead leader appear alive.
     drop_delayed_after_ = kernel_.now() + healthy.reorder_delay_max;
+
     for (Conn& conn : conns_) {
         for (size_t end = 0; end < 2 && conn.in_use; ++end) {
             Socket& local = conn.ends[end];
@@ -322,6 +348,7 @@ void SimNetwork::reset_between(uint32_t a, uint32_t b) {
         uint32_t first = conn.ends[0].host, second = conn.ends[1].host;
         bool matches = a == b ? first == a || second == a : (first == a && second == b) || (first == b && second == a);
         if (!matches) continue;
+
         size_t end = random_.below(2);
         if (conn.ends[end].endpoint == nullptr) continue;
         abort_end(conn, end, CloseReason::reset);
@@ -358,16 +385,19 @@ Duration SimNetwork::random_delay(uint32_t from, uint32_t to) {
 void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) {
     Socket& local = conn.ends[end];
     if (frames.empty()) return;
+
     uint64_t bytes = 0;
     for (const Slice& frame : frames) bytes += frame.size();
     stats.frames += frames.size();
     stats.bytes += bytes;
+
     const auto uplink = uplink_rates_.find(local.host);
     const uint64_t rate = uplink != uplink_rates_.end() ? uplink->second : model.bytes_per_second;
     Duration transmit_time{static_cast<int64_t>(bytes * 1'000'000'000 / rate)};
     Instant at =
         std::max(local.last_arrival, kernel_.now() + random_delay(local.host, conn.ends[1 - end].host)) + transmit_time;
     local.last_arrival = at;
+
     for (const Slice& frame : frames) {
         if (observer != nullptr) {
             proto::FrameHeader header;
@@ -381,24 +411,30 @@ void SimNetwork::enqueue(Conn& conn, size_t end, std::span<const Slice> frames) 
             local.in_flight_bytes += frame.size();
         }
     }
+
     if (local.unacked_since == kNever) local.unacked_since = kernel_.now();
     if (local.in_flight_bytes > model.kernel_bytes + io::Network::kHighWaterBytes) local.above_high_water = true;
     if (!local.in_flight.empty()) schedule_arrival(conn, end);
+
     if (model.reset > 0 && random_.chance(model.reset)) abort_end(conn, end, CloseReason::reset);
 }
 
 /// May drop, duplicate or reorder a Raft message. Returns true if the normal delivery must be skipped.
 bool SimNetwork::inject_datagram_fault(Conn& conn, size_t end, const Slice& frame) {
     if (model.datagram_drop + model.datagram_duplicate + model.datagram_reorder == 0) return false;
+
+    // Only Raft messages are affected, because the other protocols rely on the guarantees of TCP.
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
     if (header.type < static_cast<uint16_t>(proto::FrameType::append_entries) ||
         header.type > static_cast<uint16_t>(proto::FrameType::timeout_now))
         return false;
+
     if (random_.chance(model.datagram_drop)) {
         ++stats.dropped;
         return true;
     }
+
     bool duplicated = random_.chance(model.datagram_duplicate);
     bool reordered = !duplicated && random_.chance(model.datagram_reorder);
     if (!duplicated && !reordered) return false;
@@ -406,6 +442,8 @@ bool SimNetwork::inject_datagram_fault(Conn& conn, size_t end, const Slice& fram
         ++stats.duplicated;
     else
         ++stats.reordered;
+
+    // Deliver a copy later. A reordered frame arrives only as that copy.
     uint32_t slot = static_cast<uint32_t>(delayed_frames_.size());
     if (free_delayed_slots_.empty()) {
         delayed_frames_.emplace_back();
@@ -448,6 +486,8 @@ void SimNetwork::schedule_arrival(Conn& conn, size_t end, Duration wait) {
     Socket& local = conn.ends[end];
     if (local.arrival_scheduled) return;
     local.arrival_scheduled = true;
+
+    // A frame that takes long to transmit is reported in parts, so that the receiver sees the connection make progress.
     const Packet& first = local.in_flight.front();
     const bool is_slow = first.first_byte_at < first.at - kPartInterval;
     const Instant at =
@@ -481,6 +521,7 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
     Socket &local = conn.ends[end], &remote = conn.ends[1 - end];
     local.arrival_scheduled = false;
     bool is_acked = is_host_up(remote.host) && !is_blocked(remote.host, local.host);
+
     while (!local.in_flight.empty() && local.in_flight.front().at <= kernel_.now()) {
         if (is_blocked(local.host, remote.host) || !is_host_up(remote.host)) return schedule_timeout_check();
         if (remote.endpoint == nullptr) {  // the peer is closed: reset, if the reverse link works
@@ -488,6 +529,9 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
             if (local.endpoint != nullptr && is_acked) close_end(conn, end, CloseReason::reset);
             return;
         }
+
+        // The frames wait while the receiver does not read. A server also stops reading from a client that does not
+        // take its responses. The receiver's kernel still acknowledges, so the connection does not time out.
         bool is_dialing = !remote.is_open;
         const bool full = remote.above_high_water && end == 0 && remote.kind == io::ConnClass::client;
         const bool is_reading = !is_dialing && !remote.reading_paused && !remote.endpoint->machine().is_paused();
@@ -495,6 +539,7 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
             if (is_acked) local.unacked_since = kNever;
             return;
         }
+
         Packet parcel = std::move(local.in_flight.front());
         local.in_flight.pop_front();
         local.arrival.reset();
@@ -503,16 +548,19 @@ void SimNetwork::deliver_arrived(Conn& conn, size_t end) {
         deliver(conn, 1 - end, parcel.frame);
         if (!conn.in_use) return;  // a corrupt frame closed the connection
     }
+
     if (is_acked)
         local.unacked_since = local.in_flight.empty() ? kNever : kernel_.now();
     else
         schedule_timeout_check();
+
     if (local.above_high_water && local.in_flight_bytes < model.kernel_bytes + io::Network::kHighWaterBytes) {
         local.above_high_water = false;
         resume_delivery(conn, 1 - end, microseconds(1));  // backpressure had paused reads from this client
         if (local.endpoint != nullptr)
             local.endpoint->post({kernel_.now(), io::Writable{ConnId{id_of(conn, end)}}}, local.kind);
     }
+
     if (local.in_flight.empty()) return;
     meter_arrival(conn, end);
     schedule_arrival(conn, end);
@@ -524,8 +572,11 @@ bool SimNetwork::corrupt_frame(Conn& conn, size_t to_end, Slice& frame) {
     ++stats.corrupted;
     frame = Slice::copy_of(frame.view());
     uint64_t sent_bytes = frame.size();
+
+    // Half of the flips hit the start of the frame, so that the headers of large frames are also tested.
     uint64_t at = random_.chance(0.5) ? random_.below(std::min<uint64_t>(sent_bytes, 160)) : random_.below(sent_bytes);
     frame.data()[at] ^= std::byte{1} << static_cast<int>(random_.below(8));
+
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
     ByteView payload = frame.view().subspan(sizeof header);
@@ -539,9 +590,11 @@ bool SimNetwork::corrupt_frame(Conn& conn, size_t to_end, Slice& frame) {
 void SimNetwork::deliver(Conn& conn, size_t to_end, const Slice& sent) {
     Slice frame = sent;
     if (model.corrupt > 0 && random_.chance(model.corrupt) && corrupt_frame(conn, to_end, frame)) return;
+
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
     kernel_.add_to_hash(uint64_t{header.checksum} << 32 | uint64_t{header.type} << 16 | conn.ends[to_end].host);
+
     Socket& end = conn.ends[to_end];
     if (observer != nullptr)
         observer->on_arrived(conn.ends[1 - to_end].host, end.host, header, frame.view().subspan(sizeof header));

@@ -48,12 +48,15 @@ SimStorage::SimStorage(const SimStorage& other) { *this = other; }
 
 SimStorage& SimStorage::operator=(const SimStorage& other) {
     if (this == &other) return *this;
+
+    // Several names can refer to one inode, so each inode is cloned only once.
     std::map<const Inode*, InodeRef> copies;
     auto copy = [&copies](const InodeRef& inode) {
         InodeRef& clone = copies[inode.get()];
         if (clone == nullptr && inode != nullptr) clone = std::make_shared<Inode>(*inode);
         return clone;
     };
+
     visible_.clear();
     durable_.clear();
     unsynced_names_.clear();
@@ -61,6 +64,7 @@ SimStorage& SimStorage::operator=(const SimStorage& other) {
     for (const auto& [path, inode] : other.durable_) durable_[path] = copy(inode);
     for (const NameChange& change : other.unsynced_names_)
         unsynced_names_.push_back({change.kind, change.path, change.to, copy(change.inode)});
+
     freed_blocks_ = other.freed_blocks_;
     capacity_ = other.capacity_;
     used_ = other.used_;
@@ -73,6 +77,7 @@ DiskFault SimStorage::begin_call(const DiskCall& call) {
     ++call_count_;
     if (is_down_) return {EIO, false, 0};
     if (recording_) recorded_calls_.push_back({call.op, std::string(call.path), call.offset, call.bytes});
+
     if (!fault_hook) return {};
     DiskFault fault = fault_hook(call_count_, call);
     if (fault.cut_power || fault.kill) {
@@ -107,6 +112,7 @@ InodeRef SimStorage::open(std::string_view path, bool create, bool exclusive, bo
     DiskFault fault = begin_call({DiskOp::open, path, 0, 0, creates});
     error = fault.error;
     if (error != 0) return nullptr;
+
     // Look the file up again, because a test's fault hook may run the member, which may remove the file.
     if (const auto found = visible_.find(path); found != visible_.end()) {
         if (exclusive)
@@ -114,6 +120,7 @@ InodeRef SimStorage::open(std::string_view path, bool create, bool exclusive, bo
         else if (found->second->is_directory)
             error = EISDIR;
         if (error != 0) return nullptr;
+
         InodeRef file = found->second;
         file->path = path;
         if (truncate && file->visible.size() != 0) {
@@ -125,9 +132,11 @@ InodeRef SimStorage::open(std::string_view path, bool create, bool exclusive, bo
         }
         return file;
     }
+
     if (!create || !has_parent(path)) error = ENOENT;
     if (error == 0 && !has_free_inodes_) error = ENOSPC;
     if (error != 0) return nullptr;
+
     InodeRef inode = std::make_shared<Inode>();
     inode->path = path;
     visible_[std::string(path)] = inode;
@@ -139,8 +148,10 @@ int SimStorage::read(Inode& file, uint64_t offset, MutableBytes into, uint64_t& 
     bytes = 0;
     DiskFault fault = begin_call({DiskOp::read, file.path, offset, into.size()});
     if (fault.error != 0) return fault.error;
+
     const auto bad = file.bad_sectors.lower_bound(offset / kSectorBytes);
     if (bad != file.bad_sectors.end() && *bad * kSectorBytes < offset + into.size()) return EIO;
+
     bytes = file.visible.read(offset, into.first(std::min<uint64_t>(into.size(), fault.bytes_max)));
     bytes_read_ += bytes;
     return 0;
@@ -150,8 +161,10 @@ int SimStorage::write(Inode& file, uint64_t offset, ByteView content, uint64_t& 
     bytes = 0;
     DiskFault fault = begin_call({DiskOp::write, file.path, offset, content.size()});
     if (fault.error != 0) return fault.error;
+
     content = content.first(std::min<uint64_t>(content.size(), fault.bytes_max));
     uint64_t before = file.visible.size(), after = std::max(before, offset + content.size());
+    // As on a real disk, a write that does not fit is shortened, and fails only if nothing fits.
     if (!can_grow(file, after)) {
         uint64_t limit = before + free_bytes();
         if (offset >= limit) return ENOSPC;
@@ -159,6 +172,7 @@ int SimStorage::write(Inode& file, uint64_t offset, ByteView content, uint64_t& 
         after = std::max(before, offset + content.size());
     }
     if (content.empty()) return 0;
+
     file.unsynced.push_back({offset, content.size(), after, {content.begin(), content.end()}});
     file.visible.write(offset, content);
     heal_sectors(file, offset, offset + content.size());
@@ -172,6 +186,7 @@ int SimStorage::fill(Inode& file, uint64_t from, uint64_t to) {
     uint64_t before = file.visible.size();
     if (!can_grow(file, to)) return ENOSPC;
     if (from >= to) return 0;
+
     file.unsynced.push_back({from, to - from, std::max(before, to), {}});
     file.visible.zero(from, to);
     heal_sectors(file, from, to);
@@ -184,6 +199,7 @@ int SimStorage::resize(Inode& file, uint64_t bytes) {
     uint64_t before = file.visible.size();
     if (bytes == before) return 0;
     if (!can_grow(file, bytes)) return ENOSPC;
+
     file.unsynced.push_back({std::min(before, bytes), std::max(before, bytes) - std::min(before, bytes), bytes, {}});
     if (bytes < before) retain_freed_blocks(file);
     file.visible.resize(bytes);
@@ -194,6 +210,7 @@ int SimStorage::resize(Inode& file, uint64_t bytes) {
 int SimStorage::sync(Inode& file) {
     DiskFault fault = begin_call({DiskOp::sync, file.path});
     if (is_down_ || fault.skip_sync) return fault.error;
+
     if (fault.error == 0) {
         for (const Inode::UnsyncedWrite& write : file.unsynced)
             file.durable.share_blocks(file.visible, write.offset, write.offset + write.bytes);
@@ -208,6 +225,7 @@ int SimStorage::sync_dir(std::string_view path) {
     DiskFault fault = begin_call({DiskOp::sync_dir, path});
     if (fault.error != 0 || fault.skip_sync) return fault.error;
     if (!path.empty() && !visible_.contains(path)) return ENOENT;
+
     std::erase_if(unsynced_names_, [&](const NameChange& change) {
         bool is_in_dir = parent_of(change.path) == path || (!change.to.empty() && parent_of(change.to) == path);
         if (is_in_dir) apply(durable_, change);
@@ -242,12 +260,14 @@ int SimStorage::rename(std::string_view from, std::string_view to) {
     if (int error = begin_call({DiskOp::rename, from}).error) return error;
     auto found = visible_.find(from);
     if (found == visible_.end() || !has_parent(to)) return ENOENT;
+
     InodeRef inode = found->second;
     if (auto old = visible_.find(to); old != visible_.end()) {
         if (old->second == inode) return 0;
         add_used(old->second->visible.size(), 0);
         retain_freed_blocks(*old->second);
     }
+
     unsynced_names_.push_back({NameChange::rename, std::string(from), std::string(to), inode});
     apply(visible_, unsynced_names_.back());
     inode->path = to;
@@ -263,6 +283,7 @@ int SimStorage::remove(std::string_view path) {
         auto next = std::next(found);
         if (next != visible_.end() && next->first.starts_with(std::string(path) + "/")) return ENOTEMPTY;
     }
+
     add_used(found->second->visible.size(), 0);
     retain_freed_blocks(*found->second);
     unsynced_names_.push_back({NameChange::remove, std::string(path), {}, nullptr});
@@ -276,6 +297,7 @@ int SimStorage::make_dir(std::string_view path) {
     if (int error = begin_call({DiskOp::make_dir, path}).error) return error;
     if (visible_.contains(path)) return EEXIST;
     if (!has_parent(path)) return ENOENT;
+
     InodeRef inode = std::make_shared<Inode>();
     inode->is_directory = true;
     inode->path = path;
@@ -295,10 +317,12 @@ std::vector<std::string> SimStorage::list(std::string_view dir, int& error) {
     error = begin_call({DiskOp::list, dir}).error;
     std::vector<std::string> names;
     if (error != 0) return names;
+
     if (!dir.empty() && !visible_.contains(dir)) {
         error = ENOENT;
         return names;
     }
+
     std::string prefix = dir.empty() ? "" : std::string(dir) + "/";
     for (auto it = visible_.lower_bound(prefix); it != visible_.end() && it->first.starts_with(prefix); ++it)
         if (it->first.find('/', prefix.size()) == std::string::npos && it->first.size() > prefix.size())
@@ -319,6 +343,7 @@ void SimStorage::retain_freed_blocks(const Inode& file) {
 bool SimStorage::flip_bit(std::string_view path, uint64_t byte, int bit) {
     auto found = visible_.find(path);
     if (found == visible_.end() || byte >= found->second->visible.size()) return false;
+
     for (FileImage* image : {&found->second->visible, &found->second->durable}) {
         std::byte value{};
         if (image->read(byte, {&value, 1}) == 0) continue;
@@ -434,21 +459,27 @@ void SimStorage::crash(Random& random, const CrashPolicy& policy) {
 
 void SimStorage::crash(CrashChoices& choices) {
     is_down_ = killed_ = false;
+
     for (const NameChange& change : unsynced_names_)
         if (choices.choose(Decision::name, 2) == 1) apply(durable_, change);
     unsynced_names_.clear();
+
+    // A name is lost if its directory is lost.
     for (auto it = durable_.begin(); it != durable_.end();) {  // parents sort before their children
         size_t slash = it->first.rfind('/');
         bool orphan = slash != std::string::npos && slash != 0 &&
                       durable_.find(std::string_view(it->first).substr(0, slash)) == durable_.end();
         it = orphan ? durable_.erase(it) : std::next(it);
     }
+
+    // After a partly lost rename, an inode can have two names. Its content must be decided only once.
     std::set<const Inode*> done;
     for (auto& [path, inode] : durable_)
         if (done.insert(inode.get()).second) {
             crash_content(*inode, choices);
             inode->path = path;
         }
+
     visible_ = durable_;
     recount_used();
 }
@@ -463,8 +494,10 @@ void SimStorage::crash_content(Inode& file, CrashChoices& choices) {
     uint64_t size = size_before;
     size_t torn = file.unsynced.size();  // index of the write with a torn sector; initially none
     if (!file.unsynced.empty()) torn = choices.choose(Decision::tear, torn + 1);
+
     for (size_t i = 0; i < file.unsynced.size(); ++i) {
         const Inode::UnsyncedWrite& write = file.unsynced[i];
+        // The new size survives or not independently of the data.
         bool shrinks = write.data.empty() && write.size_after <= write.offset;
         const bool resizes = shrinks || write.size_after > size;
         bool size_kept = choices.choose(Decision::size, resizes ? 2 : 1) == 1;
@@ -473,6 +506,9 @@ void SimStorage::crash_content(Inode& file, CrashChoices& choices) {
             if (size_kept) file.durable.resize(write.size_after);
             continue;
         }
+
+        // Each sector survives or not on its own, and a torn sector keeps only a prefix. A lost sector past the old end
+        // of the file may show the data of a deleted file.
         uint64_t end = write.offset + write.bytes;
         const uint64_t sectors = (write.bytes + kSectorBytes - 1) / kSectorBytes;
         uint64_t torn_sector =
@@ -490,6 +526,7 @@ void SimStorage::crash_content(Inode& file, CrashChoices& choices) {
             at = sector_end;
         }
     }
+
     file.durable.resize(size);
     file.visible = file.durable;
     file.unsynced.clear();
