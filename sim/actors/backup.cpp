@@ -18,6 +18,7 @@ std::string make_backup(io::Files& files, const std::string& dir) {
     std::vector<std::string> names{layout::kCurrentFile, current->name, current->genesis_name,
                                    current->snapshot->state.name};
     for (size_t i = 0; i < current->snapshot->file_count(); ++i) names.push_back(current->snapshot->file(i).name());
+
     std::string tar;
     backup::TarWriter writer(
         [&tar](ByteView chunk) -> Result<void> {
@@ -39,6 +40,7 @@ backup::BackupReader write_and_open_backup(io::Files& files, const std::string& 
     const io::FileId file = files.open(path, io::OpenMode::truncate, error_code);
     CHECK_EQ(files.write(file, 0, as_bytes(backup)).bytes, backup.size());
     files.close(file);
+
     auto reader = backup::BackupReader::open(files, path);
     CHECK(reader.has_value() && reader->verify().has_value());
     return std::move(*reader);

@@ -43,6 +43,7 @@ std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::s
     if (!id || file.size() < wal::kFirstGroupOffset ||
         wal::parse_segment_header(file.first(wal::kBlockBytes), *id, header) != wal::BlockStatus::valid)
         return std::nullopt;
+
     SegmentLayout layout;
     layout.path = path;
     wal::SegmentKey key{*id, header.salt};
@@ -52,6 +53,9 @@ std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::s
         layout.footer_at = seal.footer_offset;
         layout.footer_bytes = seal.footer_bytes;
     }
+
+    // Walk the groups up to the first invalid header. A group that has no entries and does not change the term or the
+    // vote is only a marker.
     HardState hard = header.hard.state;
     wal::GroupHeader group;
     for (uint64_t at = wal::kFirstGroupOffset;
@@ -89,10 +93,13 @@ void corrupt_range(SimStorage& storage, const std::string& path, uint64_t from, 
 /// that the recorded durable end covers.
 std::optional<std::string> wipe_groups(SimStorage& storage, const SegmentLayout& layout, uint64_t recorded_number,
                                        Random& random) {
+    // Only a group that is known to have been synced may be the first to be destroyed. The loss of later ones would
+    // look like a torn write.
     std::vector<uint64_t> starts;
     for (const GroupExtent& group : layout.groups)
         if (layout.sealed || (group.has_entries && group.header_number <= recorded_number)) starts.push_back(group.at);
     if (starts.empty()) return std::nullopt;
+
     const bool is_end = !layout.sealed && random.chance(0.7);
     const uint64_t from =
         starts[starts.size() - 1 - random.below(is_end ? std::min<size_t>(starts.size(), 2) : starts.size())];
@@ -129,21 +136,25 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
         if (!path.starts_with(dir + "/") || storage.size_of(path) == 0) continue;
         (path.starts_with(dir + "/wal/") ? segments : other_files).push_back(path);
     }
+
     auto corrupt = [&](const char* part, const std::string& path, uint64_t from, uint64_t bytes) {
         corrupt_range(storage, path, from, bytes, random);
         return std::string(part) + " of " + path;
     };
+
     const uint64_t kind = random.below(9);
     if (kind == 0 && !other_files.empty()) {
         const std::string& path = other_files[random.below(other_files.size())];
         return corrupt("content", path, 0, storage.size_of(path));
     }
+
     if (segments.empty()) return std::nullopt;
     // Prefer the newest segments, where the recovery rules are most subtle.
     size_t index = random.chance(0.5) ? segments.size() - 1 - random.below(std::min<size_t>(segments.size(), 3))
                                       : random.below(segments.size());
     std::optional<SegmentLayout> layout = read_layout(storage, segments[index]);
     if (!layout) return std::nullopt;
+
     if (kind >= 6) {
         const std::optional<DurableEnd> end = synced_boots(storage, dir).durable_end;
         return wipe_groups(storage, *layout, end ? end->header_number : 0, random);
@@ -152,6 +163,9 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
     if (kind == 2) return corrupt("seal", layout->path, wal::kSealOffset, sizeof(wal::Seal));
     if (kind == 3 && layout->footer_bytes != 0)
         return corrupt("footer", layout->path, layout->footer_at, layout->footer_bytes);
+
+    // Recovery can tell corruption from a torn write only if something later proves that the group was synced. The last
+    // group of an open segment has no such proof, unless it is itself a marker.
     size_t witnessed = layout->groups.size();
     if (!layout->sealed && !layout->closed && witnessed > 0) --witnessed;
     if (witnessed == 0) return std::nullopt;

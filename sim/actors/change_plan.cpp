@@ -88,12 +88,15 @@ std::optional<ChangePlan> plan_join(ChangeKind kind, const pb::MemberList& list,
 
 /// Plans the steps of `raftctl member replace`: add a learner, then swap it for the old member in one change.
 std::optional<ChangePlan> plan_replace(const pb::MemberList& list, PlanContext& context) {
+    // A name that occurs twice belongs to a replacement that is still in progress.
     const pb::MemberInfo* old = pick_member(list, context.random, [&](const pb::MemberInfo& member) {
         return std::ranges::count(list.members(), member.name(), &pb::MemberInfo::name) == 1;
     });
     if (old == nullptr || list.members_size() >= kPlanMembersMax) return std::nullopt;
+
     auto info = context.provision(list, 0, old->name());
     if (!info || info->name() != old->name()) return std::nullopt;
+
     const uint64_t old_id = old->id(), new_id = info->id();
     const bool voter = old->voter();
     auto swap_in = [old_id, new_id, voter](const pb::MemberList& current) -> std::optional<TargetMembers> {
@@ -110,6 +113,7 @@ std::optional<ChangePlan> plan_replace(const pb::MemberList& list, PlanContext& 
 std::optional<ChangePlan> plan_replace_all(const pb::MemberList& list, PlanContext& context) {
     const size_t count = 1 + context.random.below(3);
     if (static_cast<size_t>(list.members_size()) + count > kPlanMembersMax + 2) return std::nullopt;
+
     TargetMembers new_members;
     std::vector<uint64_t> ids;
     for (size_t i = 0; i < count; ++i) {
@@ -118,6 +122,8 @@ std::optional<ChangePlan> plan_replace_all(const pb::MemberList& list, PlanConte
         ids.push_back(info->id());
         new_members.push_back(std::move(*info));
     }
+
+    // The new members first join as learners. Once they have caught up, one change makes them the only voters.
     auto only_new = [ids](const pb::MemberList& current) -> std::optional<TargetMembers> {
         TargetMembers target;
         for (pb::MemberInfo member : current.members()) {
@@ -162,13 +168,16 @@ std::optional<ChangePlan> plan_invalid_member(ChangeKind kind, const pb::MemberL
         if (other == nullptr) return std::nullopt;
         peer = other->peer();
     }
+
     if (kind == ChangeKind::used_id) {
+        // The ID must have been issued and no longer be in use.
         id = 1 + context.random.below(list.next_id());
         bool present = id >= list.next_id();
         for (const pb::MemberInfo& member : list.members()) present |= member.id() == id;
         for (uint64_t leaving : list.leaving()) present |= leaving == id;
         if (present) return std::nullopt;
     }
+
     auto build_target = [id, peer, kind](const pb::MemberList& current) -> std::optional<TargetMembers> {
         TargetMembers target = client::copy_members(current);
         if (find_in_target(target, id) != nullptr) return std::nullopt;
@@ -197,6 +206,7 @@ std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberLi
     const bool is_sole_voter = count_voters(list) == 1;
     auto choose = [&](auto&& matches) { return pick_member(list, random, matches); };
     const pb::MemberInfo* selected = nullptr;
+
     switch (kind) {
         case ChangeKind::promote: {
             selected = choose([](const pb::MemberInfo& member) { return !member.voter(); });
@@ -208,11 +218,13 @@ std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberLi
                                   member.set_promote(is_automatic);
                               })}}};
         }
+
         case ChangeKind::demote:
             selected = choose([&](const pb::MemberInfo& member) { return member.voter() && !is_sole_voter; });
             if (selected == nullptr) return std::nullopt;
             return ChangePlan{kind,
                               {{target_with_edit(selected->id(), [](pb::MemberInfo& it) { it.set_voter(false); })}}};
+
         case ChangeKind::priority: {
             selected = choose([](const auto&) { return true; });
             const auto priority = static_cast<uint32_t>(random.below(4));
@@ -220,6 +232,7 @@ std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberLi
                 kind,
                 {{target_with_edit(selected->id(), [priority](pb::MemberInfo& it) { it.set_priority(priority); })}}};
         }
+
         case ChangeKind::remove:
             selected = choose([&](const pb::MemberInfo& member) { return !member.voter() || !is_sole_voter; });
             break;
@@ -227,6 +240,7 @@ std::optional<ChangePlan> plan_single_member(ChangeKind kind, const pb::MemberLi
             selected =
                 choose([&](const pb::MemberInfo& member) { return member.id() == list.leader() && !is_sole_voter; });
     }
+
     if (selected == nullptr) return std::nullopt;
     return ChangePlan{kind, {{target_without(selected->id())}}};
 }
@@ -309,6 +323,7 @@ ChangeKind random_change_kind(const pb::MemberList& list, Random& random) {
             default: return 1;
         }
     };
+
     uint64_t sum = 0;
     for (size_t kind = 0; kind < kChangeKinds; ++kind) sum += weight(static_cast<ChangeKind>(kind));
     uint64_t roll = random.below(sum);

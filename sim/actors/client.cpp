@@ -35,6 +35,7 @@ void SimClient::set_members(std::vector<std::string> names, std::vector<std::str
 
 void SimClient::start() {
     machine_ = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, 100 + number_, random_.next());
+
     client::SessionOptions options;
     options.endpoints = addresses_;
     options.timeout = load_.timeout;
@@ -42,16 +43,20 @@ void SimClient::start() {
     is_named_ = !options.producer.empty();
     options.seed = random_.next();
     options.starts_at_random_endpoint = true;
+
     // An idempotent producer resends an append until its outcome is known. Both modes are exercised.
     options.exactly_once = random_.chance(load_.producer_chance) || is_named_;
     options.automatic_batching = options.seed % 2 == 0;
+
     session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
     if (load_.topics != 0)
         topic_reader_.emplace(*session_, 100 + number_, oracle_, coverage_, load_.expects_corruption);
     machine_->set_handler(this);
+
     restart_pending_ = had_producer_ = false;
     producer_id_ = producer_epoch_ = 0;
     last_committed_ = {};
+
     Instant now = machine_->io().clock.now();
     next_append_ = now + random_interval(load_.appends_per_second);
     next_read_ = now + random_interval(load_.reads_per_second);
@@ -65,6 +70,7 @@ void SimClient::kill() {
     topic_reader_.reset();
     session_.reset();
     machine_.reset();
+
     for (const PendingAppend& append : window_) {
         record_outcome(History::Outcome::unknown);
         oracle_.on_unknown(append.first, append.count);
@@ -96,6 +102,8 @@ void SimClient::check_deadline(Instant now) const {
 std::optional<SimClient::FollowPosition> SimClient::follow_position(const std::vector<std::string>& addresses) const {
     const bool is_following = tail_ && tail_opened_at_ && !session_->tail(*tail_).has_ended();
     if (!is_following || machine_->is_paused()) return std::nullopt;
+
+    // The tail can be expected to fail over only to members that the session knows.
     for (const std::string& address : addresses)
         if (std::ranges::count(session_->pool().links(), address, &client::ConnectionPool::Link::address) == 0)
             return std::nullopt;
@@ -115,6 +123,8 @@ void SimClient::end_turn(Instant now) {
     session_->end_turn(now);
     collect_outcomes();
     check_producer();
+
+    // Submit the appends that are due.
     bool has_new_work = false;
     if (probe_pending_ && submit(true)) {
         probe_pending_ = false;
@@ -124,6 +134,8 @@ void SimClient::end_turn(Instant now) {
         next_append_ = std::max(next_append_ + random_interval(load_.appends_per_second), now + microseconds(1));
         if (window_.size() < load_.window) has_new_work |= submit(false);
     }
+
+    // Run the readers.
     size_t tails = tail_.has_value() + read_.has_value() + full_read_.has_value();
     has_new_work |= tail_ && session_->tail(*tail_).queued_bytes() != 0;  // consuming these bytes frees credit
     run_tail(now);
@@ -134,6 +146,8 @@ void SimClient::end_turn(Instant now) {
     }
     run_full_read();
     has_new_work |= tails != size_t{tail_.has_value()} + read_.has_value() + full_read_.has_value();
+
+    // The session has already ended its turn, so it needs another one to send what was queued since.
     if (has_new_work) session_->end_turn(now);
     if (appending_ && load_.appends_per_second > 0) machine_->io().clock.wake_at(next_append_);
     if (load_.reads_per_second > 0 && !read_) machine_->io().clock.wake_at(next_read_);
@@ -145,6 +159,7 @@ bool SimClient::submit(bool is_probe) {
     count = std::min<uint32_t>(count, views.size());
     scratch_.resize(size_t{count} * load_.bytes_max);
     RecordId first{number_, seq_ + 1};
+
     if (load_.has_uneven_sizes && random_.chance(0.05)) size_shift_ = static_cast<uint32_t>(random_.below(10));
     const uint32_t bytes_max = std::max(ClientOracle::kRecordBytesMin, load_.bytes_max >> size_shift_);
     for (uint32_t i = 0; i < count; ++i) {
@@ -153,13 +168,16 @@ bool SimClient::submit(bool is_probe) {
         ClientOracle::encode({number_, first.seq + i}, record, load_.is_incompressible);
         views[i] = record;
     }
+
     const std::span<const ByteView> records(views.data(), count);
     const bool has_keys = load_.has_keys && !is_probe && random_.chance(0.9);
     client::EncodedBatch batch =
         load_.topics != 0 && !is_probe ? make_topic_batch(records, has_keys) : client::EncodedBatch::encode(records);
+
     if (load_.topics != 0) oracle_.on_submitted(first, batch, has_keys);
     if (batch.topic_id != kNoTopic) batch.topic.clear();
     if (session_->submit(std::move(batch)) == 0) return false;
+
     seq_ += count;
     if (is_named_) named_sent_ += count;
     if (window_.empty()) last_outcome_at_ = kernel_.now();
@@ -174,14 +192,17 @@ client::EncodedBatch SimClient::make_topic_batch(std::span<const ByteView> recor
     std::vector<std::string> keys;
     while (has_keys && keys.size() < records.size())
         keys.push_back(ClientOracle::encode_key({number_, seq_ + 1 + keys.size()}));
+
     std::vector<ByteView> metadata;
     for (const std::string& item : keys) metadata.push_back(as_bytes(item));
     if (!has_keys && random_.chance(0.1))
         for (ByteView record : records) metadata.push_back(record.first(ClientOracle::kRecordBytesMin));
     client::EncodedBatch batch = client::EncodedBatch::encode(records, metadata);
+
     if (random_.chance(0.3)) topic_ = random_.chance(0.2) ? "" : random_topic_name(random_, load_.topics);
     batch.topic = topic_;
     const TopicId id = oracle_.topics().find(topic_);
+
     if (!topic_.empty() && random_.chance(0.1))
         batch.expected_position =
             id == kNoTopic ? Position{random_.between(1, 2)} : oracle_.topics().at(id).next_position();
@@ -200,6 +221,7 @@ void SimClient::collect_outcomes() {
         PendingAppend append = window_.front();
         window_.pop_front();
         last_outcome_at_ = kernel_.now();
+
         CHECK_EQ(result.count, append.count);
         if (load_.topics != 0) oracle_.check_topic_result(append.first, result);
         switch (result.outcome) {
@@ -229,6 +251,8 @@ void SimClient::on_committed(const PendingAppend& append, const client::AppendRe
         coverage_.hit(CoveragePoint::append_repeated_forgotten);
         return oracle_.on_acked_without_lsn(append.first, append.count);
     }
+
+    // The appends of one session must be committed in the order of their submission.
     if (result.first_lsn <= last_committed_)
         fail_run("client {} was assigned LSN {}, but an earlier append already has LSN {}", number_, result.first_lsn,
                  last_committed_);
@@ -241,6 +265,7 @@ void SimClient::on_committed(const PendingAppend& append, const client::AppendRe
 void SimClient::check_producer() {
     using State = client::Producer::State;
     const client::Producer& producer = session_->appender().producer();
+
     if (producer.id() != 0 && producer.id() != producer_id_) {
         producer_id_ = producer.id();
         if (had_producer_) coverage_.hit(CoveragePoint::producer_expired);
@@ -251,10 +276,12 @@ void SimClient::check_producer() {
         if (is_named_ && load_.has_unique_name) check_record_count(producer.info());
     }
     has_seen_producer_ |= producer.id() != 0;
+
     if (restart_pending_ || !window_.empty()) return;
     const State state = producer.state();
     bool ended = state == State::fenced || state == State::expired || state == State::refused;
     if (state == State::fenced) coverage_.hit(CoveragePoint::producer_fenced);
+
     const bool keeps_name = is_named_ || load_.producer.empty() || !has_seen_producer_;
     if (!ended && keeps_name && !load_.restarts_often) return;
     restart_pending_ = true;
@@ -266,12 +293,14 @@ void SimClient::check_producer() {
 void SimClient::check_record_count(const ProducerInfo& info) {
     const bool is_new_id = named_id_ != info.id && named_acked_ != 0;
     named_id_ = info.id;
+
     if (info.is_uncertain) {  // the cluster's count restarts here
         coverage_.hit(CoveragePoint::producer_unsure, is_new_id);
         named_acked_ = named_sent_ = 0;
         for (const PendingAppend& append : window_) named_sent_ += append.count;
         return;
     }
+
     coverage_.hit(CoveragePoint::producer_returned, is_new_id);
     if (info.records < named_acked_ || info.records > named_sent_)
         fail_run(
@@ -310,6 +339,7 @@ void SimClient::follow_from(Lsn first) {
 /// Opens a tail at or shortly before the end of the previous one. A slow tail lets the gapless LSN overtake it.
 void SimClient::open_tail(Instant now) {
     client::TailRequest options{.with_topic_names = load_.topics != 0};
+    // Some tails go back a little, so that different members must agree on the same records.
     if (random_.chance(0.2) && raw(tail_next_) > 1)
         tail_next_ = Lsn{raw(tail_next_) - random_.below(std::min<uint64_t>(raw(tail_next_), 50))};
     options.from = tail_next_;
@@ -319,6 +349,7 @@ void SimClient::open_tail(Instant now) {
     options.window_bytes = is_slow || random_.chance(0.3) ? 4096 : 1u << 20;
     if (options.window_bytes == 4096) options.max_lag_ms = 50;
     if (!names_.empty() && random_.chance(0.5)) options.member = random_member_name();
+
     tail_ = session_->open_tail(options);
     tail_allows_gaps_ = options.allow_gaps;
     has_met_gap_ = false;
@@ -349,6 +380,7 @@ void SimClient::run_tail(Instant now) {
     if (tail_ && (now >= tail_until_ || session_->tail(*tail_).has_ended())) close_tail();
     if (!tail_) return open_tail(now);
     if (now < tail_resumes_at_) return machine_->io().clock.wake_at(tail_resumes_at_);
+
     client::TailStream& tail = session_->tail(*tail_);
     std::array<client::StreamRecord, 64> records;
     while (size_t count = tail.next(records)) {
@@ -360,6 +392,7 @@ void SimClient::run_tail(Instant now) {
             tail_next_ = record.lsn + 1;
         }
     }
+
     const bool has_found_corruption = tail.has_ended() && tail.failure() && tail.failure()->code == Errc::damaged;
     if (has_found_corruption && !load_.expects_corruption) fail_run("a tail failed: {}", tail.failure()->message);
     machine_->io().clock.wake_at(tail_until_);
@@ -373,6 +406,7 @@ void SimClient::run_read(Instant now) {
             if (now >= next_read_) next_read_ = now + random_interval(load_.reads_per_second);
             return;
         }
+
         read_lsn_ = oracle_.acked_end() - 1;
         read_seen_ = false;
         client::TailRequest options{.with_topic_names = load_.topics != 0};
@@ -382,6 +416,7 @@ void SimClient::run_read(Instant now) {
         read_ = session_->open_tail(options);
         return;
     }
+
     client::TailStream& read = session_->tail(*read_);
     std::array<client::StreamRecord, 8> records;
     while (size_t count = read.next(records))
@@ -389,12 +424,17 @@ void SimClient::run_read(Instant now) {
             oracle_.on_delivered(records[i]);
             read_seen_ |= records[i].lsn == read_lsn_;
         }
+
     if (!read.has_ended()) return;
+    // The read must return the record, or a member has served a stale state. Other failures, such as a timeout, say
+    // nothing about the record.
     bool lost = read.failure() ? read.failure()->code == Errc::not_found : !read_seen_;
-    // The chosen member may have been removed from the cluster.
+    // The member that was chosen for the read may have been removed from the cluster, which also gives `not_found`.
     if (lost && read.failure() && read.failure()->reason == Reason::unknown_member) lost = false;
+    // The record may also have been trimmed or compacted since it was acknowledged.
     lost = lost && read_lsn_ >= oracle_.first_lsn() && oracle_.skip_gap(read_lsn_) == read_lsn_;
     if (lost) fail_run("a linearizable read missed LSN {}, which was acknowledged before the read began", read_lsn_);
+
     if (read_seen_) coverage_.hit(CoveragePoint::read_confirmed);
     session_->close_tail(*read_);
     read_.reset();
@@ -414,6 +454,7 @@ bool SimClient::open_topic_read(Instant now) {
     } else if (!topic_reader_->is_open()) {
         next_topic_read_ = std::min(next_topic_read_, now + milliseconds(300));
     }
+
     machine_->io().clock.wake_at(next_topic_read_);
     return is_due;
 }
@@ -423,6 +464,7 @@ bool SimClient::open_full_topic_read(Instant now) {
     if (has_full_topic_read_ && topic_reader_->is_open()) return false;
     if (has_full_topic_read_ && topic_reader_->is_complete()) unread_topics_.pop_back();
     has_full_topic_read_ = false;
+
     if (unread_topics_.empty()) return false;
     topic_reader_->open({.member = full_read_member_, .scope = unread_topics_.back()});
     has_full_topic_read_ = true;
@@ -434,10 +476,12 @@ void SimClient::read_all(const std::string& name) {
     full_read_member_ = name;
     full_read_end_ = -1;
     has_full_topic_read_ = false;
+
     unread_topics_.clear();
     const bool reads_all_topics = oracle_.retention() != nullptr;
     for (uint32_t i = 1; i <= load_.topics && reads_all_topics; ++i) unread_topics_.push_back(topic_name(i));
     if (load_.topics != 0 && !reads_all_topics) unread_topics_.push_back(random_topic_name(random_, load_.topics));
+
     if (full_read_) session_->close_tail(*full_read_);
     full_read_.reset();
     machine_->io().clock.wake_at(machine_->io().clock.now());
@@ -445,6 +489,7 @@ void SimClient::read_all(const std::string& name) {
 
 void SimClient::run_full_read() {
     if (full_read_member_.empty() || full_read_end_ >= 0 || !unread_topics_.empty()) return;
+
     if (!full_read_) {
         client::TailRequest options{.with_topic_names = load_.topics != 0};
         options.member = full_read_member_;
@@ -453,6 +498,7 @@ void SimClient::run_full_read() {
         full_read_ = session_->open_tail(options);
         return;
     }
+
     client::TailStream& tail = session_->tail(*full_read_);
     std::array<client::StreamRecord, 64> records;
     const std::string reader = "a read of the log from " + full_read_member_;
@@ -463,11 +509,15 @@ void SimClient::run_full_read() {
             oracle_.on_delivered(record);
             full_read_next_ = record.lsn + 1;
         }
+
     if (!tail.has_ended()) return;
     if (full_read_next_ != Lsn{} && is_trimmed(tail.failure()))
         oracle_.check_trimmed(reader, full_read_next_, *tail.failure(), true);
+
+    // A read that ends without an error has also rightly skipped any gap at the end.
     const Lsn unread = oracle_.skip_gap(full_read_next_ != Lsn{} ? full_read_next_ : oracle_.first_lsn());
     if (!tail.failure()) full_read_end_ = static_cast<int64_t>(raw(unread)) - 1;
+
     session_->close_tail(*full_read_);
     full_read_.reset();
     if (full_read_end_ < 0) machine_->io().clock.wake_at(machine_->io().clock.now() + milliseconds(200));

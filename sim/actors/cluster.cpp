@@ -100,11 +100,13 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const snaps
                daemon::genesis_config(genesis_), options.in_flight_bytes_max / 96, context.coverage) {
     members_.push_back(nullptr);
     if (options_.use_tls) issue_client_certificates();
+
     network_.observer = &checker_;
     if (history_ != nullptr) network_.observer = &recorder_.emplace(kernel_, *history_, checker_);
     checker_.on_promise = [this](uint32_t member, bool vote) {
         maybe_check_recovery(member, vote ? 0.3 : 0.0003);  // a promise must be durable before it is sent
     };
+
     if (trace_.enabled)
         checker_.on_frame = [this](uint32_t from, uint32_t to, const std::string& text) {
             auto name = [](uint32_t host) { return "ncg"[host / 100] + std::to_string(host % 100); };
@@ -129,6 +131,7 @@ void Cluster::add_machine(const std::string& member_name, Incarnation incarnatio
     member.incarnation = incarnation;
     member.clean_delay = options_.clean_delay;
     member.peer = name_of(count()) + ":7001";
+
     checker_.log_time.add_clock(member.clock);
     reset_disk(count());
     if (options_.use_tls) network_.certificates[count()] = {.cluster = genesis_.cluster_id, .member = NodeId{count()}};
@@ -143,6 +146,7 @@ void Cluster::reset_disk(uint32_t member) {
 
 void Cluster::set_clean_delay(uint32_t member, Duration delay) {
     members_[member]->clean_delay = delay;
+
     if (node(member) == nullptr) return;
     Process& process = *members_[member]->process;
     conf::NodeSettings settings = process.node->settings();
@@ -267,23 +271,30 @@ void Cluster::start(uint32_t number) {
     Member& member = *members_[number];
     if (member.process != nullptr || member.retired) return;
     if (on_starting) on_starting(number);
+
     network_.set_host_up(number, true);
     ++restarts_;
     ++member.start_count;
     member.stopping = false;
+
     member.process = std::make_unique<Process>(kernel_, member, network_, number, random_.next());
     Process& process = *member.process;
     if (trace_.enabled) {
         process.machine.log().level_max = static_cast<int>(LogLevel::debug);
         process.machine.log().out = [this, number](std::string_view line) { trace(number, line); };
     }
+
     process.options = node_options(number);
     process.options.store_factory = &process.store;
+
+    // The exit is handled in a separate event, because the process cannot be destroyed while its code is running. The
+    // start count in the event tells whether the member has been restarted since.
     process.machine.on_exit = [this, number] {
         kernel_.schedule_in(microseconds(1), actor_, clean_up, uint64_t{number} | members_[number]->start_count << 16);
     };
     member.repaired = {};
     member.topic_searches = {};
+
     process.machine.run([&] { open_node(number, process); });
     if (process.start_error) on_process_exit(number);
 }
@@ -294,10 +305,12 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.settings.name = member.name;
     options.peer = name_of(number) + ":7001";
     options.client = client_address(number);
+
     if (member.readdressed) options.settings.listen_peer = member.peer;
     // Keep clients away: until its peers reject this member, it would serve the log of a different cluster.
     if (member.has_other_backup) options.settings.listen_client = name_of(number) + ":7999";
     if (options_.use_tls) options.settings.tls.dir = "tls";
+
     options.settings.data_dir = kDataDir;
     options.settings.raft.heartbeat_interval = options_.heartbeat;
     options.settings.raft.election_timeout = options_.election_timeout;
@@ -313,12 +326,14 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.settings.log.disk_free_min = options_.segment_bytes * options_.disk_free_min;
     options.settings.log.scrub_rate = options_.scrub_rate;
     options.settings.log.disk_free_reserve = options_.segment_bytes * options_.disk_free_reserve;
+
     options.wal_idle_time = options_.wal_idle_time;
     options.state_limits = options_.state;
     options.prefer_archives = options_.archives_first;
     options.rebuild_topic_rows = options_.rebuild_topic_rows;
     options.transfer_chunk_bytes = options_.transfer_part_bytes;
     options.turn_work_max = options_.turn_work_max;
+
     options.simulated = true;
     options.black_box = false;  // the seed already reproduces the run
     options.version = "simulated";
@@ -333,6 +348,7 @@ void Cluster::open_node(uint32_t number, Process& process) {
         process.start_error = opened.error();
         return;
     }
+
     process.node = std::move(*opened);
     checker_.on_started(number, *process.node);
     update_peer_address(number, *process.node);
@@ -355,14 +371,18 @@ bool Cluster::can_listen(uint32_t number, Process& process) {
 /// Starts the opened node, or retries later if its name does not resolve, as raftd's main() does.
 void Cluster::start_node(uint32_t number, Process& process) {
     if (members_[number]->stopping) throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "stopped");
+
     if (process.machine.is_paused() || !can_listen(number, process))
         return kernel_.schedule_in(io::kListenRetryInterval, actor_, retry_listen,
                                    uint64_t{number} | members_[number]->start_count << 16);
+
     if (auto started = process.node->start(); !started) {
         process.start_error = started.error();
         process.node.reset();
         return;
     }
+
+    // From now on, the node handles the events, and every turn is checked.
     process.machine.set_handler(process.node.get());
     Member& member = *members_[number];
     process.machine.after_turn = [this, number, &member, &process] {
@@ -375,10 +395,13 @@ void Cluster::start_node(uint32_t number, Process& process) {
         if (member.stopping && process.node->is_stopped())
             throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "stopped");
     };
+
     member.skipped_snapshots_upto =
         count_due_snapshots(number) > kReplayedSnapshotsMax ? process.node->state().applied() : Index{};
     if (history_ != nullptr) history_->on_started(kernel_.now(), number, process.node->core());
     trace(number, fmt::format("started, term {}, log to {}", process.node->core().term(), process.node->core().last()));
+
+    // Pass on the events that arrived while the process waited to listen.
     if (process.early_events.empty()) return;
     for (io::Event& event : std::exchange(process.early_events, {}))
         process.machine.post(std::move(event), Inbox::kCompletions);
@@ -420,6 +443,7 @@ void Cluster::kill(uint32_t number) {
 }
 
 void Cluster::cut_power(uint32_t number, const CrashPolicy& policy) {
+    // The host goes down first, so that the connections of the process end without a reset.
     network_.set_host_up(number, false);
     if (is_up(number)) destroy_process(number, "loses power");
     trace(number, "power cut");
@@ -489,6 +513,8 @@ ExitCode exit_code_of(const Error& start_error) {
 
 bool Cluster::is_exit_expected(const Member& member, const ProcessExit& status,
                                const std::optional<Error>& start_error) const {
+    // An exit needs an injected fault that explains it. Otherwise a member that gives up without cause would go
+    // unnoticed.
     if (status.code == ExitCode::ok) return true;
     if (status.code == ExitCode::sync_failed) return member.sync_failure_expected || member.corruption_expected;
     const bool may_lack_space = start_error && start_error->code == Errc::io && member.storage.has_capacity_limit();
@@ -532,12 +558,16 @@ void Cluster::on_process_exit(uint32_t number) {
     std::optional<Error> start_error = member.process->start_error;
     ProcessExit status = start_error ? ProcessExit(ProcessExit::fatal, exit_code_of(*start_error), start_error->message)
                                      : *member.process->machine.exit_status();
+
+    // An injected kill also surfaces as a power loss, and only the disk knows the difference.
     if (status.kind == ProcessExit::power_loss && member.storage.revive_after_kill())
         return on_killed_inside_job(number);
+
     trace(number, std::string("ended: ") + status.what());
     member.last_exit_message = status.message;
     if (status.kind == ProcessExit::check_failed)
         throw Violation(FailureKind::check_failed, name_of(number) + ": " + status.message);
+
     if (status.kind == ProcessExit::power_loss) {
         coverage_.hit(CoveragePoint::power_cut_inside_turn);
         cut_power(number, CrashPolicy::sample(random_));
@@ -548,6 +578,7 @@ void Cluster::on_process_exit(uint32_t number) {
                      status.message);
         record_exit(number, member, status.code);
     }
+
     if (auto_restart && !member.retired) start_in(number, milliseconds(50) + random_below(random_, seconds(2)));
 }
 
@@ -581,6 +612,7 @@ Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::
         add_machine(name_of(i), {});
         members_.back()->retired = true;
     }
+
     for (const snapshot::GenesisMember& member : genesis_.members) {
         add_machine(member.name, member.incarnation);
         const bool uses_other_backup = !other_backup.empty() && member.id == genesis_.members.back().id;
@@ -625,11 +657,13 @@ snapshot::Genesis Cluster::restore_data_dir(uint32_t number, const std::string& 
                                                  make_restore_plan(options_, source_members_, reader), NodeId{number});
         CHECK(restored.has_value());
         genesis = restored->genesis;
+
         wal::Options log = wal_options(number);
         log.base = restored->snapshot.at;
         wal::OfflineWriter writer(files, log, {restored->snapshot.at.term, NodeId{}});
         CHECK(writer.finish().has_value());
     }
+
     CHECK_EQ(files.remove("/save").error, 0);
     CHECK_EQ(files.sync_dir("/").error, 0);
     CHECK(!member.storage.has_unsynced());
@@ -645,11 +679,14 @@ void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) cons
         if (bytes > bound)
             fail_run("n{} uses {} bytes for {}, more than the limit of {}", number, bytes, resource, bound);
     };
+
     const uint64_t batch = options_.batch_bytes_max + kRecordBytesMax;
     check_bound("admitted appends", usage.admitted, options_.append_queue_bytes_max + batch);
     check_bound("the log buffer", usage.buffer, options_.buffer_bytes + usage.not_durable + usage.run_max + batch);
     check_bound("entries in flight", usage.in_flight, options_.in_flight_bytes_max + batch);
+
     if (has_sized_disks()) check_free_space(number, node);
+
     // A false alarm would stop compaction for an hour.
     if (node.has_divergent_member() && !is_divergence_expected_)
         fail_run("n{} reports that the members have diverged: {}", number, node.dump());
@@ -698,6 +735,7 @@ void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
     auto file = reader ? reader->open_state() : reader.error();
     auto state = file ? state::State::load(options_.state, *file) : file.error();
     if (!state) fail_run("cannot read the snapshot of n{}: {}", number, state.error().message);
+
     const snapshot::SnapshotManifest& manifest = reader->snapshot();
     if (manifest.cleaning.as_of != Index{}) return;  // FileChecker knows the later state
     const bool lacks_archives = manifest.log_start().index >= state->gapless_index();
@@ -708,25 +746,32 @@ void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
 
 void Cluster::check_recovery(uint32_t number) {
     if (is_corrupt_or_stale(number)) return;  // such a member is checked when it starts
+
+    // Recover a copy of the disk, so that the run is not affected. Losing everything that is not synced exposes a
+    // promise that was sent before its sync.
     SimStorage image = members_[number]->storage;
     Random random(random_.next());
     image.crash(random, CrashPolicy::lose_all());
     SimWorld world(image, random.next());
+
     world.machine().run([&] {
         wal::Options options = wal_options(number);
         io::Files& files = world.machine().files();
         auto dir = snapshot::inspect_data_dir(files, kDataDir);
         if (!dir) fail_run("n{} would not start after a power loss: {}", number, dir.error().message);
+
         options.base = dir->base;
         options.durable_end = dir->boots.durable_end;
         options.was_installing = snapshot::is_installing(files, dir->path);
         if (dir->current.snapshot) check_snapshot(number, files);
+
         auto recovered = wal::open(world.io(), options);
         if (!recovered && is_start_refusal_expected(image, recovered.error())) return;
         if (!recovered) fail_run("n{} would not start after a power loss: {}", number, recovered.error().message);
         if (recovered->stats.segments > 1) coverage_.hit(CoveragePoint::segment_rolled);
         checker_.check_promises(number, recovered->hard_state, recovered->last);
     });
+
     if (world.exit_status())
         throw Violation(FailureKind::check_failed,
                         fmt::format("recovery of n{} failed: {}", number, world.exit_status()->message));

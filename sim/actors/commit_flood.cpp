@@ -27,6 +27,7 @@ void commit_until_refused(Kernel& kernel, SimNetwork& network, const Cluster& cl
     Random random(kernel.random.next());
     ControlClient client(kernel, network, host);
     client.restart(cluster.committed_addresses());
+
     for (int count = 0; count < kFloodCommitsMax; ++count) {
         client.send(make_flood_commit(random));
         const Instant sent_at = kernel.now();

@@ -21,6 +21,7 @@ std::string CorruptionInjector::inject(uint32_t& member) {
     if (!images_.empty() && random_.chance(0.5))  // otherwise saved images would rarely be used
         member = std::next(images_.begin(), static_cast<ptrdiff_t>(random_.below(images_.size())))->first;
     if (!can_corrupt(member)) return {};
+
     if (random_.chance(0.4)) return rot_disk(member);
     if (images_.contains(member))
         return has_churn_ || random_.chance(0.3) ? roll_back_log(member) : roll_back_disk(member);
@@ -32,9 +33,11 @@ std::string CorruptionInjector::rot_disk(uint32_t member) {
     const std::optional<std::string> corrupted = inject_bit_rot(cluster_.storage(member), Cluster::kDataDir, random_);
     if (!corrupted) return {};
     const std::string kind = corrupted->substr(0, corrupted->find(' '));
+
     corrupted_.insert(member);
     cluster_.expect_corruption(member);
     coverage_.hit(CoveragePoint::rotted);
+
     if (kind == "end") {
         coverage_.hit(CoveragePoint::log_end_corrupted);
         cluster_.kill(member);  // before a later group can prove that the corrupt ones were synced
@@ -46,6 +49,7 @@ std::string CorruptionInjector::rot_disk(uint32_t member) {
 bool CorruptionInjector::lose_disk(uint32_t member) {
     const bool has_lost_sources = rotted_sources_.contains(member) && !cluster_.is_retired(member);
     if (!has_lost_sources && !can_corrupt(member)) return false;
+
     corrupted_.insert(member);
     coverage_.hit(CoveragePoint::kept_disk_lost);
     cluster_.expect_corruption(member);
@@ -70,16 +74,19 @@ bool CorruptionInjector::can_rot_source(uint32_t member) const {
 
 bool CorruptionInjector::rot_source(uint32_t member, const snapshot::ArchiveInfo& source) {
     if (!can_rot_source(member)) return false;
+
     const daemon::Node* node = cluster_.node(member);
     const bool is_in_log =
         node != nullptr && (node->snapshot() == nullptr || node->snapshot()->at.index < source.first());
     const bool is_corrupted =
         is_in_log ? rot_entry(cluster_.storage(member), Cluster::kDataDir, source.last()) : rot_file(member, source);
     if (!is_corrupted) return false;
+
     corrupted_.insert(member);
     ++rotted_sources_[member];
     coverage_.hit(CoveragePoint::kept_rotted);
     cluster_.expect_corruption(member);
+
     if (is_in_log) {  // the member may still have the entry in memory
         cluster_.kill(member);
         cluster_.start_in(member, milliseconds(100));
@@ -91,6 +98,7 @@ bool CorruptionInjector::rot_all_copies(const snapshot::ArchiveInfo& file) {
     const std::vector<uint32_t> machines = cluster_.machines();
     const auto has_file = [&](uint32_t member) { return cluster_.storage(member).exists(path_of(file)); };
     if (!std::ranges::all_of(machines, has_file)) return false;
+
     for (const uint32_t member : machines) {
         corrupted_.insert(member);
         cluster_.expect_corruption(member);
@@ -127,6 +135,7 @@ std::string CorruptionInjector::roll_back_log(uint32_t member) {
     const DiskImage& image = images_.at(member);
     const std::optional<DurableEnd> end = synced_boots(cluster_.storage(member), Cluster::kDataDir).durable_end;
     if (!end || end->last.index <= image.last) return {};
+
     corrupted_.insert(member);
     coverage_.hit(CoveragePoint::log_rolled_back);
     cluster_.expect_corruption(member);
@@ -142,6 +151,7 @@ std::string CorruptionInjector::roll_back_disk(uint32_t member) {
         if (random_.chance(0.2)) save_image(member);
         return {};
     }
+
     corrupted_.insert(member);
     coverage_.hit(CoveragePoint::put_back);
     cluster_.roll_back_disk(member, image.disk);

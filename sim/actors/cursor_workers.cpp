@@ -41,16 +41,21 @@ void CursorWorkers::fire(uint32_t, uint64_t worker_number) {
 CursorWorkers::Step CursorWorkers::on_response(uint64_t worker_number, const pb::Response& response) {
     Worker& worker = workers_[worker_number];
     if (worker.step == Step::read) return response.has_error() ? Step::read : plan_move(worker, response.retained());
+
     const pb::CursorChange& move = worker.move.change_cursor();
     if (response.error().has_precondition()) {
         *worker.move.mutable_precondition() = response.error().precondition();
         return Step::move;
     }
+
     if (response.has_error()) {
+        // The winner's retry may fail only if another worker has moved the cursor on. plan_move() verifies that with
+        // the next read.
         const bool has_moved = static_cast<Reason>(response.error().reason()) == Reason::cursor_moved;
         if (has_moved && worker.step == Step::repeat_move) worker.lsn_min = move.lsn() + 1;
         return Step::read;
     }
+
     const uint64_t winner = winners_.try_emplace(move.expected_lsn(), worker_number).first->second;
     if (winner != worker_number)
         fail_run("workers {} and {} both moved the cursor away from LSN {}", winner, worker_number,
@@ -67,6 +72,7 @@ CursorWorkers::Step CursorWorkers::plan_move(Worker& worker, const pb::Retention
         fail_run("the cursor is at LSN {}, but a compare-and-set showed that it had reached LSN {}", current,
                  worker.lsn_min);
     if (current > log.last_lsn()) return Step::read;
+
     worker.move.mutable_precondition()->Clear();
     pb::CursorChange& move = *worker.move.mutable_change_cursor();
     move.set_name(kTicketCursor);

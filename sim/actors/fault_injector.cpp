@@ -66,9 +66,11 @@ void FaultInjector::start() {
             double offset = static_cast<double>(random_.below(2001)) / 1000 - 1;
             cluster_.clock(i).set_rate(kernel_.now(), 1 + offset * knobs_.rate_spread);
         }
+
     if (knobs_.disk_room_bytes != 0)
         for (const uint32_t member : cluster_.machines())
             cluster_.storage(member).set_free_bytes(knobs_.disk_room_bytes + random_.below(knobs_.disk_room_bytes / 2));
+
     if (knobs_.strands_members)
         kernel_.schedule_in(seconds(2) + random_below(random_, seconds(3)), actor_, strand_member, random_member());
     schedule_recovery_check();
@@ -80,6 +82,8 @@ void FaultInjector::schedule_recovery_check() {
 
 void FaultInjector::inject(Schedule::Event& event) {
     using Group = Schedule::Group;
+
+    // The fault draws only from the event's seed, so that it stays the same when the shrinker removes other events.
     const Random saved_random = std::exchange(random_, Random(event.seed));
     event_ = &event;
     switch (event.group) {
@@ -91,6 +95,7 @@ void FaultInjector::inject(Schedule::Event& event) {
         case Group::damage: inject_corruption(); break;
         default: UNREACHABLE();
     }
+
     event_ = nullptr;
     random_ = saved_random;
 }
@@ -135,6 +140,7 @@ void FaultInjector::fire(uint32_t kind, uint64_t data) {
         clients_[data]->set_paused(false);
         return;
     }
+
     if (is_stopped_) return;
     switch (kind) {
         case recovery_check:
@@ -180,6 +186,7 @@ void FaultInjector::inject_network_fault() {
         network_.heal_all();
         return;
     }
+
     uint32_t target = random_member(), other_member = random_member();
     switch (random_.below(9)) {
         case 8: {
@@ -192,6 +199,7 @@ void FaultInjector::inject_network_fault() {
             record("isolate", target);
             partition({target});
             break;
+
         case 1: {
             std::set<uint32_t> side;
             for (uint32_t i = 1; i <= cluster_.count(); ++i)
@@ -206,6 +214,7 @@ void FaultInjector::inject_network_fault() {
                 network_.block_link(target, other_member, true);
             }
             break;
+
         case 3:  // block all outgoing or all incoming links of `target`
             record(other_member > target ? "mute" : "deaf", target);
             for (uint32_t i = 1; i <= cluster_.count(); ++i)
@@ -218,6 +227,7 @@ void FaultInjector::inject_network_fault() {
                 for (uint32_t b = 1; b <= cluster_.count(); ++b)
                     if (a != target && b != target && (a < target) != (b < target)) network_.block_link(a, b, true);
             break;
+
         case 5: {
             auto client = 100 + 1 + static_cast<uint32_t>(random_.below(std::max<size_t>(clients_.size(), 1)));
             record("cut_client", target);
@@ -238,6 +248,7 @@ void FaultInjector::crash(uint32_t member) {
         record("kill", member);
         cluster_.kill(member);
     }
+
     if (random_.chance(0.25)) inject_store_fault(member);
     if (random_.chance(0.1)) break_spare_segment(member);
     cluster_.start_in(member, random_.chance(0.3) ? milliseconds(5) : random_duration());
@@ -255,6 +266,7 @@ void FaultInjector::inject_process_fault() {
             record("kill_in_job", member);
             arm_kill(member);
             break;
+
         case 0:
             record("pause", member);
             cluster_.set_paused(member, true);
@@ -268,6 +280,7 @@ void FaultInjector::inject_process_fault() {
             record("power_bomb", member);
             arm_power_loss(member);
             break;
+
         case 3:
             if (!random_.chance(0.3)) return crash(member);
             record("power_cut_all", 0);
@@ -277,6 +290,7 @@ void FaultInjector::inject_process_fault() {
                 cluster_.start_in(i, random_below(random_, seconds(2)));
             }
             break;
+
         case 4:  // crash again during recovery
             crash(member);
             arm_power_loss(member);
@@ -291,6 +305,7 @@ void FaultInjector::inject_clock_fault() {
     const int64_t hour = 3'600'000, jump = random_.chance(0.3) ? 365 * 24 * hour : hour;
     const int64_t offset_ms =
         random_.chance(0.3) ? 0 : static_cast<int64_t>(random_.below(static_cast<uint64_t>(2 * jump))) - jump;
+
     const bool moves_all = random_.chance(0.5);
     record(moves_all ? "walls_jump" : "wall_jump", moves_all ? 0 : member);
     for (uint32_t i = 1; i <= cluster_.count(); ++i)
@@ -305,6 +320,7 @@ void FaultInjector::inject_corruption() {
 
 void FaultInjector::on_source_replaced(uint32_t member, const snapshot::ArchiveInfo& source) {
     if (is_stopped_) return;
+
     const Duration soon = random_below(random_, milliseconds(30));
     if (random_.chance(0.005)) return kernel_.schedule_in(soon, actor_, lose_disk, member);
     if (!random_.chance(0.2)) return;
@@ -351,6 +367,7 @@ void FaultInjector::heal_member(uint32_t member) {
     cluster_.reset_disk(member);
     cluster_.clock(member).set_rate(kernel_.now(), 1);
     cluster_.set_paused(member, false);
+
     if (cluster_.is_stopping(member)) cluster_.kill(member);
     if (!cluster_.is_reachable(member)) {  // an operator would correct the address
         const daemon::MemberInfos& infos = cluster_.checker().configs.committed_config().infos;
@@ -358,6 +375,7 @@ void FaultInjector::heal_member(uint32_t member) {
             cluster_.set_peer_address(member, self->second.peer);
         cluster_.kill(member);
     }
+
     if (!cluster_.is_up(member)) cluster_.start(member);
 }
 
@@ -408,6 +426,8 @@ constexpr Duration kInFlightWait = milliseconds(100), kCommitWait = seconds(1);
 std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
     const ConfigChecker& configs = cluster_.checker().configs;
     const bool is_first_pass = healed.empty();
+
+    // Consider the members in random order, but those with intact disks first.
     std::vector<uint32_t> order = cluster_.machines();
     for (size_t i = order.size(); i > 1; --i) std::swap(order[i - 1], order[random_.below(i)]);
     std::stable_partition(order.begin(), order.end(), [&](uint32_t i) { return !cluster_.is_corrupt_or_stale(i); });
@@ -415,6 +435,7 @@ std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
         return ConfigChecker::has_quorum(config,
                                          [&](NodeId id) { return healed.contains(static_cast<uint32_t>(raw(id))); });
     };
+
     // In the worst case, only the learners outside `healed` are promoted.
     auto add_quorum = [&](const Configuration& config) {
         const Configuration all = with_promotions(config);
@@ -425,12 +446,17 @@ std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
         is_majority_lost_ |= !has_majority(config) || !has_majority(with_promotions(config, healed)) ||
                              std::ranges::any_of(healed, [&](uint32_t i) { return cluster_.is_corrupt_or_stale(i); });
     };
+
     const TrackedConfig& committed = configs.at(configs.committed());
     add_quorum(committed.config.membership);
+
+    // Sometimes heal more members than a quorum needs.
     if (is_first_pass && random_.chance(0.3))
         for (uint32_t i : order)
             if (committed.config.infos.contains(NodeId{i}) && !cluster_.is_corrupt_or_stale(i) && random_.chance(0.5))
                 healed.insert(i);
+
+    // A member that is added may have further configurations in its log, so repeat until the set stops growing.
     for (size_t before = 0; before != healed.size();) {
         before = healed.size();
         for (uint32_t i : std::set<uint32_t>(healed))
@@ -444,21 +470,26 @@ std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
 std::set<uint32_t> FaultInjector::heal_majority() {
     is_stopped_ = true;
     kernel_.run_until(kernel_.now() + microseconds(10));  // lets Cluster clean up members that just exited
+
     NetModel healthy;
     healthy.user_timeout = network_.model.user_timeout;
     network_.stop_faults(healthy);
     kernel_.run_until(kernel_.now() + kInFlightWait);
+
     std::set<uint32_t> healed = choose_majority({});
     for (uint32_t i : healed) heal_member(i);
     kernel_.run_until(kernel_.now() + kCommitWait);
     healed = choose_majority(healed);
+
     if (trace_.enabled) {
         std::string text = "healed core:";
         for (uint32_t i : healed) text += fmt::format(" n{}", i);
         trace_.print(kernel_.now(), "!", text);
     }
+
     for (uint32_t i : healed) heal_member(i);
     for (auto& client : clients_) client->set_paused(false);
+
     for (uint32_t i : cluster_.machines())
         if (!healed.contains(i)) leave_broken(i, healed);
     if (healed.size() < cluster_.machines().size()) coverage_.hit(CoveragePoint::healed_with_minority_dead);
@@ -483,6 +514,7 @@ void FaultInjector::heal_all() {
 void FaultInjector::inject_store_fault(uint32_t member) {
     coverage_.hit(CoveragePoint::store_spoiled);
     SimStoreDisk& store = cluster_.store(member);
+
     switch (random_.below(5)) {
         case 4:
             record("store_read_only", member);
@@ -496,10 +528,12 @@ void FaultInjector::inject_store_fault(uint32_t member) {
             record("store_old", member);
             store.roll_back(1 + random_.below(8));
             break;
+
         case 2:
             record("store_rot", member);
             store.corrupt();
             break;
+
         default: {
             uint32_t other = random_member();
             if (other == member) break;
@@ -531,8 +565,10 @@ void FaultInjector::arm_kill(uint32_t member) {
 void FaultInjector::break_spare_segment(uint32_t member) {
     SimStorage& storage = cluster_.storage(member);
     const std::string path = storage.paths().back();
+    // The newest segment is a spare only if its header is still blank.
     if (!path.ends_with(".wal") || storage.size_of(path) < wal::kFirstGroupOffset) return;
     if (!wal::is_all_zero(ByteView(storage.visible_bytes(path)).first(wal::kBlockBytes))) return;
+
     record("spare_unreadable", member);
     storage.make_unreadable(path, random_.below(storage.size_of(path)), 1);
 }
@@ -542,6 +578,7 @@ void FaultInjector::inject_disk_fault() {
     DiskModel& model = cluster_.disk(member);
     SimStorage& storage = cluster_.storage(member);
     if (random_.chance(0.2)) return fail_file_writes(member);
+
     switch (random_.below(5)) {
         case 0:
             record("disk_slow", member);
@@ -552,11 +589,13 @@ void FaultInjector::inject_disk_fault() {
             record("disk_hung", member);
             coverage_.hit(CoveragePoint::disk_hung);
             return;
+
         case 2:
             record("disk_full", member);
             coverage_.hit(CoveragePoint::disk_full);
             storage.set_free_bytes(random_.below(96u << 10));
             break;
+
         case 3:
             record("sync_fails", member);
             cluster_.expect_sync_failure(member);
@@ -567,11 +606,13 @@ void FaultInjector::inject_disk_fault() {
                 return DiskFault{EIO};
             };
             break;
+
         default:
             record("disk_tail", member);
             model.tail_chance = 0.3;
             model.tail_max = milliseconds(static_cast<int64_t>(random_.between(10, 800)));
     }
+
     kernel_.schedule_in(random_duration(), actor_, end_disk_fault, member);
 }
 
@@ -581,10 +622,12 @@ void FaultInjector::fail_file_writes(uint32_t member) {
     static constexpr std::string_view kFiles[] = {"/boots", "/wal/", "/state-", "/manifest-", "/snapshot/"};
     const std::string_view pattern = kFiles[random_.below(std::size(kFiles))];
     const bool once = random_.chance(0.5);
+
     SimStorage& storage = cluster_.storage(member);
     record("calls_fail", member);
     cluster_.expect_sync_failure(member);
     storage.set_free_bytes(1u << 30);  // the fault is active until this limit is reset
+
     storage.fault_hook = [=, this, &storage, life = cluster_.start_count(member), done = false](
                              uint64_t, const DiskCall& call) mutable {
         const bool writes =
@@ -597,6 +640,7 @@ void FaultInjector::fail_file_writes(uint32_t member) {
         done = once;
         return DiskFault{EIO};
     };
+
     kernel_.schedule_in(random_duration(), actor_, end_disk_fault, member);
 }
 
@@ -606,6 +650,7 @@ void FaultInjector::strand(uint32_t member) {
     const Duration downtime = seconds(2) + random_below(random_, seconds(3));
     const Duration length = downtime + seconds(2) + random_below(random_, seconds(4));
     kernel_.schedule_in(length, actor_, strand_member, random_member());
+
     if (!cluster_.is_up(member)) return;
     record("stranded", member);
     cluster_.kill(member);
@@ -617,6 +662,7 @@ void FaultInjector::strand(uint32_t member) {
 
 void FaultInjector::clear_disk_fault(uint32_t member) {
     if (history_ != nullptr) history_->on_disk_healed(kernel_.now(), member);
+    // A hang is a separate fault with its own end.
     Instant hung = cluster_.disk(member).hung_until;
     cluster_.reset_disk(member);
     cluster_.disk(member).hung_until = hung;

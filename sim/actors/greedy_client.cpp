@@ -47,6 +47,7 @@ public:
         for (uint32_t stream = 1; stream <= queries; ++stream)
             frames.push_back(client::make_request_frame(stream, query));
         frames.push_back(proto::make_frame(proto::FrameType::tail_open, queries + 1, proto::fixed_bytes(tail)));
+
         machine_.run([&] {
             for (const io::ConnId conn : open_)
                 for (const Slice& frame : frames) machine_.io().network.send(conn, {&frame, 1});
@@ -59,6 +60,7 @@ private:
         if (const auto* closed = std::get_if<io::Closed>(&event.payload)) open_.erase(closed->conn);
         const auto* opened = std::get_if<io::Opened>(&event.payload);
         if (opened == nullptr) return;
+
         pb::Hello hello;
         hello.set_magic(0x52414654);
         hello.set_version_min(proto::kProtocolVersion);
@@ -112,12 +114,15 @@ void GreedyClient::fire(uint32_t kind, uint64_t) {
 void GreedyClient::start_burst() {
     const uint32_t leader = cluster_.checker().leader();
     if (leader == 0 || greedy_) return kernel_.schedule_in(kLeaderPoll, actor_, connect, 0);
+
     trace_.print(kernel_.now(), "greedy", fmt::format("floods n{}", leader));
     burst_ = {.member = leader};
+
     greedy_ = std::make_unique<Process>(kernel_, network_, greedy_host_, random_.next());
     modest_ = std::make_unique<Process>(kernel_, network_, modest_host_, random_.next());
     greedy_->connect(cluster_.client_address(leader), kGreedyConnections);
     modest_->connect(cluster_.client_address(leader), 1);
+
     kernel_.schedule_in(kConnectTime, actor_, flood, 0);
     kernel_.schedule_in(kConnectTime + kProbeDelay, actor_, probe, 0);
     kernel_.schedule_in(kBurstTime, actor_, disconnect, 0);
@@ -128,14 +133,18 @@ void GreedyClient::on_member_sent(uint32_t member, uint32_t to, proto::FrameType
     if (member != burst_.member || (to != greedy_host_ && to != modest_host_)) return;
     const daemon::Node* node = cluster_.node(member);
     if (node == nullptr) return;
+
+    // The first frame of the tail shows that the modest query has been confirmed.
     if (to == modest_host_ && type == proto::FrameType::tail_data && !burst_.ready_at)
         burst_.ready_at = node->core().commit();
+
     if (type != proto::FrameType::response || !is_successful_response(payload)) return;
     if (to == greedy_host_) {
         if (burst_.unanswered != 0) --burst_.unanswered;
         if (burst_.ready_at && node->state().applied() >= *burst_.ready_at) ++burst_.served_first;
         return;
     }
+
     if (burst_.served_first > kServedFirstMax)
         throw Violation(FailureKind::liveness,
                         fmt::format("n{} answered {} queries of a greedy client while another client's query was ready",

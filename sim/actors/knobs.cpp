@@ -23,13 +23,16 @@ void randomize_network(Random& random, NetModel& net) {
     net.loss = random_chance(random, 0.2);
     net.reset = random_chance(random, 0.01);
     net.corrupt = random_chance(random, 0.005);
+
     // Never combine corruption with duplication: one copy of an append could be refused as malformed while
     // the other is committed, and both responses would be correct.
     if (net.corrupt == 0) net.append_duplicate = random_chance(random, 0.1);
+
     net.datagram_drop = random_chance(random, 0.2);
     net.datagram_duplicate = random_chance(random, 0.3);
     net.datagram_reorder = random_chance(random, 0.5);
     net.reorder_delay_max = random_time(random, milliseconds(10), seconds(random.chance(0.2) ? 60 : 2));
+
     net.bytes_per_second = random.chance(0.2) ? 200u << 10 : 100u << 20;
     net.kernel_bytes = random.chance(0.3) ? 8u << 10 : 256u << 10;
 }
@@ -60,6 +63,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             knobs.corruption = random.chance(0.4) && profile != Profile::restored;
             knobs.churn = random.chance(knobs.corruption ? 0.2 : 0.5);
             break;
+
         case Profile::crash: knobs.process = true; break;
         case Profile::disk: knobs.process = knobs.disk = true; break;
         case Profile::network: knobs.network = knobs.topology = true; break;
@@ -69,6 +73,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             break;
         case Profile::bounded:
         case Profile::install: knobs.process = knobs.topology = true; break;
+
         case Profile::churn:
             knobs.network = random.chance(0.4);
             knobs.topology = random.chance(0.5);
@@ -91,19 +96,23 @@ void randomize_sizes(Random& random, Knobs& knobs) {
     knobs.clients = static_cast<uint32_t>(random.between(1, 4));
     if (knobs.clients > 1 && random.chance(0.3)) knobs.shared_names = 2;
     knobs.unique_names = static_cast<uint32_t>(random.below(2));
+
     if (random.chance(0.3)) knobs.cluster.segment_bytes = 32u << 10;
     if (random.chance(0.3)) knobs.cluster.batch_bytes_max = 4u << 10;
     if (random.chance(0.3)) knobs.cluster.buffer_bytes = 32u << 10;
     if (random.chance(0.3)) knobs.cluster.in_flight_bytes_max = 16u << 10;
     if (random.chance(0.3)) knobs.cluster.append_queue_bytes_max = 128u << 10;
+
     if (knobs.clients > 1 && random.chance(0.3)) {
         knobs.few_producers = true;
         knobs.shared_names = 0;
         knobs.cluster.state.producers_max = random.between(1, knobs.clients - 1);
         knobs.cluster.state.producer_idle_ms = random.between(300, 4'000);
     }
+
     // Keep so few results that a retry may find its append committed but its LSN forgotten.
     if (random.chance(0.3)) knobs.cluster.state.results_each_max = random.between(1, 4);
+
     if (random.chance(0.2)) knobs.cluster.heartbeat = milliseconds(static_cast<int64_t>(random.between(50, 300)));
 }
 
@@ -125,9 +134,11 @@ void randomize_archives(Knobs& knobs, Profile profile, uint64_t seed) {
     const double time_s = static_cast<double>(knobs.length.ns) / 1e9;
     const double entries = time_s * (knobs.load.appends_per_second * knobs.clients + 20);
     const double bytes = entries * (knobs.load.bytes_max + 200);
+
     state::ArchiveLimits& limits = knobs.cluster.state.archive;
     limits.bytes = std::max(uint64_t{16u << 10} << random.below(5), static_cast<uint64_t>(bytes / kArchives));
     limits.entries = std::max(uint64_t{64} << random.below(5), static_cast<uint64_t>(entries / kArchives));
+
     knobs.cluster.archives_first = random.chance(0.7);
     if (knobs.corruption && random.chance(0.7)) knobs.cluster.scrub_rate = uint64_t{64u << 10} << random.below(7);
     if (profile == Profile::install || random.chance(0.7))
@@ -141,6 +152,7 @@ void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.log_operator = random.chance(profile == Profile::quiet || profile == Profile::bounded ? 0 : 0.35);
     knobs.log_operator |= profile == Profile::kept;
     knobs.log_operator_every = random_time(random, milliseconds(300), seconds(profile == Profile::kept ? 1 : 4));
+
     if (knobs.log_operator && random.chance(0.5))
         knobs.slow_archives = random_time(random, milliseconds(200), seconds(2));
     if (knobs.log_operator && random.chance(0.7)) knobs.cursor_workers = 3;
@@ -153,6 +165,7 @@ void randomize_restore(Knobs& knobs, Profile profile, uint64_t seed) {
     double chance = profile == Profile::swarm ? 0.06 : 0;
     if (profile == Profile::kept) chance = 0.2;
     if (profile == Profile::restored) chance = 1;
+
     const bool on = random.chance(chance) && !knobs.corruption;
     const auto members = static_cast<uint32_t>(random.between(1, 3));
     if (on) knobs.source_members = members;
@@ -186,6 +199,7 @@ void randomize_segment_growth(Knobs& knobs, uint64_t seed) {
 void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x70c0de ^ static_cast<uint64_t>(profile) << 32);
     if ((random.chance(0.5) && profile != Profile::kept) || knobs.gateways) return;  // gateways have their own topics
+
     knobs.load.topics = static_cast<uint32_t>(random.between(2, 6));
     if (random.chance(0.3)) knobs.cluster.state.topics.topics_max = random.between(1, knobs.load.topics - 1);
     knobs.topic_operator_every = random_time(random, milliseconds(300), seconds(4));
@@ -243,16 +257,20 @@ void randomize_cleaning(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xc1ea9);
     if (knobs.load.topics == 0 && !knobs.gateways) return;
     if (!knobs.rules && random.chance(0.3)) return;
+
     knobs.cluster.clean_delay = knobs.random_clean_delay(random);
     knobs.has_mixed_clean_delays = random.chance(0.3);
     if (!knobs.rules) return;
+
     randomize_default(random, knobs);
     knobs.load.has_slow_tails = random.chance(0.5);
     if (random.chance(0.4)) knobs.slow_cleaner = random_time(random, milliseconds(10), milliseconds(100));
+
     if (profile != Profile::kept) return;
     knobs.loses_all_copies = knobs.loses_kept_files && random.chance(0.16);
     if (knobs.loses_kept_files) slow_down_members(random, knobs);
     knobs.crashes_at_as_of = random.chance(0.7);
+
     if (random.chance(0.25)) return limit_disks(random, knobs);
     if (random.chance(0.35) && knobs.cluster.members > 2) return strand_members(random, knobs);
     knobs.load.has_uneven_sizes = random.chance(0.3);
@@ -264,15 +282,18 @@ void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x4ee9);
     knobs.rules = knobs.log_operator && knobs.load.topics != 0 && (random.chance(0.7) || profile == Profile::kept);
     if (!knobs.rules) return;
+
     knobs.rule_operator_every = random_time(random, milliseconds(300), seconds(3));
     knobs.topic_operator_every = knobs.topic_operator_every * static_cast<int64_t>(random.between(1, 4));
     // CorruptionInjector cannot tell a minority of a restored cluster.
     knobs.loses_kept_files = random.chance(0.5) && knobs.source_members == 0;
     knobs.load.expects_corruption |= knobs.loses_kept_files;
+
     state::KeepLimits& limits = knobs.cluster.state.keep;
     Random keys(seed ^ 0xc0a9ac7);
     knobs.load.has_keys = keys.chance(0.7);  // such runs compact topics
     if (keys.chance(0.4)) limits.compacted_keys_max = keys.between(1, 40);
+
     if (profile != Profile::kept) return;
     if (keys.chance(0.25)) knobs.cluster.feature_level = kFirstFeatureLevel;  // until RuleOperator raises it
     // Merges need many small files, and therefore small archives.
@@ -283,6 +304,7 @@ void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.load.bytes_max = std::min(knobs.load.bytes_max, 1000u);
     knobs.cluster.state.archive.bytes = uint64_t{16u << 10} << random.below(2);
     knobs.cluster.state.archive.entries = uint64_t{24} << random.below(3);
+
     if (!is_steady) return;
     knobs.log_operator_every = milliseconds(200);
     knobs.rule_operator_every = seconds(3);
@@ -300,8 +322,10 @@ void randomize_disks(Knobs& knobs, Profile profile, uint64_t seed) {
     ClusterOptions& cluster = knobs.cluster;
     if (random.chance(0.3)) cluster.read_bytes_per_second = uint64_t{4u << 20} << random.below(4);
     if (profile != Profile::bounded) return;
+
     constexpr uint64_t kArchiveBytes = 128u << 10;
     const bool are_records_large = random.chance(0.5);
+
     knobs.length = std::min(knobs.length, seconds(40));
     knobs.clients = std::min(knobs.clients, 2u);
     knobs.load.appends_per_second = 30;
@@ -309,6 +333,7 @@ void randomize_disks(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.load.is_incompressible = true;
     knobs.load.bytes_max = are_records_large ? 24'000 : 32;
     knobs.retention_bytes = kArchiveBytes * (are_records_large ? random.between(16, 24) : 1);
+
     cluster.state.archive = {.bytes = kArchiveBytes, .entries = 1024, .log_bytes = kArchiveBytes * 3 / 2};
     cluster.segment_bytes = cluster.append_queue_bytes_max = kArchiveBytes;
     cluster.in_flight_bytes_max = cluster.batch_bytes_max = kArchiveBytes / 4;
@@ -340,6 +365,7 @@ void randomize_gateways(Knobs& knobs, uint64_t seed) {
     knobs.load.appends_per_second = 2;
     knobs.load.bytes_max = 64;
     knobs.load.reads_per_second = 0.2;
+
     // The clients that run at one time need fewer producers than the low limit, so that all can make progress.
     knobs.few_producers = random.chance(0.4);
     knobs.cluster.state.producers_max = knobs.few_producers ? 24 : 1000;
@@ -351,10 +377,12 @@ void randomize_gateways(Knobs& knobs, uint64_t seed) {
 void randomize_slow_run(Random& random, Knobs& knobs) {
     knobs.cluster.use_default_sizes();
     knobs.length = random_time(random, seconds(20), seconds(40));
+
     const bool has_slow_disks = random.chance(0.4);
     if (has_slow_disks) knobs.cluster.write_bytes_per_second = random.between(2'000'000, 3'000'000);
     if (!has_slow_disks || random.chance(0.3)) knobs.net.bytes_per_second = uint64_t{62'500} << random.below(5);
     knobs.net.delay_min = random_time(random, microseconds(50), milliseconds(40));
+
     knobs.clients = static_cast<uint32_t>(random.between(1, 4));
     knobs.load.appends_per_second = 40;
     knobs.load.window = static_cast<uint32_t>(random.between(1, 16));
@@ -399,9 +427,11 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
     if (topics_max < knobs.load.topics) number("topics_max", static_cast<double>(topics_max));
     number("no_rebuild", !knobs.cluster.rebuild_topic_rows);
     number("restore_point", knobs.source_members != 0 && knobs.has_restore_point);
+
     if (knobs.load.topics != 0 || knobs.gateways)
         number("clean_delay_s", static_cast<double>(knobs.cluster.clean_delay.ns) / 1e9);
     number("mixed_clean_delays", knobs.has_mixed_clean_delays);
+
     if (knobs.rules) {
         const state::KeepLimits& limits = knobs.cluster.state.keep;
         number("[rules] every_s", static_cast<double>(knobs.rule_operator_every.ns) / 1e9);
@@ -411,6 +441,7 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
             number("default_age_ms", static_cast<double>(knobs.fixed_policy->age_ms()));
             number("default_bytes", static_cast<double>(knobs.fixed_policy->bytes()));
         }
+
         number("slow_cleaner_s", static_cast<double>(knobs.slow_cleaner.ns) / 1e9);
         number("disk_room_bytes", static_cast<double>(knobs.disk_room_bytes));
         number("strands_members", knobs.strands_members);
@@ -420,6 +451,7 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
         if (knobs.load.has_keys) number("compacted_keys_max", static_cast<double>(limits.compacted_keys_max));
         number("loses_kept_files", knobs.loses_kept_files);
     }
+
     if (knobs.gateways) number("[gateways] every_s", static_cast<double>(knobs.gateway_every.ns) / 1e9);
 }
 
@@ -437,23 +469,28 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     Random random(seed * 0x2545f4914f6cdd1du + 7);
     Knobs knobs;
     static constexpr uint32_t kCounts[] = {3, 3, 3, 5, 5, 2, 4, 1};
+
     // Always draw the count, so that overriding it does not affect the other random values.
     const uint32_t random_count = kCounts[random.below(std::size(kCounts))];
     knobs.cluster.members = members != 0 ? members : random_count;
     if (profile == Profile::gateways && members == 0) knobs.cluster.members = 3;
+
     if (profile == Profile::speed) {
         knobs.cluster.members = members != 0 ? members : 5;
         knobs.load.appends_per_second = 10;
         knobs.length = length.value_or(seconds(600));
         return knobs;
     }
+
     if (profile == Profile::slow) {
         randomize_slow_run(random, knobs);
         knobs.length = length.value_or(knobs.length);
         return knobs;
     }
+
     randomize_fault_groups(random, profile, knobs);
     if (knobs.network) randomize_network(random, knobs.net);
+
     knobs.net.user_timeout = random_time(random, seconds(1), seconds(6));
     knobs.topology_every = random_time(random, milliseconds(500), seconds(15));
     knobs.process_every = random_time(random, milliseconds(700), seconds(15));
@@ -462,15 +499,19 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     knobs.time_every = random_time(random, seconds(2), seconds(30));
     knobs.clients_every = random_time(random, seconds(2), seconds(30));
     knobs.corruption_every = random_time(random, seconds(1), seconds(6));
+
     if (knobs.churn) randomize_churn(random, knobs);
     if (knobs.time) knobs.rate_spread = random_chance(random, 0.3);
     if (profile != Profile::quiet) randomize_sizes(random, knobs);
     knobs.load.expects_corruption = knobs.corruption || knobs.net.corrupt > 0;
+
     // Most runs are short and a few are long: roughly log-uniform between 10 and 170 s.
     knobs.length = seconds(10) * (int64_t{1} << random.below(5)) + random_time(random, {}, seconds(10));
     if (profile == Profile::gateways) randomize_gateways(knobs, seed);
     if (profile == Profile::kept) knobs.length = random_time(random, seconds(10), seconds(35));
     if (length) knobs.length = *length;
+
+    // The order matters, because the later functions read and override what the earlier ones have chosen.
     randomize_archives(knobs, profile, seed);
     randomize_log_operator(knobs, profile, seed);
     randomize_restore(knobs, profile, seed);
@@ -502,16 +543,19 @@ std::string Knobs::text() const {
         digits.resize(std::min(digits.size(), digits.find('.') + 4));
         line.append(" ").append(name).append("=").append(digits);
     };
+
     number("length_s", static_cast<double>(length.ns) / 1e9);
     describe_clients(*this, number);
     if (cluster.state.results_each_max < 128)
         number("answers_each_max", static_cast<double>(cluster.state.results_each_max));
+
     describe_state_limits(cluster, number);
     number("wal_keep_bytes", static_cast<double>(cluster.wal_keep_bytes));
     number("wal_idle_time_s", static_cast<double>(cluster.wal_idle_time.ns) / 1e9);
     flag("archives_first", cluster.archives_first);
     if (few_producers) number("producers_max", static_cast<double>(cluster.state.producers_max));
     if (few_producers) number("names_max", static_cast<double>(cluster.state.evicted_max));
+
     number("segment_bytes", static_cast<double>(cluster.segment_bytes));
     if (cluster.first_segment_bytes) number("first_segment_bytes", static_cast<double>(*cluster.first_segment_bytes));
     number("read_bytes_per_s", static_cast<double>(cluster.read_bytes_per_second));
@@ -520,6 +564,7 @@ std::string Knobs::text() const {
         number("link_bytes_per_s", static_cast<double>(net.bytes_per_second));
     number("retention_bytes", static_cast<double>(retention_bytes));
     if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));
+
     flag("[network]", network);
     if (network) describe_network(net, number);
     flag("[topology]", topology);
@@ -529,17 +574,20 @@ std::string Knobs::text() const {
         number("every_s", static_cast<double>(process_every.ns) / 1e9);
         number("power", power_loss_share);
     }
+
     flag("[disk]", disk);
     if (disk) number("every_s", static_cast<double>(disk_every.ns) / 1e9);
     flag("[time]", time);
     if (time) number("rates", rate_spread);
     flag("[clients]", client_faults);
+
     flag("[churn]", churn);
     if (churn) {
         number("every_s", static_cast<double>(change_every_min.ns) / 5e8);
         number("operators", operators);
         number("strike", change_crash_chance);
     }
+
     number("restored_from", source_members);
     flag("one_otherwise", one_uses_other_backup);
     flag("certified", cluster.use_tls);
@@ -548,6 +596,7 @@ std::string Knobs::text() const {
     number("cursor_workers", cursor_workers);
     if (slow_archives > Duration{}) number("slow_archives_s", static_cast<double>(slow_archives.ns) / 1e9);
     describe_topics_and_gateways(*this, number);
+
     flag("[damage]", corruption);
     if (corruption) number("every_s", static_cast<double>(corruption_every.ns) / 1e9);
     return line;

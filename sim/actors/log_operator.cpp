@@ -19,9 +19,11 @@ LogOperator::LogOperator(SimContext& context, Cluster& cluster, uint32_t host, L
 /// Each operation runs in a new process, like an invocation of raftctl.
 void LogOperator::start_operation(Schedule::Event& event) {
     if (phase_ != Phase::idle) return;
+
     event_ = &event;
     random_ = Random(event.seed);
     client_.restart(cluster_.committed_addresses());
+
     pb::Request request;
     request.mutable_retention();
     send(Phase::query, std::move(request));
@@ -36,6 +38,7 @@ void LogOperator::fire(uint32_t, uint64_t) {
         client_.restart({});
         return;
     }
+
     if (kernel_.now() >= deadline_) {
         finish();
     } else if (phase_ != Phase::idle && !client_.is_pending()) {
@@ -56,6 +59,7 @@ void LogOperator::send(Phase phase, pb::Request request) {
     event_->description = kPhaseNames[static_cast<size_t>(phase)];
     phase_ = phase;
     deadline_ = kernel_.now() + kLogOperatorTimeout;
+
     const pb::RetentionChange& policy = request.change_retention();
     const bool sets_limit = policy.records() != 0 || policy.bytes() != 0 || policy.age_ms() != 0;
     if (request.has_trim() || sets_limit) allow_trims();
@@ -85,10 +89,12 @@ void LogOperator::on_response(const pb::Response& response) {
     const Phase phase = phase_;
     if (phase == Phase::begin_backup || phase == Phase::fetch_backup) return on_backup_response(response);
     if (phase == Phase::drop_checkpoint) checkpoint_ids_.erase(std::prev(checkpoint_ids_.end()));
+
     if (response.has_error()) {
         if (trace_.enabled) trace_.print(kernel_.now(), "operator", response.error().message());
         return finish();
     }
+
     switch (phase) {
         case Phase::query: return choose_operation(response.retained());
         case Phase::trim:
@@ -99,6 +105,7 @@ void LogOperator::on_response(const pb::Response& response) {
             holds_[cursor_name_] = lsn_;
             coverage_.hit(CoveragePoint::hold_kept);
             break;
+
         case Phase::snapshot: {
             const pb::SnapshotStarted& begun = response.snapshot_started();
             if (begun.index() == 0) break;  // there is no new data, or the last snapshot is too recent
@@ -110,6 +117,7 @@ void LogOperator::on_response(const pb::Response& response) {
         case Phase::upload: return on_upload_response(response);
         default: break;
     }
+
     check_holds();
     finish();
 }
@@ -117,14 +125,17 @@ void LogOperator::on_response(const pb::Response& response) {
 void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
     pb::Request request;
     const uint64_t retained_count = retention.last_lsn() + 1 - retention.first_lsn();
+
     // The newest checkpoint stops the cleaning of all later archives.
     if (!checkpoint_ids_.empty() && random_.chance(0.3)) return delete_checkpoint();
+
     uint64_t choice = random_.below(10);
     if (!sets_holds && choice >= 4 && choice <= 6) choice = 0;
     if (fixed_policy && choice <= 3) {
         *request.mutable_change_retention() = *fixed_policy;
         return send(Phase::policy, std::move(request));
     }
+
     switch (choice) {
         case 0:
         case 1:
@@ -155,6 +166,7 @@ void LogOperator::change_cursor(const pb::RetentionInfo& retention) {
     pb::CursorChange& change = *request.mutable_change_cursor();
     const uint64_t lowest = random_.chance(0.2) ? retention.first_lsn() : retention.gapless_lsn();
     lsn_ = random_.between(lowest, retention.last_lsn() + 1);
+
     if (holds_.size() < kHoldsMax && random_.chance(0.6)) {
         cursor_name_ = "hold" + std::to_string(++cursor_count_);
         change.set_op(pb::CursorChange::SET);
@@ -168,6 +180,7 @@ void LogOperator::change_cursor(const pb::RetentionInfo& retention) {
         change.set_op(advances ? pb::CursorChange::ADVANCE : pb::CursorChange::REMOVE);
         holds_.erase(it);  // the old hold may disappear at any time from now on
     }
+
     change.set_name(cursor_name_);
     change.set_lsn(lsn_);
     send(change.op() == pb::CursorChange::REMOVE ? Phase::policy : Phase::hold, std::move(request));
@@ -222,6 +235,7 @@ void LogOperator::on_backup_response(const pb::Response& response) {
         if (!fetch_->start()) return finish();
         return fetch_next_part();
     }
+
     // The leader changed, and the new leader does not know this backup.
     if (response.has_error() && static_cast<uint32_t>(raw(client_.responder())) != backup_member_) return finish();
     if (!fetch_->on_response(response)) return finish();
@@ -232,9 +246,11 @@ void LogOperator::fetch_next_part() {
     if (!fetch_->is_done())
         if (auto request = fetch_->next_request()) return send(Phase::fetch_backup, std::move(*request));
     if (!fetch_->is_done() || !tar_->tar.finish()) return finish();
+
     if (!cluster_.is_corrupt_or_stale(backup_member_))
         check_backup();  // raftctl would reject a corrupt backup when it verifies it
     coverage_.hit(CoveragePoint::saved);
+
     pb::Request request;
     request.mutable_end_backup()->set_id(fetch_->info().id());
     send(Phase::policy, std::move(request));
@@ -249,18 +265,23 @@ void LogOperator::check_backup() {
     const io::FileId file = files.open("/save", io::OpenMode::truncate, error_code);
     files.write(file, 0, as_bytes(tar_->bytes));
     files.close(file);
+
     auto backup = backup::BackupReader::open(files, "/save");
     if (!backup) fail_run("invalid backup: {}", backup.error().message);
     if (auto verified = backup->verify(); !verified) fail_run("invalid backup: {}", verified.error().message);
+
     const InvariantChecker& checker = cluster_.checker();
     const LogPoint& at = backup->snapshot().at;
     if (raw(at.index) > checker.committed() || checker.commit_chain(raw(at.index)) != at.chain)
         fail_run("invalid backup: entry {} differs from the committed entry", at.index);
+
+    // A backup that is served from an older snapshot would be intact, but would silently lack recent records.
     if (at.lsn_next < backup_lsn_min_)
         fail_run(
             "invalid backup: records below LSN {} were committed before the backup was requested, but some "
             "are missing",
             backup_lsn_min_);
+
     cluster_.checker().check_archives(backup_member_, backup->snapshot().archives);
     if (checker.retention) check_live_records(*checker.retention, *backup);
     coverage_.hit(CoveragePoint::kept_saved, !backup->snapshot().kept.empty());

@@ -34,12 +34,14 @@ void MemberOperator::start(const Task& task) {
     CHECK(!is_busy());
     task_ = task;
     if (task.event != nullptr) random_ = Random(task.event->seed);
+
     plan_.reset();
     stage_ = 0;
     lagging_.clear();
     first_leader_ = NodeId{};
     leader_changed_ = false;
     deadline_ = kernel_.now() + task.timeout;
+
     restart();
     if (!ticking_) kernel_.schedule_in(kMemberOperatorPoll, actor_, 0, 0);
     ticking_ = true;
@@ -90,8 +92,10 @@ void MemberOperator::send(Phase phase) {
 void MemberOperator::step() {
     if (kernel_.now() >= deadline_) return finish(ChangeStats::Outcome::abandoned);
     if (client_.is_pending() || kernel_.now() < next_at_) return;
+
     std::optional<pb::Response> response = client_.take_response();
     if (!response) return send(phase_);
+
     switch (phase_) {
         case Phase::genesis: {
             auto genesis = snapshot::parse_genesis(response->genesis().manifest());
@@ -116,9 +120,11 @@ void MemberOperator::on_member_list(const pb::MemberList& list) {
     const NodeId leader{list.leader()};
     if (first_leader_ == NodeId{}) first_leader_ = leader;
     leader_changed_ |= leader != first_leader_;
+
     if (last_progress_ != list.config_index()) deadline_ = kernel_.now() + task_.timeout;
     last_progress_ = list.config_index();
     check_settled(list);
+
     if (phase_ == Phase::await_transfer) {
         if (raw(leader) == plan_->transfer_to) {
             coverage_.hit(CoveragePoint::transfer_done);
@@ -128,8 +134,12 @@ void MemberOperator::on_member_list(const pb::MemberList& list) {
         coverage_.hit(CoveragePoint::transfer_ended);
         return finish(ChangeStats::Outcome::refused);
     }
+
+    // Like raftctl, wait until earlier changes have settled. Some tasks do not wait, in order to test that the leader
+    // refuses an overlapping change.
     if (!list.settled() && !(task_.allows_overlap && plan_)) return;
     if (!plan_ && !make_plan(list)) return finish(ChangeStats::Outcome::abandoned);
+
     if (plan_->transfer_to != 0) {
         pb::Request request;
         request.mutable_transfer_leader()->set_to(plan_->transfer_to);
@@ -138,6 +148,7 @@ void MemberOperator::on_member_list(const pb::MemberList& list) {
         transfer_deadline_ = kernel_.now() + cluster_.election_timeout() * kTransferTimeouts;
         return;
     }
+
     run_stage(list);
 }
 
@@ -150,6 +161,7 @@ bool MemberOperator::make_plan(const pb::MemberList& list) {
                             auto number = static_cast<uint32_t>(id);
                             return !cluster_.is_up(number) || cluster_.is_paused(number);
                         }};
+
     if (task_.transfer_to != 0) {
         plan_ = ChangePlan{ChangeKind::transfer, {}, task_.transfer_to};
     } else if (task_.target) {
@@ -158,6 +170,7 @@ bool MemberOperator::make_plan(const pb::MemberList& list) {
         for (int tries = 0; tries < 8 && !plan_; ++tries)
             plan_ = plan_change(task_.kind ? *task_.kind : random_change_kind(list, random_), list, context);
     }
+
     if (plan_) trace(change_name() + " begins");
     return plan_.has_value();
 }
@@ -166,14 +179,17 @@ std::optional<pb::MemberInfo> MemberOperator::provision(const pb::MemberList& li
                                                         const std::string& name) {
     const auto number = static_cast<uint32_t>(list.next_id() + offset);
     if (number > kMachinesMax) return std::nullopt;
+
     // Reuse a machine from an earlier attempt, unless another member has taken its name.
     while (cluster_.count() < number) {
         const bool named = cluster_.next_number() == number && !name.empty();
         cluster_.add_member(*genesis_, named ? name : Cluster::name_of(cluster_.next_number()));
     }
+
     const std::string& machine_name = cluster_.member_name(number);
     const bool is_name_taken = std::ranges::count(list.members(), machine_name, &pb::MemberInfo::name) != 0;
     if (cluster_.is_retired(number) || (is_name_taken && machine_name != name)) return std::nullopt;
+
     if (!cluster_.is_up(number)) cluster_.start(number);
     pb::MemberInfo info;
     info.set_id(number);
@@ -187,6 +203,7 @@ void MemberOperator::run_stage(const pb::MemberList& list) {
     if (stage_ == plan_->stages.size()) return complete(list);
     const ChangeStage& stage = plan_->stages[stage_];
     if (!stage.must_catch_up.empty() && lagging_.empty()) lagging_ = stage.must_catch_up;
+
     std::optional<TargetMembers> target = stage.target(list);
     if (!target) return finish(ChangeStats::Outcome::abandoned);
     if (client::has_reached_target(list, *target)) {
@@ -194,9 +211,11 @@ void MemberOperator::run_stage(const pb::MemberList& list) {
         lagging_.clear();
         return run_stage(list);
     }
+
     if (client::has_same_members(list, *target))
         return delay_next_step(kMemberOperatorPoll * 2);  // wait for the automatic promotion
     if (!lagging_.empty()) return send(Phase::status);
+
     pb::Request request;
     pb::ChangeMembers& change = *request.mutable_change_members();
     for (const pb::MemberInfo& member : *target) *change.add_target() = member;
@@ -213,11 +232,14 @@ void MemberOperator::on_status(const pb::Status& status) {
         progress += follower.match_index();
         if (follower.connected() && follower.caught_up()) std::erase(lagging_, follower.id());
     }
+    // The leader is not among its own followers, and needs no catching up.
     std::erase(lagging_, status.node_id());
+
     if (progress > last_progress_) {
         last_progress_ = progress;
         deadline_ = kernel_.now() + task_.timeout;
     }
+
     if (lagging_.empty()) plan_->stages[stage_].must_catch_up.clear();
     phase_ = Phase::list;  // the membership may have changed in the meantime
     delay_next_step(lagging_.empty() ? Duration{} : kMemberOperatorPoll * 2);
@@ -229,6 +251,7 @@ void MemberOperator::on_refusal(const Error& refusal) {
     const bool is_changing = refusal.reason == Reason::change_in_progress;
     if (would_lose_quorum) coverage_.hit(CoveragePoint::change_would_lose_quorum);
     if (is_changing) coverage_.hit(CoveragePoint::change_while_joint);
+
     const ChangeKind kind = plan_->kind;
     if (kind == ChangeKind::used_id && refusal.reason == Reason::member_id_reused) {
         coverage_.hit(CoveragePoint::used_id_refused);
@@ -239,6 +262,8 @@ void MemberOperator::on_refusal(const Error& refusal) {
                                                         : CoveragePoint::dead_address_refused);
         return finish(ChangeStats::Outcome::refused);
     }
+
+    // Other refusals may be temporary, so the operator usually tries again.
     const bool gives_up =
         refusal.code == Errc::bad_input || (would_lose_quorum && random_.chance(0.5)) || random_.chance(0.1);
     if (gives_up) return finish(ChangeStats::Outcome::refused);
@@ -265,6 +290,7 @@ void MemberOperator::check_settled(const pb::MemberList& list) const {
                info->second.name == member.name() &&
                ConfigChecker::is_voter(entry.config.membership, NodeId{member.id()}) == member.voter();
     }
+
     if (!same)
         fail_run("n{} reports configuration {} as settled, but no such configuration is committed", list.leader(),
                  list.config_index());
@@ -273,6 +299,8 @@ void MemberOperator::check_settled(const pb::MemberList& list) const {
 void MemberOperator::complete(const pb::MemberList& list) {
     coverage_.hit(CoveragePoint::change_completed);
     if (leader_changed_) coverage_.hit(CoveragePoint::change_resumed);
+
+    // A member listens on its new address only after a restart.
     for (uint32_t number : plan_->readdressed)
         for (const pb::MemberInfo& member : list.members()) {
             if (member.id() != number || cluster_.peer_address(number) == member.peer()) continue;
@@ -280,6 +308,7 @@ void MemberOperator::complete(const pb::MemberList& list) {
             cluster_.kill(number);
             if (cluster_.auto_restart) cluster_.start_in(number, milliseconds(50));
         }
+
     finish(ChangeStats::Outcome::completed);
 }
 

@@ -28,6 +28,7 @@ void MembershipChurn::start_change(Schedule::Event& event) {
     is_stopped_ = false;
     const auto idle = std::ranges::find_if(operators_, [](const auto& admin) { return !admin->is_busy(); });
     if (idle == operators_.end()) return;
+
     random_ = Random(~event.seed);  // inverted, because the operator uses the seed itself
     // Replacements keep the number of gateways.
     const bool is_replacement = knobs_.gateways && random_.chance(0.6);
@@ -35,6 +36,7 @@ void MembershipChurn::start_change(Schedule::Event& event) {
                     .timeout = seconds(static_cast<int64_t>(random_.between(4, 25))),
                     .allows_overlap = random_.chance(0.3),
                     .event = &event});
+
     if (random_.chance(0.1))
         kernel_.schedule_in(random_below(random_, seconds(2)), actor_, restart_operator,
                             static_cast<uint64_t>(idle - operators_.begin()));
@@ -53,6 +55,7 @@ void MembershipChurn::replace(uint32_t lost) {
         target.push_back(*added);
         return target;
     };
+
     admin.start({.kind = ChangeKind::replace, .target = build_target});
 }
 
@@ -77,7 +80,9 @@ void MembershipChurn::on_config_committed(const TrackedConfig& entry) {
         addresses.push_back(info.client);
     }
     for (auto& client : clients_) client->set_members(names, addresses);
+
     for (uint32_t number : cluster_.machines()) {
+        // A machine with a higher ID is still waiting to join.
         if (NodeId{number} > entry.id_max || entry.config.infos.contains(NodeId{number})) continue;
         if (!leaving_.insert(number).second) continue;
         const bool soon = random_.chance(0.2);
@@ -111,6 +116,7 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
     const uint64_t variant = random_.below(3);
     const auto priority = static_cast<uint32_t>(random_.below(4));
     std::optional<pb::MemberInfo> new_member;
+
     auto build_target = [this, &admin, healed, variant, priority,
                          new_member](const pb::MemberList& list) mutable -> std::optional<TargetMembers> {
         TargetMembers target;
@@ -119,6 +125,7 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
             if (healed.contains(static_cast<uint32_t>(member.id()))) healthy_voters += member.voter();
             voters += member.voter();
         }
+
         for (pb::MemberInfo member : list.members()) {
             const bool is_healthy = healed.contains(static_cast<uint32_t>(member.id())) ||
                                     (new_member && member.id() == new_member->id());  // may be a voter already
@@ -126,6 +133,7 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
                 return other.name() == member.name() && other.id() != member.id();
             });
             if (half_replaced && !member.voter()) continue;
+            // Variants 1 and 2 remove the broken members, as long as the healed voters remain a majority.
             const bool is_dispensable = !member.voter() || healthy_voters * 2 > voters - 1;
             if (variant != 0 && !is_healthy && is_dispensable) {
                 voters -= member.voter();
@@ -134,17 +142,20 @@ void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
             if (!is_healthy) member.set_promote(false);  // a broken member never catches up
             target.push_back(std::move(member));
         }
+
         // Add a member only on a new machine. A machine left by an earlier change was not healed.
         const bool can_add_machine = list.members_size() < 9 && cluster_.count() < list.next_id();
         if (variant == 2 && !new_member && can_add_machine) {
             new_member = admin.provision(list, 0, {});
             if (new_member) new_member->set_promote(true);
         }
+
         const bool joined = new_member && std::ranges::count(target, new_member->id(), &pb::MemberInfo::id) != 0;
         if (new_member && !joined) target.push_back(*new_member);
         if (!new_member) target.front().set_priority(priority);
         return target;
     };
+
     admin.start({.kind = ChangeKind::healed, .target = build_target, .timeout = seconds(1000)});
 }
 

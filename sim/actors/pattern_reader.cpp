@@ -40,6 +40,7 @@ void PatternReader::fire(uint32_t, uint64_t) {
     kernel_.schedule_in(kPatternPoll, actor_, 0, 0);
     if (phase_ == Phase::read) return poll();
     if (has_read_all()) return;
+
     const bool has_response = phase_ != Phase::idle && !client_.is_pending();
     const std::optional<pb::Response> response = has_response ? client_.take_response() : std::nullopt;
     if (response && phase_ == Phase::load_cursor) return on_cursor_loaded(*response);
@@ -53,10 +54,12 @@ void PatternReader::begin() {
     deadline_ = kernel_.now() + random_below(random_, kPatternReadMax);
     has_resumed_ = false;
     has_cursor_ = full_read_member_ == 0 && random_.chance(0.4);
+
     if (full_read_member_ != 0) {
         client_.restart({cluster_.client_address(full_read_member_)});
         return open({.member = cluster_.member_name(full_read_member_), .scope = "*"});
     }
+
     client_.restart(cluster_.committed_addresses());
     if (!has_cursor_) return open_random_tail();
     phase_ = Phase::load_cursor;
@@ -70,16 +73,19 @@ void PatternReader::open_random_tail() {
     const Lsn lsn{random_.between(1, raw(random_.chance(0.6) ? now.first_lsn : now.lsn_end))};
     const auto [topic, position] = oracle_.topics().locate(lsn);
     client::TailRequest options{.from = lsn, .scope = random_pattern(random_)};
+
     const uint64_t start = random_.below(8);
     if (start == 0) options.from = From::first();
     if (start == 1) options.from = From::end();
     if (start == 2 && topic != kNoTopic)
         options.from = From::unix_ms(oracle_.topics().at(topic).times_ms[position - Position{1}] + random_.below(2));
     if (start == 3) options.accepted_loss = Lsn{random_.below(raw(now.lsn_end) + 1)};
+
     if (start != 1 && random_.chance(0.8)) options.to = as_position(lsn + random_.below(kPatternLsnsMax));
     options.follow = random_.chance(0.3);
     options.linearizable = !options.follow && random_.chance(0.8);
     if (random_.chance(0.3)) options.window_bytes = 2048;
+
     const std::vector<uint32_t> machines = cluster_.machines();
     if (!machines.empty() && random_.chance(0.6))
         options.member = cluster_.member_name(machines[random_.below(machines.size())]);
@@ -134,11 +140,13 @@ Index PatternReader::find_applied() const {
 void PatternReader::poll() {
     client::TailStream& tail = client_.session().tail(tail_);
     if (!tail_since_ && tail.as_of() != Index{}) tail_since_ = oracle_.commit_mark().index;
+
     std::array<client::StreamRecord, 64> records;
     while (const size_t count = tail.next(records))
         for (size_t i = 0; i < count; ++i) check_record(tail, records[i]);
     pass(tail, as_lsn(tail.next_position()));  // a consumer stores this progress in its cursor
     if (tail.has_ended()) check_end(tail);
+
     if (!tail.has_ended() && (full_read_member_ != 0 || kernel_.now() < deadline_)) return;
     if (has_cursor_) return store_cursor(tail);
     if (full_read_member_ != 0 && tail.failure()) return begin();
@@ -164,9 +172,12 @@ void PatternReader::check_record(const client::TailStream& tail, const client::S
     require(!options_.to || as_position(record.lsn) <= *options_.to, "passed its end");
     require(record.timestamp_ms >= options_.from.time_ms().value_or(0), "started too early");
     require(options_.from != From::end() || record.lsn >= visible_.lsn_end, "started before the end");
+
+    // A member that has applied the death of a record must not serve it, even if its files still have it.
     if (const Index applied = find_applied(); model_.is_dead(record.lsn, applied))
         require(false, fmt::format("returned {} although its member had applied entry {}", model_.describe(record.lsn),
                                    applied));
+
     coverage_.hit(CoveragePoint::pattern_read_kept, record.lsn < visible_.first_lsn);
     pass(tail, record.lsn);
     table_.apply(model_.compaction(), record.lsn, opened_ms_);
@@ -177,20 +188,28 @@ void PatternReader::check_record(const client::TailStream& tail, const client::S
 void PatternReader::pass(const client::TailStream& tail, Lsn end) {
     if (next_ == Lsn{}) next_ = std::min(end, oracle_.commit_mark().lsn_end);
     if (options_.to) end = std::min(end, as_lsn(*options_.to) + 1);
+
     // A tail that starts at an LSN must not accept more than it was told to.
     const Lsn accepted_loss = options_.from.number() ? options_.accepted_loss : tail.accepted_loss();
+
     for (; next_ < end; ++next_) {
         const auto [id, position] = oracle_.topics().locate(next_);
         if (id == kNoTopic) continue;
         const TopicChecker::Topic& topic = oracle_.topics().at(id);
         if (!matches(topic.name) || may_omit_deleted(topic)) continue;
         if (topic.times_ms[position - Position{1}] < options_.from.time_ms().value_or(0)) continue;
+
+        // A live record may be omitted only if compaction may have removed it. A dead record does not count as lost if
+        // compaction could have removed it before it died, because a member cannot tell those two cases apart.
         const bool is_live = model_.is_live(next_, model_.committed());
         if (is_live ? table_.skip(model_.compaction(), next_, oracle_.committed_time_ms())
                     : !model_.has_died_first(next_)) {
             coverage_.hit(CoveragePoint::gap_read, is_live);
             continue;
         }
+
+        // Any other live record must be returned. Any other dead record is a loss, which the tail must report unless
+        // the reader has accepted it.
         if (is_live) require(false, "skipped " + model_.describe(next_));
         if (next_ >= accepted_loss)
             require(false, fmt::format("did not report the loss of {}, but accepts only losses before LSN {}",
@@ -211,10 +230,12 @@ bool PatternReader::may_omit_deleted(const TopicChecker::Topic& topic) const {
 bool PatternReader::may_have_lost(const client::TailStream& tail, TopicId id) const {
     const TopicChecker::Topic& topic = oracle_.topics().at(id);
     if (!matches(topic.name) || topic.lsns.empty() || !topic.exists_at(visible_.index)) return false;
+
     const Lsn unread = std::max(next_, options_.accepted_loss);
     if (topic.deleted_at > tail.as_of()) return topic.lsns.back() >= unread;
     const Position first = model_.first_position(id, model_.committed());
     if (topic.position_at(unread) < first) return true;
+
     if (!model_.may_lack_marks(id, topic.position_at(unread))) return false;
     const auto is_required = [&](Lsn lsn) { return !model_.may_be_missing(lsn, model_.committed()); };
     const auto remaining = std::ranges::find_if(topic.lsns, is_required);
@@ -226,6 +247,7 @@ void PatternReader::check_end(const client::TailStream& tail) {
     if (!failure) {
         if (next_ != Lsn{}) pass(tail, options_.follow ? as_lsn(options_.to.value()) + 1 : visible_.lsn_end);
     } else if (failure->reason == Reason::trimmed) {
+        // A false report of a loss would stop a consumer that has missed nothing.
         const auto has_loss = [&](const auto& topic) { return may_have_lost(tail, topic.first); };
         require(std::ranges::any_of(oracle_.topics().all(), has_loss),
                 fmt::format("failed with `{}`, although no matching topic has lost a record from there on",
@@ -245,8 +267,10 @@ void PatternReader::store_cursor(const client::TailStream& tail) {
     change.set_pattern(cursor_pattern_);
     change.set_lsn(raw(next_));
     change.set_accepted_loss(raw(is_trimmed ? as_lsn(tail.nearest_position()) : options_.accepted_loss));
+
     stored_.emplace(change.lsn(), change.accepted_loss());
     stored_upto_ = std::max({stored_upto_, next_, Lsn{change.accepted_loss()}});
+
     client_.session().close_tail(tail_);
     client_.send(request);
     phase_ = Phase::store_cursor;

@@ -13,10 +13,12 @@ uint64_t random_size_limit(Random& random) { return random.between(100, uint64_t
 void RuleOperator::start_operation(Schedule::Event& event) {
     if (sent_at_ && !client_.is_pending())
         if (const auto response = client_.take_response()) check_response(*response);
+
     Random random(event.seed);
     request_.Clear();
     const uint64_t choice = patterns_.empty() ? 0 : random.below(20);
     const bool can_raise = cluster_.checker().retention->replayed().feature_level() < feature_level_max();
+
     if (can_raise && random.chance(0.05)) {
         event.description = "raise the feature level";
         request_.mutable_raise_feature();
@@ -32,10 +34,12 @@ void RuleOperator::start_operation(Schedule::Event& event) {
         event.description = "resume";
         request_.mutable_change_rule()->set_op(pb::RuleChange::RESUME);
     }
+
     if (request_.has_erase() && on_erasure) {
         sent_at_.reset();
         return on_erasure(request_.erase());
     }
+
     sent_at_ = cluster_.checker().commit_mark();
     client_.restart(cluster_.committed_addresses());
     client_.send(request_);
@@ -48,10 +52,12 @@ std::string RuleOperator::change_rule(Random& random) {
     change.set_pattern(exists ? patterns_[random.below(patterns_.size())]
                               : kPatterns[random.below(1 + random.below(std::size(kPatterns)))]);
     std::erase(patterns_, change.pattern());
+
     if (exists && random.chance(patterns_.empty() ? 0.3 : 0.5)) {
         change.set_op(pb::RuleChange::REMOVE);
         return "remove " + change.pattern();
     }
+
     patterns_.push_back(change.pattern());
     if (random.chance(0.5)) change.set_age_ms(random.between(1, kShortAgeMaxMs >> random.below(4)));
     if (random.chance(0.1)) change.set_age_ms(3'600'000);  // outlasts the run and any default
@@ -72,6 +78,7 @@ std::string RuleOperator::change_settings(Random& random) {
     if (random.chance(0.2)) settings.set_retention_bytes(random.chance(0.5) ? 0 : UINT64_MAX);
     if (random.chance(0.6)) settings.set_tombstone_ms(random.below(kShortWaitMaxMs));
     if (random.chance(0.4)) settings.set_compaction_lag_ms(random.chance(0.5) ? 0 : random.below(kShortWaitMaxMs));
+
     const std::string name = topic_name(random.between(1, name_count_));
     if (const TopicId id = cluster_.checker().topics->find(name); id != kNoTopic) {
         request_.mutable_change_settings()->set_topic(raw(id));
@@ -89,6 +96,7 @@ std::string RuleOperator::trim_topic(Random& random) {
     const std::string name = random_topic_name(random, name_count_);
     const TopicId id = model.topics().find(name);
     if (id == kNoTopic) return change_rule(random);
+
     const Position first = model.first_position(id, model.committed());
     const uint64_t live = model.topics().at(id).next_position() - first;
     request_.mutable_trim_topic()->set_topic(raw(id));
@@ -112,11 +120,13 @@ void RuleOperator::check_response(const pb::Response& response) const {
         if (code == Errc::bad_input) fail_run("a valid request was refused: {}", response.error().message());
         return;
     }
+
     const TopicId id{request_.trim_topic().topic()};
     const Position before{request_.trim_topic().before()};
     const TopicChecker::Topic& topic = model.topics().at(id);
     if (!response.has_error() && model.first_position(id, model.committed()) < before)
         fail_run("a trim of topic {} before position {} was acknowledged but had no effect", topic.name, before);
+    // A trim may fail with `not_found` only if the topic was deleted or the position was beyond its end.
     if (code == Errc::not_found && topic.deleted_at == Index{} && before <= topic.position_at(sent_at_->lsn_end))
         fail_run("a trim of topic {} before position {} failed: {}", topic.name, before, response.error().message());
 }

@@ -9,6 +9,7 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
     Schedule schedule;
     schedule.end = microseconds(knobs.length.ns / 1000);
     schedule.clients = knobs.clients;
+
     const auto add = [&](bool enabled, Group group, Duration gap_min, Duration gap_max) {
         const auto gap = [&] {
             const auto extra = random.below(static_cast<uint64_t>((gap_max - gap_min).ns));
@@ -17,6 +18,7 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
         for (Duration at = gap(); enabled && at < schedule.end; at = at + gap())
             schedule.events.push_back({at, group, static_cast<uint32_t>(random.next())});
     };
+
     add(knobs.topology, Group::topology, {}, knobs.topology_every * 2);
     add(knobs.process, Group::process, {}, knobs.process_every * 2);
     add(knobs.disk, Group::disk, {}, knobs.disk_every * 2);
@@ -30,6 +32,7 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
     add(knobs.load.topics != 0 && !schedule.events.empty(), Group::topic, {}, knobs.topic_operator_every * 2);
     add(knobs.gateways, Group::gateway, {}, knobs.gateway_every * 2);
     add(knobs.rules, Group::rule, {}, knobs.rule_operator_every * 2);
+
     std::ranges::stable_sort(schedule.events, {}, &Event::at);
     return schedule;
 }
@@ -43,6 +46,7 @@ void Schedule::apply_to(Knobs& knobs) const {
         healthy.user_timeout = knobs.net.user_timeout;
         knobs.net = healthy;
     }
+
     if (disabled.contains("drift")) knobs.rate_spread = 0;
     if (disabled.contains("strikes")) knobs.change_crash_chance = 0;
     if (disabled.contains("restore")) knobs.source_members = 0;

@@ -27,6 +27,7 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
       oracle_(std::make_unique<ClientOracle>(cluster_->checker(), context.coverage)) {
     std::vector<std::string> names;
     for (uint32_t i = 1; i <= members + restored_members; ++i) names.push_back(Cluster::name_of(i));
+
     for (uint32_t i = 0; i < 2; ++i) {
         ClientLoad load;
         load.appends_per_second = 20;
@@ -36,12 +37,15 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
         load.producer_chance = 1;           // always resend unanswered appends
         clients_.push_back(std::make_unique<SimClient>(context, *oracle_, kFirstClient + i, names, load));
     }
+
     if (topics != 0) topic_operator_.emplace(context, *cluster_, 195, topics);
     if (topics != 0) cluster_->add_retention_checker();
+
     cluster_->checker().on_created = [this](ByteView entry) {
         EntryCursor cursor(entry);
         created_[cursor.next()->chain] = as_text(entry);
     };
+
     for (uint32_t i = 1; i <= members; ++i) cluster_->start(i);
     for (auto& client : clients_) client->start();
 }
@@ -50,6 +54,7 @@ void SourceCluster::call(const pb::Request& request) {
     ControlClient client(kernel_, network_, 199);
     client.restart(cluster_->committed_addresses());
     client.send(request);
+
     for (const Instant until = kernel_.now() + kSourceCallTimeout; kernel_.now() < until;) {
         kernel_.run_until(kernel_.now() + milliseconds(20));
         const std::optional<pb::Response> response = client.is_pending() ? std::nullopt : client.take_response();
@@ -80,16 +85,20 @@ void SourceCluster::keep_topics(bool expires, bool compacts) {
     if (!run_until_backup(false)) throw Violation(FailureKind::liveness, "the source cluster did not take a snapshot");
     backup_.clear();
     topic_operator_.reset();  // see RetentionChecker::restore()
+
     pb::Request rule, topic_trim, trim, erase;
     rule.mutable_change_rule()->set_pattern(topic_name(1));
     if (expires) rule.mutable_change_rule()->set_age_ms(static_cast<uint64_t>(kSourceLifetime.ms()));
     if (compacts) rule.mutable_change_rule()->set_tombstone_ms(3'600'000);
     call(rule);
+
     topic_trim.mutable_trim_topic()->set_topic(raw(oracle_->topics().find(topic_name(1))));
     topic_trim.mutable_trim_topic()->set_before(2);
     call(topic_trim);
+
     trim.mutable_trim()->set_before(records().size());
     call(trim);
+
     erase.mutable_erase()->set_before(trim.trim().before());
     call(erase);
     const Instant until = kernel_.now() + kSourceLifetime * 2;
@@ -97,6 +106,7 @@ void SourceCluster::keep_topics(bool expires, bool compacts) {
         if (kernel_.now() >= until) throw Violation(FailureKind::liveness, "the source cluster did not erase");
         kernel_.run_until(kernel_.now() + milliseconds(100));
     }
+
     settled_ = cluster_->checker().commit_mark();
     end_archive();
 }
@@ -126,9 +136,11 @@ bool SourceCluster::run_until_backup(bool take_second) {
             topic_operator_->start_operation(event);
         }
         kernel_.run_until(kernel_.now() + milliseconds(200));
+
         const daemon::Node* node = cluster_->node(1);
         if (node->snapshot() == nullptr || raw(node->snapshot()->at.lsn_next) <= kRecordsMin) continue;
         if (node->snapshot()->at.index == snapshot_index || node->snapshot()->at.lsn_next <= settled_.lsn_end) continue;
+
         kernel_.run_until(kernel_.now() + milliseconds(100));  // commit some records that the backup lacks
         SimFiles files(cluster_->storage(1));
         std::string tar = make_backup(files, std::string(Cluster::kDataDir) + "/snapshot");
@@ -136,6 +148,7 @@ bool SourceCluster::run_until_backup(bool take_second) {
             later_backup_ = std::move(tar);
             return true;
         }
+
         backup_ = std::move(tar);
         snapshot_index = cluster_->node(1)->snapshot()->at.index;
         SimStorage storage;
@@ -174,6 +187,7 @@ void SourceCluster::replay(TopicChecker& checker) const {
         checker.on_committed(header->chain);
         last = Index{header->index};
     }
+
     for (EntryCursor cursor(as_bytes(omitted_entries_)); const EntryHeader* header = cursor.next();) {
         if (header->kind != EntryKind::command) continue;
         const pb::Command command = state::decode_command(cursor.body());

@@ -13,6 +13,7 @@ void TopicOperator::start_operation(Schedule::Event& event) {
     if (sent_at_ && !client_.is_pending())
         if (const auto response = client_.take_response(); response && response->has_topics())
             check_response(response->topics());
+
     Random random(event.seed);
     // Only runs with sized disks erase here, because they have no rules and therefore no RuleOperator.
     const bool is_erasure = cluster_.has_sized_disks() && request_.has_delete_topics() && random.chance(0.5);
@@ -29,6 +30,7 @@ void TopicOperator::start_operation(Schedule::Event& event) {
     else
         event.description = is_list ? "list" : "create";
     if (is_list) request_.mutable_get_topics();
+
     for (uint64_t count = is_list ? 0 : random.between(1, 2); count > 0; --count) {
         // The busiest topic is rarely deleted, so that its records span many archives.
         const std::string name = topic_name(random.between(random.chance(0.1) ? 1 : 2, name_count_));
@@ -38,6 +40,7 @@ void TopicOperator::start_operation(Schedule::Event& event) {
         else
             request_.mutable_create_topics()->add_names(name);
     }
+
     send_request();
 }
 
@@ -49,8 +52,12 @@ void TopicOperator::send_request() {
 
 void TopicOperator::check_response(const pb::Topics& response) const {
     const TopicChecker& topics = *cluster_.checker().topics;
+    // After the response to a deletion, the topics must be gone.
     for (const pb::TopicInfo& deleted : request_.delete_topics().topics())
         if (const TopicId id{deleted.id()}; id != kNoTopic) topics.check_missing(topics.at(id).name, id, *sent_at_);
+
+    // Each topic in the response must be in a state that it had at some time during the request. An older state means
+    // that the leader answered without confirming its leadership.
     for (const pb::TopicInfo& info : response.topics()) {
         const TopicChecker::Topic& topic = topics.at(TopicId{info.id()});
         const Position next{info.next_position()};
@@ -59,6 +66,8 @@ void TopicOperator::check_response(const pb::Topics& response) const {
         if (info.name() != topic.name || was_deleted || !is_next_in_range)
             fail_run("a response has a wrong or stale state of topic {} ({})", topic.name, info.id());
     }
+
+    // A list must have every topic that existed throughout the request.
     for (uint32_t number = 1; request_.has_get_topics() && number <= name_count_; ++number) {
         const std::string name = topic_name(number);
         if (std::ranges::count(response.topics(), name, &pb::TopicInfo::name) == 0)

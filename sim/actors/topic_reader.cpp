@@ -27,9 +27,11 @@ client::TailRequest TopicReader::random_options(Random& random, const std::strin
     const Position end = id == kNoTopic ? Position{1} : oracle_.topics().at(id).next_position();
     const Position position = random.chance(0.5) ? Position{random.between(1, raw(end))}
                                                  : end + 3 - random.below(std::min(raw(end), uint64_t{30}));
+
     client::TailRequest options;
     options.scope = {name, random.chance(0.2) ? id : kNoTopic};
     options.wait_for_topic = false;  // the refusal is checked against the model
+
     switch (random.between(0, 4)) {
         case 0: options.from = position; break;
         case 1: options.from = From::first(); break;
@@ -40,9 +42,11 @@ client::TailRequest TopicReader::random_options(Random& random, const std::strin
                                                               random.below(2)
                                                         : oracle_.committed_time_ms() + random.below(1000));
     }
+
     const Position start = options.from == From::first() ? Position{1} : position;
     const bool is_long = options.from != From::end() && start + kRecordsMax < end;
     if (random.chance(is_long ? 0.9 : 0.3)) options.to = start + random.below(kRecordsMax);
+
     options.follow = random.chance(0.4);
     options.linearizable = !options.follow && random.chance(0.8);
     if (options.follow && random.chance(0.3)) options.max_lag_ms = 50;
@@ -107,11 +111,16 @@ void TopicReader::pass(Position from, Position end, std::string_view problem) {
                                    problem, from, end - 1, required,
                                    is_known ? "at " + model->describe(topic().lsns[required - Position{1}]) : "too"));
     }
+
+    // A gap must come from compaction. If the member knew that an omitted record was dead, it had to report the loss
+    // instead.
     for (; from < end; ++from) {
         const Lsn lsn = topic().lsns[from - Position{1}];
         const bool is_known_dead = model->is_dead(lsn, visible_.index) && !model->is_passed_by_trim(lsn);
         if (is_known_dead || model->has_died_first(lsn))
             require(false, "did not report the loss of " + model->describe(lsn));
+
+        // A reader that skips a value must later get the record that supersedes it. See check_end().
         const CompactionChecker::Record& record = model->compaction().at(lsn);
         if (record.is_tombstone || model->is_dead(lsn, model->committed())) continue;
         successors_end_ = std::max(successors_end_, oracle_.topics().locate(record.next).position + 1);
@@ -123,9 +132,11 @@ bool TopicReader::poll() {
     const Position next_before = next_;
     client::TailStream& tail = session_.tail(*tail_);
     if (tail.topic_id() != kNoTopic) id_ = tail.topic_id();
+
     std::array<client::StreamRecord, 64> records;
     while (const size_t count = tail.next(records))
         for (size_t i = 0; i < count; ++i) check_record(records[i]);
+
     if (!tail.has_ended()) return next_ != next_before;
     check_end(tail);
     session_.close_tail(*std::exchange(tail_, std::nullopt));
@@ -135,6 +146,9 @@ bool TopicReader::poll() {
 void TopicReader::check_record(const client::StreamRecord& record) {
     require(record.topic == id_ && topic().name == options_.scope.name(), "returned a record of another topic");
     oracle_.on_delivered(record);
+
+    // The tail's member may have had any state from `visible_` up to the present, so the first record must lie between
+    // the starts that those two states give.
     if (next_ == Position{}) {
         require(topic().exists_at(visible_.index), "ignored the topic's deletion");
         const Position first = oracle_.first_position(id_, visible_);
@@ -148,9 +162,11 @@ void TopicReader::check_record(const client::StreamRecord& record) {
                       options_.from == From::first() && record.position > Position{1});
         next_ = record.position;
     }
+
     if (record.position < next_) require(false, fmt::format("went back to position {}", record.position));
     pass(next_, record.position, "has a gap");
     require(!options_.to || record.position <= *options_.to, "passed its end");
+
     if (oracle_.retention() != nullptr) table_.apply(oracle_.retention()->compaction(), record.lsn, opened_ms_);
     next_ = record.position + 1;
 }
@@ -182,6 +198,9 @@ void TopicReader::check_end(const client::TailStream& tail) {
                                    : std::max(oracle_.first_position(id_, now), topic().position_at(now.first_lsn));
         const Position visible_first = oracle_.first_position(id_, visible_);
         const Position unread = tail.next_position();
+
+        // The report is right if the reader has really lost its next record, and if the position that the error
+        // suggests was the first live one at some time during the read, apart from gaps.
         const RetentionChecker* model = oracle_.retention();
         const bool may_be_dead = unread < first || (model != nullptr && model->may_lack_marks(id_, unread));
         const bool has_lost = unread != Position{} && unread < nearest && may_be_dead;
@@ -193,10 +212,13 @@ void TopicReader::check_end(const client::TailStream& tail) {
                             unread, nearest, visible_first, first));
         coverage_.hit(CoveragePoint::topic_read_trimmed);
     } else if (failure->code == Errc::not_found && failure->reason != Reason::unknown_member) {
+        // The start must really be beyond the end, and the reported end must not be stale.
         require(options_.from.number() > nearest && nearest + 1 >= topic().position_at(visible_.lsn_end) &&
                     nearest < topic().next_position(),
                 fmt::format("wrongly reported that the last position is {}", nearest));
     } else {
+        // Faults can make a tail fail in other ways. The request is always valid, however, and corruption must have
+        // been injected.
         require(failure->code != Errc::bad_input && (failure->code != Errc::damaged || expects_corruption_),
                 "failed: " + failure->message);
     }
