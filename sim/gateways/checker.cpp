@@ -70,6 +70,7 @@ void GatewayChecker::on_committed(const EntryHeader& header, ByteView body) {
         }
         return;
     }
+
     RecordReader reader(header, body);
     for (auto offset = to_offset(header.position); const auto record = reader.next(); ++offset) {
         const std::string_view text = as_text(*record);
@@ -83,6 +84,10 @@ void GatewayChecker::on_stored(const std::string& value, const Location& locatio
     if (found == records_.end()) return fail(GatewayCheck::wrong_record, "{} is stored, but no client sent it", value);
     Record& record = found->second;
     if (record.is_refused) fail(GatewayCheck::refused_record, "{} was refused but is stored", value);
+
+    // A retry may store a record twice unless its producer is idempotent. Even then, a second copy is legitimate if the
+    // cluster has evicted the producer and thus forgotten its sequence numbers, or if the copy is in another topic,
+    // such as a recreated one.
     for (const Location& copy : record.copies) {
         if (copy.topic != location.topic) continue;
         coverage_.hit(CoveragePoint::kafka_record_repeated);
@@ -90,6 +95,7 @@ void GatewayChecker::on_stored(const std::string& value, const Location& locatio
             fail(GatewayCheck::duplicate_record, "{} is stored at the offsets {} and {} of {}", value, copy.offset,
                  location.offset, log_.topics->at(copy.topic).name);
     }
+
     coverage_.hit(CoveragePoint::kafka_producer_evicted, record.is_idempotent && !evicted_.empty());
     record.copies.push_back(location);
 }
@@ -114,6 +120,9 @@ void GatewayChecker::on_acked(const std::string& partition, int64_t offset, cons
             return fail(GatewayCheck::lost_record, "{} was acknowledged at offset {} of {}, but is not stored there",
                         value, offset, partition);
         offset += offset >= 0;
+
+        // The records of an idempotent producer must be stored in the order of their creation. Acknowledgments can
+        // arrive in any order, so both neighbors are compared.
         const Record& record = records_.at(value);
         if (!record.is_idempotent) continue;
         auto& offsets = acked_[{record.client, copy->topic}];
@@ -145,6 +154,7 @@ bool GatewayChecker::is_trimmed(TopicId topic, int64_t offset) const {
 
 void GatewayChecker::on_processed(const std::string& group, TopicId topic, int64_t offset) {
     int64_t& end = processed_ends_[{group, topic}];
+    // A group may process a record again, but may skip only records that were trimmed.
     if (offset > end && !is_trimmed(topic, offset - 1))
         fail(GatewayCheck::skipped_record, "group {} skipped from offset {} to {} of {}", group, end, offset,
              log_.topics->at(topic).name);
@@ -176,6 +186,8 @@ void GatewayChecker::on_token_used(const std::string& secret, uint32_t gateway, 
     const auto found = tokens_.find(conf::hash_token(secret));
     const Token token = found != tokens_.end() ? found->second : Token{false, kDistantPast};
     coverage_.hit(CoveragePoint::revoked_token_refused, !is_accepted && !token.is_valid && found != tokens_.end());
+
+    // A gateway may act on the old state of a token until its lease ends, but no longer.
     if (is_accepted == token.is_valid || began_at <= token.changed_at + token_delay_max_) return;
     fail(is_accepted ? GatewayCheck::revoked_token : GatewayCheck::valid_token,
          "g{} {} the token {} more than a lease period after its {}", gateway, is_accepted ? "accepted" : "refused",
@@ -206,6 +218,7 @@ void GatewayChecker::on_forwarded(ByteView payload) {
     const ByteView message = proto::extract_message(payload);
     pb::Request request;
     CHECK(request.ParseFromArray(message.data(), static_cast<int>(message.size())));
+
     Commit* commit = find_commit(request.commit_offsets());
     if (commit == nullptr) return;
     if (commit->forward_order == 0) commit->forward_order = ++forwarded_commits_;
@@ -223,38 +236,47 @@ void GatewayChecker::on_commit_acked(int64_t serial) const {
 void GatewayChecker::on_applied(const state::State& state) {
     if (state.applied() <= applied_) return;
     applied_ = state.applied();
+
     const pb::GatewayState& shared = state.gateways().contents(cluster_id_);
     if (tokens_version_ != shared.tokens().version()) {
         tokens_version_ = shared.tokens().version();
         track_tokens(shared.tokens());
     }
+
     const uint64_t epoch = shared.table().epoch();
     coordinator_ = static_cast<uint32_t>(shared.table().coordinator());
     if (epoch != 0 && epoch_starts_.try_emplace(epoch, kernel_.now()).second)
         coverage_.hit(CoveragePoint::coordinator_moved, epoch_starts_.size() > 1);
+
     for (auto& [name, serial] : applied_commits_) {
         const auto* cursor = state.retention().find_cursor(log_.topics->find(kMarkTopic), name);
         if (cursor == nullptr || static_cast<uint64_t>(to_offset(cursor->position)) == serial) continue;
         const uint64_t previous = std::exchange(serial, static_cast<uint64_t>(to_offset(cursor->position)));
         check_applied_commit(name, serial, previous);
     }
+
     epoch_ = epoch;
 }
 
 void GatewayChecker::check_applied_commit(const std::string& cursor, uint64_t serial, uint64_t previous) {
     const Commit& commit = commits_.at(serial);
     const std::string subject = fmt::format("commit {} of {} through g{}", serial, cursor, commit.connection->gateway);
+
+    // Each of the following bugs could let a consumer that has lost its partitions overwrite the offsets of their new
+    // owner.
     if (commit.is_after_close)
         fail(GatewayCheck::commit_after_close, "{} was forwarded after its connection had closed, and was applied",
              subject);
     if (commit.epoch < epoch_)
         fail(GatewayCheck::commit_epoch, "{} was applied although its epoch {} had ended", subject, commit.epoch);
+
     const auto started = epoch_starts_.find(commit.epoch);
     const auto read = commit.connection->read_at.lower_bound(commit.end_offset);
     CHECK(read != commit.connection->read_at.end());
     if (started != epoch_starts_.end() && started->second > read->second)
         fail(GatewayCheck::commit_epoch, "{} was applied under epoch {}, which began after the gateway had read it",
              subject, commit.epoch);
+
     if (commit.forward_order < commits_.at(previous).forward_order)
         fail(GatewayCheck::commit_order, "{} has overwritten the later commit {}", subject, previous);
 }

@@ -50,6 +50,7 @@ void GatewayFleet::supervise_gateways() {
         coverage_.hit(CoveragePoint::gateway_removed);
         slots_.erase(entry);
     }
+
     for (const auto& [id, info] : members) {
         const auto number = static_cast<uint32_t>(raw(id));
         Slot& slot = slots_[number];
@@ -59,6 +60,7 @@ void GatewayFleet::supervise_gateways() {
             end_process(number, slot, "stopped");
             slot.resume_at = kernel_.now() + slot.downtime;
         }
+
         if (kernel_.now() < slot.resume_at) continue;
         if (slot.process)
             slot.process->machine.set_paused(false);
@@ -73,11 +75,13 @@ void GatewayFleet::start(uint32_t gateway, Slot& slot) {
     for (const std::string& address : cluster_.committed_addresses())
         if (address != options.session.endpoints.front()) options.session.endpoints.push_back(address);
     options.session.seed = random_.next();
+
     if (const auto member = network_.certificates.find(gateway); member != network_.certificates.end())
         options.principal = network_.certificates[host_of(gateway)] = {.cluster = member->second.cluster,
                                                                        .permissions = Permissions::all(),
                                                                        .name = cluster_.member_name(gateway),
                                                                        .is_gateway = true};
+
     options.kafka.emplace();
     pb::GatewayInfo& self = options.self.emplace();
     self.set_id(gateway);
@@ -86,6 +90,7 @@ void GatewayFleet::start(uint32_t gateway, Slot& slot) {
     listener.set_name(options.settings.kafka.front().name);
     listener.set_host(name_of(gateway));
     listener.set_port(9092);
+
     network_.set_host_up(host_of(gateway), true);
     slot.start = ++starts_;
     slot.process = std::make_unique<GatewayProcess>(context_, host_of(gateway), options);
@@ -101,8 +106,11 @@ void GatewayFleet::after_turn(uint32_t gateway, Slot& slot) {
         running.log.pop_back();
         trace_.print(kernel_.now(), name_of(gateway), std::exchange(running.log, {}));
     }
+
     for (const auto& connection : connections_)
         if (connection->process == slot.start) collect_output(*connection, running);
+
+    // A graceful shutdown sends its last frames before the process exits.
     if (!running.process->is_stopped(running.machine.local_now())) return;
     running.process->close_producers();
     running.process->end_turn(running.machine.local_now());
@@ -192,8 +200,10 @@ void GatewayFleet::transmit(GatewayConnection& connection, bool is_from_client, 
     bool& has_closed = is_from_client ? connection.has_client_closed : connection.has_gateway_closed;
     if (has_closed || (!is_from_client && !connection.on_event)) return;
     has_closed = is_last;
+
     auto& queue = is_from_client ? connection.to_gateway : connection.to_client;
     Instant at = kernel_.now() + network_.random_delay(connection.client_host, host_of(connection.gateway));
+    // Like TCP, a connection never reorders its data.
     if (!queue.empty()) at = std::max(at, queue.back().at);
     queue.push_back({at, std::move(bytes), is_last});
     kernel_.schedule(at, actor_, deliver, 0);
@@ -220,12 +230,14 @@ void GatewayFleet::deliver_segments(GatewayConnection& connection) {
     const uint32_t host = host_of(connection.gateway);
     for (auto& queue = connection.to_gateway; is_due(queue, connection.client_host, host); queue.pop_front())
         deliver_to_gateway(connection, queue.front());
+
     if (!is_due(connection.to_client, host, connection.client_host)) return;
     for (auto& queue = connection.to_client; is_due(queue, host, connection.client_host); queue.pop_front()) {
         kernel_.add_to_hash(queue.front().bytes.size());
         connection.received += queue.front().bytes;
         connection.is_closed_by_gateway |= queue.front().is_last;
     }
+    // The callback is copied, because it may close the connection and thereby clear `on_event`.
     if (const auto notify = connection.on_event) notify();
 }
 
@@ -235,12 +247,15 @@ void GatewayFleet::deliver_to_gateway(GatewayConnection& connection, const Gatew
     const bool is_listening =
         running != nullptr && !running->process->is_stopping() && (connection.request || running->streams.is_accepting);
     const bool is_refused = !is_accepted && (segment.is_last || !is_listening);
+
     if (running == nullptr || slots_.at(connection.gateway).start != connection.process || is_refused) {
         connection.process = 0;  // the later segments of a refused connection must not open it
         return transmit(connection, false, {}, true);
     }
+
     coverage_.hit(CoveragePoint::request_after_close, !segment.is_last && !connection.on_event);
     const std::string peer = fmt::format("10.0.0.{}", connection.client_host % 100);
+    // An HTTP connection carries one request, so any later segment is the client's close.
     if (connection.request && is_accepted) {
         if (!running->http().responses.at(connection.http_id).is_finished())
             running->http().disconnect(connection.http_id);
@@ -252,6 +267,7 @@ void GatewayFleet::deliver_to_gateway(GatewayConnection& connection, const Gatew
         connection.socket->to_gateway += segment.bytes;
         connection.socket->is_closed_by_client |= segment.is_last;
     }
+
     running->wake();
 }
 

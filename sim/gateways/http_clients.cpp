@@ -24,6 +24,7 @@ protected:
         if (gateway_.empty()) gateway_ = bootstrap_gateway();
         if (trace_.enabled) trace(fmt::format("sends {} {} {:.20} to {}", method, target, body, gateway_));
         connection_ = connect(gateway_);
+
         io::HttpRequest& request = connection_->request.emplace();
         request.method = std::move(method);
         request.target = std::move(target);
@@ -31,6 +32,7 @@ protected:
         secret_ = token();
         if (!secret_.empty()) request.headers.emplace_back("authorization", "Bearer " + secret_);
         request.body_bytes = body.size();
+
         context_.fleet.send(*connection_, std::move(body));
         sent_at_ = now();
         deadline_ = now() + request_timeout_;
@@ -45,15 +47,19 @@ private:
             if (now() >= send_at_) send_next();
             return;
         }
+
         on_data(*connection_);
         if (!connection_->is_closed_by_gateway && now() < deadline_) return;
+
         fakes::FakeResponse response;
         if (connection_->is_closed_by_gateway && connection_->response.ended) {
             response = connection_->response;
             response.body = connection_->received;
         }
+
         if (response.status == 200) checker_.on_token_used(secret_, connection_->gateway, sent_at_, true);
         if (response.status == 401) on_token_refused(secret_, connection_->gateway, sent_at_);
+
         HttpClient::reset();
         send_at_ = now() + random_time({}, milliseconds(800));
         if (on_response(response)) return;
@@ -97,6 +103,7 @@ private:
             sequence_ = 1;
             return true;
         }
+
         if (status == 200) {
             const std::string position = response.value("first_position");  // a repeated batch may lack its position
             checker_.on_acked(topic_, std::atoll(position.c_str()) - 1, {value_});
@@ -105,6 +112,8 @@ private:
             ++sequence_;
             value_.clear();
         } else if (!is_sequenced_) {
+            // A batch without a sequence number cannot be retried safely. Any error other than a missing response or
+            // status 424, which both leave the outcome unknown, promises that the record is not stored.
             if (status != 0 && status != 424) checker_.on_refused(value_);
             value_.clear();
         } else if (status == 404 || status == 409 || status == 410) {  // the topic or the producer is gone
@@ -142,6 +151,7 @@ private:
             fakes::FakeResponse line;
             line.body = connection.received.substr(0, end);
             connection.received.erase(0, end + 1);
+
             if (line.value("position").empty()) continue;
             on_record(std::stoll(line.value("position")) - 1, line.value("data"));
             checker_.on_token_used(secret_, connection.gateway, checker_.created_at(line.value("data")), true);
@@ -154,8 +164,10 @@ private:
         const TopicId previous = std::exchange(topic_, checker_.on_read(name_of_topic_, offset, value, topic_));
         if (previous != kNoTopic && previous != topic_)
             checker_.fail(GatewayCheck::recreated_topic, "{} continued in a newer topic {}", name_, name_of_topic_);
+        // Offsets must be consecutive. A read from the first record may start after the trimmed ones.
         if (previous != kNoTopic ? offset != next_offset_ : !checker_.is_trimmed(topic_, offset - 1))
             checker_.fail(GatewayCheck::skipped_record, "{} skipped to offset {} of {}", name_, offset, name_of_topic_);
+
         next_offset_ = offset + 1;
         on_progress("read", checker_.created_at(value));
     }

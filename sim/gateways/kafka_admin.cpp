@@ -30,12 +30,14 @@ private:
             &KafkaAdmin::add_partition,    &KafkaAdmin::describe_sizes,   &KafkaAdmin::describe_settings,
             &KafkaAdmin::commit_offset,    &KafkaAdmin::list_groups,      &KafkaAdmin::delete_offset,
             &KafkaAdmin::describe_cluster, &KafkaAdmin::describe_acls,    &KafkaAdmin::change_compression};
+
         if (now() < send_at_) return;
         const auto action = kSequence[next_ % std::size(kSequence)];
         const bool is_for_group = action == &KafkaAdmin::commit_offset || action == &KafkaAdmin::list_groups ||
                                   action == &KafkaAdmin::delete_offset;
         Channel* const to = is_for_group ? coordinator(kManagedGroup) : &channel(any_broker(), Purpose::discovery);
         if (to == nullptr) return;
+
         send_at_ = kNever;
         (this->*action)(*to);
     }
@@ -51,6 +53,7 @@ private:
                 ++next_;
                 return on_progress("administer", sent_at);
             }
+
             next_ = 0;
             if (!is_transient(error))
                 checker_.fail(GatewayCheck::protocol, "{} got code {} for {}", name_, static_cast<int>(error),

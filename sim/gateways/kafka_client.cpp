@@ -20,6 +20,8 @@ void KafkaClient::run() {
         while (receive(open)) continue;
         const bool is_overdue = !open.requests.empty() && now() >= open.requests.front().deadline;
         if (!is_overdue && !open.connection->is_closed_by_gateway) continue;
+
+        // Drop the connection, forget what led to this broker, and fail the requests in flight.
         on_error(fmt::format("{} from {}", is_overdue ? "a timeout" : "a disconnect", open.broker));
         context_.fleet.close(*open.connection);
         if (entry->first.second == Purpose::records) invalidate_metadata();
@@ -28,6 +30,7 @@ void KafkaClient::run() {
         for (const Channel::Request& request : open.requests) request.complete(nullptr);
         channels_.erase(entry);
     }
+
     if (is_metadata_stale_ && now() >= metadata_at_) refresh_metadata();
     step();
 }
@@ -37,11 +40,14 @@ bool KafkaClient::receive(Channel& from) {
     std::string& input = from.connection->received;
     int32_t size = 0, id = 0;
     kafka::Codec::decoder(input)(size, id);
+    // A response starts with its size and its correlation ID, of 4 bytes each. The size does not count itself.
     if (input.size() < 8 || std::ssize(input) < size + 4) return false;
+
     if (from.requests.empty() || from.requests.front().id != id) {
         checker_.fail(GatewayCheck::protocol, "{} got an unexpected response from {}", name_, from.broker);
         return false;
     }
+
     const std::string_view bytes = std::string_view(input).substr(0, static_cast<size_t>(size) + 4);
     if (const std::optional<Instant> sent_at = from.requests.front().authenticated_at)
         checker_.on_token_used(from.token, from.connection->gateway, *sent_at, true);
@@ -77,12 +83,15 @@ void KafkaClient::refresh_metadata() {
     metadata_at_ = kNever;
     kafka::MetadataRequest request;
     request.topics = {kMarkTopic, kKafkaPartitions.front().topic, kKafkaPartitions.back().topic};
+
     call(channel(any_broker(), Purpose::discovery), kafka::kMetadata, request, [this](const auto* response) {
         metadata_at_ = backoff();
         if (response == nullptr) return;
+
         std::map<int32_t, std::string> hosts;
         brokers_.clear();
         for (const auto& broker : response->brokers) brokers_.push_back(hosts[broker.id] = broker.host);
+
         leaders_ = {};
         for (const auto& topic : response->topics)
             for (const auto& partition : topic.partitions)
@@ -119,6 +128,7 @@ void KafkaClient::commit(Channel& to, const kafka::MemberIdentity& sender,
     const int64_t serial = checker_.create_commit();
     if (trace_.enabled) trace(fmt::format("sends commit {} to {}", serial, to.broker));
     topics.push_back({kMarkTopic, {{0, serial}}});
+
     const auto complete = [this, serial, outdated,
                            then = std::move(then)](const kafka::OffsetCommitResponse* response) {
         if (response == nullptr) return then(ErrorCode::request_timed_out);
@@ -126,11 +136,13 @@ void KafkaClient::commit(Channel& to, const kafka::MemberIdentity& sender,
             for (const auto& [index, result] : partitions)
                 if (result == ErrorCode::none && outdated.contains(partition_name(topic, static_cast<uint64_t>(index))))
                     checker_.fail(GatewayCheck::recreated_topic, "{} committed in a newer topic {}", name_, topic);
+        // The mark is the last topic of the request, and its result stands for the whole commit.
         const ErrorCode error = response->topics.back().partitions.at(0).error;
         if (check_group_error("OffsetCommit", error)) checker_.on_commit_acked(serial);
         if (error == ErrorCode::unknown_topic_or_partition) invalidate_metadata();
         then(error);
     };
+
     call(to, kafka::kOffsetCommit, {.sender = sender, .topics = std::move(topics)}, complete);
     checker_.on_commit_sent(serial, to.connection);
 }

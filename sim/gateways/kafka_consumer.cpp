@@ -61,16 +61,22 @@ private:
             if (member_.is_leaving) return leave(*to);
             return member_.phase == Phase::joining ? join(*to) : sync(*to);
         }
+
+        // A member that has had no contact for a whole session must assume that it has lost its partitions.
         if (now() >= member_.contact_at + session_timeout_) member_.must_rejoin = member_.is_lost = true;
         if (to != nullptr && !member_.is_lost && now() >= member_.heartbeat_at) heartbeat(*to);
+
         if (now() < member_.busy_until && context_.is_erratic) return;
         if (context_.is_erratic && random_.chance(0.001)) member_.must_rejoin = member_.is_leaving = true;
+
+        // Before it joins again, the member gets a few seconds to commit its positions.
         if (member_.must_rejoin && member_.rejoin_by == kNever) {
             member_.rejoin_by = now() + seconds(3);
             member_.commit_at = now();
         }
         const bool can_wait_no_longer = member_.is_lost || now() >= member_.rejoin_by;
         if (member_.must_rejoin && member_.request_at != kNever && can_wait_no_longer) return revoke();
+
         if (to != nullptr && now() >= std::max(member_.request_at, member_.commit_at)) commit_positions(*to);
         if (!member_.must_rejoin) read_partitions(to);
     }
@@ -98,19 +104,24 @@ private:
             instance_id_,
             "consumer",
             {{"range", kafka::make_subscription({kKafkaPartitions.front().topic, kKafkaPartitions.back().topic})}}};
+
         const auto complete = [this](const kafka::JoinGroupResponse* response) {
             member_.request_at = backoff();
             if (response == nullptr) return;
             if (response->error == ErrorCode::member_id_required) member_.id = response->member_id;
             if (!check_membership("JoinGroup", response->error)) return;
+
             member_.id = response->member_id;
+            // The leader must not be an earlier process of this static member, which no longer exists.
             if (response->leader_id != member_.id && used_ids_.contains(response->leader_id))
                 checker_.fail(GatewayCheck::progress, "no member watches the topics after {} has restarted", name_);
             if (instance_id_) used_ids_.insert(member_.id);
+
             member_.generation = response->generation;
             member_.phase = Phase::syncing;
             member_.request_at = now();
             member_.assignments.clear();
+
             if (response->skips_assignment) return;
             for (const auto& other : response->members) member_.assignments.push_back({other.id});
             // An assignment has one byte for each partition. The partitions move in each generation.
@@ -118,6 +129,7 @@ private:
                 member_.assignments[(i + static_cast<size_t>(member_.generation)) % response->members.size()]
                     .bytes.data += static_cast<char>(i);
         };
+
         const auto api = random_.chance(0.3) ? kafka::kJoinGroupOfLibrdkafka : kafka::kJoinGroupInTwoSteps;
         call(to, api, request, complete, seconds(15));  // the longest rebalance timeout
     }
@@ -128,6 +140,7 @@ private:
             member_.request_at = backoff();
             member_.phase = Phase::joining;
             if (response == nullptr || !check_membership("SyncGroup", response->error)) return;
+
             member_.phase = Phase::stable;
             member_.must_rejoin = member_.is_lost = false;
             Ownership& owner = context_.owners[number_];
@@ -137,10 +150,12 @@ private:
                 member_.partitions[number] = {.topic = checker_.find_topic(kKafkaPartitions[number].name())};
                 owner.partitions |= 1u << index;
             }
+
             coverage_.hit(CoveragePoint::group_rebalanced);
             on_contact(sent_at, ErrorCode::none, broker);
             trace(owner.description);
         };
+
         call(to, kafka::kSyncGroup, {identity(), member_.assignments, "consumer", "range"}, complete, session_timeout_);
     }
 
@@ -176,6 +191,8 @@ private:
     void on_contact(Instant sent_at, ErrorCode error, const std::string& broker) {
         if (error == ErrorCode::none) member_.stable_at = sent_at;
         if (error == ErrorCode::none || error == ErrorCode::rebalance_in_progress) member_.contact_at = sent_at;
+
+        // The claim ends when a coordinator could first expire the member, which is sooner if its clock is fast.
         const auto shortest = [this](Duration timeout) {
             return Duration{static_cast<int64_t>(static_cast<double>(timeout.ns) / (1 + context_.rate_spread))};
         };
@@ -187,6 +204,9 @@ private:
                         own.partitions, static_cast<int>(error), broker, now() < member_.busy_until ? ", busy" : "");
         coverage_.hit(CoveragePoint::busy_in_rebalance,
                       now() < member_.busy_until && error == ErrorCode::rebalance_in_progress);
+
+        // Two members may own a partition at once only if one has timed out or lost its token, because the coordinator
+        // then rightly goes on without it.
         const auto is_current = [this](const Ownership& claim) {
             return now() < claim.valid_until && (claim.token.empty() || checker_.is_valid(claim.token));
         };
@@ -206,10 +226,13 @@ private:
             if (partition.position >= 0)
                 topics.push_back(
                     {kKafkaPartitions[index].topic, {{kKafkaPartitions[index].index, partition.position}}});
+
+        // An offset in a deleted topic must not be committed in a newer topic with the same name.
         std::set<std::string> outdated;
         for (const auto& [index, partition] : member_.partitions)
             if (const std::string name = kKafkaPartitions[index].name(); checker_.find_topic(name) != partition.topic)
                 outdated.insert(name);
+
         member_.request_at = kNever;
         const auto complete = [this, sent_at = now(), is_last = member_.must_rejoin](ErrorCode error) {
             member_.request_at = error == ErrorCode::none ? now() : backoff();
@@ -235,6 +258,7 @@ private:
                     fetches[broker].push_back(index);
             }
         }
+
         for (const auto& [broker, indexes] : fetches) fetch(channel(broker, Purpose::records), indexes);
     }
 
@@ -288,6 +312,7 @@ private:
                 {kKafkaPartitions[index].topic,
                  {{kKafkaPartitions[index].index, partition.position, random_.chance(0.2) ? 150 : INT32_MAX}}});
         }
+
         from.is_fetching = true;
         const auto complete = [this, &from, positions, assignment = assignment_](const kafka::FetchResponse* response) {
             from.is_fetching = false;
@@ -299,6 +324,7 @@ private:
                     on_fetched(from, index, offset, response->topics.at(i).partitions.at(0), partition);
             }
         };
+
         call(from, kafka::kFetch, request, complete, kFetchWait);
     }
 
@@ -311,13 +337,17 @@ private:
             if (partition != nullptr) partition->position = kEarliest;
         }
         if (result.error != ErrorCode::none) return on_read_error(index, result.error);
+
         if (partition != nullptr) partition->request_at = now();
         if (result.records.data.empty()) return;
+
         const std::string name = kKafkaPartitions[index].name();
         const std::optional<kafka::Values> values = kafka::decode_values(result.records.data, offset);
         if (!values)
             return checker_.fail(GatewayCheck::skipped_record, "{} got no valid batch at offset {} of {}", name_,
                                  offset, name);
+
+        // Reading on at the same offset in a recreated topic would silently skip its first records.
         auto& [topic, next] = from.fetched[index];
         if (next != offset) topic = kNoTopic;  // the consumer has chosen another position
         next = offset;
@@ -332,6 +362,7 @@ private:
             if (partition != nullptr) context_.consumed[index] = checker_.created_at(value);
             ++next;
         }
+
         if (partition == nullptr) return;
         partition->position = next;
         if (random_.chance(0.03)) member_.busy_until = now() + random_time(seconds(1), seconds(12));

@@ -50,11 +50,14 @@ private:
             restart_at_ = now() + random_time(seconds(1), seconds(3));
             return restart({});
         }
+
         if (kind_ != ProducerKind::plain && id_ < 0) return init_id();
         create_batch();
+
         for (Partition& partition : partitions_)
             if (partition.has_failed && partition.in_flight == 0 && !recover(partition)) return restart({});
         if (needs_new_epoch_) return start_epoch();
+
         for (size_t index = 0; index < partitions_.size(); ++index)
             while (send_next(index)) continue;
     }
@@ -86,9 +89,12 @@ private:
         const auto next = partition.batches.upper_bound(partition.last_sent);
         if (next == partition.batches.end() || partition.has_failed || now() < partition.retry_at) return false;
         const std::string broker = leader_of(index);
+        // kafkajs has only one batch in flight per partition. The others pipeline, but wait before they switch to
+        // another broker.
         const bool must_await_response =
             partition.in_flight != 0 && (kind_ == ProducerKind::kafkajs || broker != partition.broker);
         if (broker.empty() || must_await_response) return false;
+
         Batch& batch = next->second;
         const auto count = static_cast<int32_t>(batch.values.size());
         batch.sent_at = std::min(batch.sent_at, now());
@@ -100,10 +106,12 @@ private:
                                                  .base_sequence = batch.sequence,
                                                  .record_count = count},
                                                 kafka::encode_records(batch.values));
+
         const KafkaPartition& target = kKafkaPartitions[index];
         if (trace_.enabled)
             trace(fmt::format("sends {:.20} with epoch {} and sequence {} for {} to {}", batch.values.front(), epoch_,
                               batch.sequence, target.name(), broker));
+
         partition.last_sent = next->first;
         partition.broker = broker;
         ++partition.in_flight;
@@ -118,6 +126,7 @@ private:
         Batch& batch = partition.batches.at(key);
         const std::string name = kKafkaPartitions[index].name();
         --partition.in_flight;
+
         kafka::ProduceResponse::Partition result{.error = ErrorCode::request_timed_out};
         if (response != nullptr) result = response->topics.at(0).partitions.at(0);
         if (result.error == ErrorCode::none) {
@@ -127,6 +136,7 @@ private:
             partition.batches.erase(key);
             return;
         }
+
         if (response != nullptr)
             on_error(fmt::format("code {} for {} from {}", static_cast<int>(result.error), name, partition.broker));
         batch.may_be_stored |= result.error == ErrorCode::request_timed_out;
@@ -140,6 +150,7 @@ private:
         partition.last_sent = 0;
         partition.retry_at = backoff();
         const Batch& first = partition.batches.begin()->second;
+
         switch (partition.error) {
             case ErrorCode::unknown_topic_or_partition:
             case ErrorCode::leader_not_available:
@@ -152,6 +163,8 @@ private:
             case ErrorCode::unknown_producer_id: break;
             default: coverage_.hit(CoveragePoint::kafka_producer_failed); return false;
         }
+
+        // Give up on the batch, in the way of the client that this producer imitates.
         coverage_.hit(CoveragePoint::kafka_batch_abandoned);
         needs_new_epoch_ |= kind_ == ProducerKind::librdkafka;
         if (kind_ == ProducerKind::kafkajs) partition.next_sequence = first.sequence;

@@ -70,6 +70,7 @@ GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& 
     const auto add = [this](auto make, auto... arguments) {
         clients_.push_back(make(shared_, static_cast<uint32_t>(clients_.size()) + 1, arguments...));
     };
+
     add(make_kafka_producer, ProducerKind::kafkajs, false);
     add(make_kafka_producer, ProducerKind::librdkafka, false);
     add(make_kafka_producer, knobs.few_producers ? ProducerKind::librdkafka : ProducerKind::plain, knobs.few_producers);
@@ -80,6 +81,7 @@ GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& 
     add(make_http_appender, kRecreatedHttpTopic, !is_first_sequenced);
     add(make_http_reader, random_.chance(0.5) ? kKeptHttpTopic : kRecreatedHttpTopic);
     add(make_kafka_admin);  // the last client gets the admin permission
+
     if (!knobs.cluster.use_tls) return;
     network_.certificates[kTopicOperatorHost].key_id = kKeyIdFlag;
     for (uint32_t client = 1; client <= clients_.size(); ++client)
@@ -109,6 +111,7 @@ std::string GatewayWorkload::Impl::inject(uint64_t seed) {
     const Duration duration =
         milliseconds(250) * (int64_t{1} << random_.below(7)) * static_cast<int64_t>(random_.between(4, 5)) / 4;
     GatewayClient& client = *clients_[random_.below(clients_.size())];
+
     switch (random_.below(16)) {
         case 0:
         case 1: client.restart(random_.chance(0.5) ? Duration{} : duration); return record("gateway_client_kill");
@@ -190,9 +193,11 @@ void GatewayWorkload::Impl::delete_topics() {
         if (const TopicId id = cluster_.checker().topics->find(name); id != kNoTopic)
             request.mutable_delete_topics()->add_topics()->set_id(raw(id));
     };
+
     add(kRecreatedHttpTopic);
     for (const KafkaPartition& partition : kKafkaPartitions)
         if (partition.is_recreated) add(partition.name());
+
     if (!request.has_delete_topics()) return;
     topic_operator_.restart(cluster_.committed_addresses());
     topic_operator_.send(request);
@@ -212,6 +217,7 @@ std::string GatewayWorkload::Impl::replace_token(Duration duration) {
 /// Requests the changes that the replicated tokens still lack.
 void GatewayWorkload::Impl::send_token_changes() {
     kernel_.schedule_in(seconds(1), actor_, update_tokens, 0);
+
     pb::Request request;
     for (const auto& [client, secret] : shared_.secrets) {
         const std::string name = fmt::format("client{}", client);
@@ -220,14 +226,16 @@ void GatewayWorkload::Impl::send_token_changes() {
             request.mutable_change_tokens()->add_revoke(name);
             continue;
         }
+
         pb::TokenInfo& token = *request.mutable_change_tokens()->add_put();
         token.set_name(name);
+        // Half of the tokens are limited to patterns.
         const char* const of_client = client % 2 == 0 ? "append+read" : "append:*+read:*+cursor:*";
         const char* const of_admin = client % 2 == 0 ? "admin" : "admin:*+append:*+read:*+cursor:*";
         token.set_permissions(client == clients_.size() ? of_admin : of_client);
         token.set_hash(conf::hash_token(secret));
     }
-    // A request that waits for a slow member is repeated by a new process.
+    // If a request waits for a slow member, the next call repeats it from a new process.
     if (!request.has_change_tokens()) return;
     for (uint64_t id = kKeyIdFlag; id < network_.certificates[kTopicOperatorHost].key_id; ++id)
         request.mutable_change_tokens()->add_revoke_keys()->set_id(id);
@@ -276,6 +284,7 @@ void GatewayWorkload::Impl::check_maintenance() {
         if (rounds == 5) return checker_.fail(GatewayCheck::progress, "the group keeps rebalancing without any fault");
         kernel_.run_until(kernel_.now() + kSessionTimeoutMax + cluster_.election_timeout() * 5);
     }
+
     if (random_.chance(0.5))
         check_election();
     else
@@ -296,6 +305,8 @@ void GatewayWorkload::Impl::check_rolling_restart() {
         if (!problem.empty()) checker_.fail(GatewayCheck::progress, "{}", problem);
         kernel_.run_until(kernel_.now() + seconds(1) + random_below(random_, seconds(2)));
     }
+
+    // A gateway that stops gracefully must let the consumers commit, so no record may be processed twice.
     check_progress("after a rolling restart");
     if (checker_.repeated_count() != repeated)
         checker_.fail(GatewayCheck::rolling_restart, "{} records were processed twice",
@@ -310,11 +321,13 @@ void GatewayWorkload::Impl::check_election() {
         return raw(id) != leader && cluster_.is_up(static_cast<uint32_t>(raw(id)));
     };
     if (leader == 0 || !ConfigChecker::has_quorum(log.configs.committed_config().membership, survives)) return;
+
     const uint64_t joins = shared_.joins, epoch = checker_.epoch(), fault = random_.below(3);
     trace_.print(kernel_.now(), "!", "expects an ordinary election");
     if (fault == 0) cluster_.kill(leader);
     if (fault == 1) cluster_.stop(leader);
     if (fault == 2) cluster_.set_paused(leader, true);
+
     // An election that needs a second round is not ordinary.
     kernel_.run_until(kernel_.now() + cluster_.election_timeout() * 9 / 4);
     if (log.leader() != 0 && log.leader() != leader) {
@@ -324,6 +337,7 @@ void GatewayWorkload::Impl::check_election() {
                           checker_.epoch() != epoch ? "moved the coordinator" : "caused a rebalance");
         coverage_.hit(CoveragePoint::election_unnoticed);
     }
+
     cluster_.kill(leader);
     cluster_.start(leader);
 }
@@ -341,6 +355,7 @@ void GatewayWorkload::Impl::check_shutdown() {
         return fleet_.is_idle() ? "" : "a connection is still open";
     });
     if (!leak.empty()) checker_.fail(GatewayCheck::leaked_memory, "after all clients have gone, {}", leak);
+
     // The last writes are the removal of the group and the trims that follow. Cleaning comes to rest only later.
     const InvariantChecker& log = cluster_.checker();
     kernel_.run_until(kernel_.now() + kSessionTimeoutMax);
