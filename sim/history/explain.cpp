@@ -16,6 +16,7 @@ std::string format_lines(const std::vector<Line>& lines, bool steps) {
     size_t width = 0;
     for (const Line& line : lines)
         if (line.text.size() <= 70) width = std::max(width, line.text.size());
+
     std::string out;
     for (const Line& line : lines) {
         out += steps ? fmt::format("{:5}  {}", line.at.ms(), line.text)
@@ -41,6 +42,7 @@ std::vector<Line> failure_summary(const History& history) {
         };
         while (first > 0 && !is_cause(events[first].kind)) --first;
     }
+
     std::vector<Line> lines;
     for (size_t i = first; i < events.size(); ++i) lines.push_back({events[i].at, events[i].text, events[i].cause});
     return lines;
@@ -59,6 +61,7 @@ public:
                 fmt::format("durable on {} ({} of {} voters)", join_member_names(holders), holders.size(),
                             commit.voters));
         }
+
         // These lines are added last so that, within one turn, the stable sort puts the cause before the
         // effect.
         lines_.insert(lines_.end(), commit_lines_.begin(), commit_lines_.end());

@@ -112,6 +112,7 @@ void History::record_role(Instant at, uint32_t node, Role role, const raft::Core
         now.term = raw(core->term());
         now.leader = node_number(core->leader());
     }
+
     MemberState& before = member_at(node).state;
     const bool is_unchanged = before.role == now.role && before.term == now.term && before.leader == now.leader;
     if (before.at != Instant{} && is_unchanged) return;
@@ -127,6 +128,7 @@ void History::on_started(Instant at, uint32_t node, const raft::Core& core) {
     member = Member{};
     member.extent = extent;
     member.up = true;
+
     add({at, Kind::started, node, raw(core.term()), node_name(node) + (is_restart ? " restarts" : " starts"),
          core.last() == Index{} ? "" : fmt::format("its log ends at entry {}", core.last()),
          raft::to_text(core.status()), (is_restart ? "restart " : "start ") + node_name(node)});
@@ -138,6 +140,7 @@ void History::on_stopped(Instant at, uint32_t node, const std::string& cause) {
     if (!member.up) return;
     const bool was_leader = member.state.role == Role::leader;
     member.up = member.paused = false;
+
     add({at, Kind::exited, node, member.state.term, node_name(node) + " " + cause,
          was_leader ? fmt::format("it was the leader of term {}", member.state.term) : "", "",
          "crash " + node_name(node)});
@@ -153,6 +156,7 @@ void History::on_paused(Instant at, uint32_t node, bool on) {
          node_name(node) + (on ? " is paused" : " resumes"),
          on && is_leader ? "its process is suspended, but it still considers itself the leader" : "", "",
          on ? "# nothing is delivered to " + node_name(node) : ""});
+
     MemberState now = member.state;
     now.at = at;
     if (on) now.role = Role::paused;
@@ -171,6 +175,7 @@ std::string History::explain_lost_leader(Instant at, uint32_t node) const {
     const Member& member = members_.at(node);
     if (member.last_leader == 0) return "it has not heard from any leader yet";
     if (member.last_leader == node) return "it was the last leader and has not heard from a new one";
+
     const std::string leader_name = node_name(member.last_leader);
     const std::string silence = fmt::format("it has not heard from {} for {}", leader_name,
                                             format_elapsed(at - member.last_heard_at, uses_step_time));
@@ -194,14 +199,17 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
         case raft::Role::candidate: role = Role::candidate; break;
         case raft::Role::leader: role = Role::leader; break;
     }
+
     const MemberState before = member.state;
     const uint64_t term = raw(core.term());
     if (role == before.role && term == before.term && node_number(core.leader()) == before.leader) return;
     const std::string self = node_name(node);
     const bool is_transfer = std::exchange(member.is_transfer_target, false);
+
     if (role == Role::pre_candidate && before.role != role)
         add({at, Kind::pre_vote_started, node, term, self + " times out and starts a pre-vote",
              explain_lost_leader(at, node), raft::to_text(core.status()), "campaign " + self});
+
     if (role == Role::candidate && (before.role != role || before.term != term)) {
         std::string cause = "the leader transferred leadership to it";
         if (!is_transfer)
@@ -209,6 +217,7 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
         add({at, Kind::election_started, node, term, fmt::format("{} requests votes for term {}", self, term), cause,
              raft::to_text(core.status()), "campaign " + self});
     }
+
     if (role == Role::leader && (before.role != role || before.term != term)) {
         std::vector<uint32_t> others;
         if (member.votes_term == term) others.assign(member.votes.begin(), member.votes.end());
@@ -219,6 +228,7 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
         member.last_leader = node;
         member.is_transferring = false;
     }
+
     if (before.role == Role::leader && role != Role::leader && member.up) {
         std::string cause = "it lost contact with a majority, or its disk is unresponsive";
         if (term > before.term) {
@@ -229,6 +239,7 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
         }
         add({at, Kind::stepped_down, node, term, self + " steps down", cause, raft::to_text(core.status()), ""});
     }
+
     record_role(at, node, role, &core);
 }
 
@@ -239,6 +250,7 @@ void History::track_log(Instant at, uint32_t node, const raft::Core& core) {
     const bool same_runs = std::ranges::equal(log.runs(), member.runs);
     const LogExtent now{at, node, last, raw(core.state().durable), raw(core.commit())};
     const LogExtent before = member.extent;
+
     if (!same_runs && !member.runs.empty()) {
         const uint64_t from = first_truncated(member.runs, before.last, core);
         if (base > before.commit)
@@ -250,11 +262,13 @@ void History::track_log(Instant at, uint32_t node, const raft::Core& core) {
                  fmt::format("n{} truncates {} from its log", node, format_entry_range(from, before.last)),
                  "uncommitted entries that conflict with the leader's log are discarded", "", ""});
     }
+
     if (!same_runs || base != member.base) {
         member.runs.assign(log.runs().begin(), log.runs().end());
         member.base = base;
         push_bounded(terms, LogTerms{at, node, base, member.runs}, kStatesMax);
     }
+
     if (now.last == before.last && now.durable == before.durable && now.commit == before.commit) return;
     member.extent = now;
     push_bounded(extents, now, kExtentsMax);
@@ -265,6 +279,7 @@ void History::track_config(Instant at, uint32_t node, const raft::Core& core) {
         const uint64_t index = raw(config.index);
         if (index == 0 && genesis.empty()) genesis = raft::to_text(config.members);
         if (index == 0) continue;
+
         const std::string text = raft::to_text(config.members);
         const bool committed = config.index <= core.commit();
         const auto [it, first] = configs_.try_emplace({index, text}, false);
@@ -273,6 +288,7 @@ void History::track_config(Instant at, uint32_t node, const raft::Core& core) {
         const bool should_skip = first ? committed : it->second || !committed;
         if (first && committed) it->second = true;
         if (should_skip) continue;
+
         const bool joint = config.members.is_joint();
         const std::string label = joint ? "C_old,new " : "the configuration ";
         it->second = committed;
@@ -290,6 +306,7 @@ bool History::track_commit(Instant at, uint32_t node, const raft::Core& core) {
     const raft::Status view = core.status();
     const Configuration& members = view.membership.members;
     for (const raftd::Member& member : members.current) commit.voters += !member.learner;
+
     auto holds = [&](NodeId id) {
         if (raw(id) < 64 && config_role(core, node_number(id)) == Role::follower)
             commit.replica_mask |= uint64_t{1} << raw(id);
@@ -297,6 +314,7 @@ bool History::track_commit(Instant at, uint32_t node, const raft::Core& core) {
     if (view.durable >= view.commit) holds(NodeId{node});
     for (const raft::Status::Follower& follower : view.followers)
         if (follower.match >= view.commit) holds(follower.id);
+
     committed_ = commit.last;
     push_bounded(commits, commit, kCommitsMax);
     return true;
@@ -316,6 +334,7 @@ void History::on_arrived(Instant at, uint32_t from, uint32_t to, const raft::msg
         member.last_leader = from;
         member.last_heard_at = at;
     }
+
     if (std::holds_alternative<raft::msg::TimeoutNow>(message)) member.is_transfer_target = true;
     if (const auto* vote = std::get_if<raft::msg::VoteResponse>(&message);
         vote != nullptr && vote->granted && !vote->pre_vote) {
@@ -323,7 +342,9 @@ void History::on_arrived(Instant at, uint32_t from, uint32_t to, const raft::msg
         member.votes_term = raw(vote->term);
         member.votes.insert(from);
     }
+
     if (skips_messages_) return;
+    // Match the message with the latest equal one that is still in transit.
     const std::string text = raft::to_text(message);
     constexpr size_t kSearchDepth = 4'000;  // older messages belong to connections that have closed
     for (size_t back = 1; back <= std::min(messages.size(), kSearchDepth); ++back) {
@@ -340,11 +361,13 @@ bool History::is_blocked(uint32_t from, uint32_t to) const { return blocked_link
 void History::on_link_blocked(Instant at, uint32_t from, uint32_t to, bool on) {
     if (on == is_blocked(from, to) || from == to) return;
     end = std::max(end, at);
+
     if (on) {
         blocked_links_.emplace(from, to);
         push_bounded(faults, Fault{at, kNever, from, to}, kFaultsMax);
         return;
     }
+
     blocked_links_.erase({from, to});
     for (Fault& fault : faults)
         if (fault.node == from && fault.peer == to && fault.until == kNever) fault.until = at;
