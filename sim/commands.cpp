@@ -31,12 +31,14 @@ bool usage_error(const std::string& message) {
 bool read_scenario(CommandLine& command) {
     if (command.has_run_options)
         return usage_error("--scenario cannot be combined with --seed, --profile, --nodes or --time");
+
     std::ifstream file(command.scenario);
     std::string text;
     if (!std::getline(file, text, '\0'))
         return usage_error(fmt::format("{} is empty or cannot be read", command.scenario));
     Result<SimulationOptions> read = parse_scenario(text);
     if (!read) return usage_error(fmt::format("{}: {}", command.scenario, read.error().message));
+
     read->trace = command.simulation.trace;
     read->skipped_checks = command.simulation.skipped_checks;
     command.simulation = std::move(*read);
@@ -48,6 +50,7 @@ bool prepare_command(CommandLine& command) {
     if (command.index && !command.explain) return usage_error("--index requires --explain");
     if (!command.scenario.empty() && !read_scenario(command)) return false;
     command.simulation.history = command.explain || !command.html.empty();
+
     const bool needs_schedule_or_history = command.shrink || command.simulation.history || command.simulation.schedule;
     if (command.simulation.profile == Profile::bootstrap && needs_schedule_or_history)
         return usage_error("the profile bootstrap does not support --shrink, --explain, --html or --scenario");
@@ -85,13 +88,16 @@ std::string repro_command(const CommandLine& command, uint64_t seed) {
 bool write_reports(const CommandLine& command, uint64_t seed, const SimulationResult& result) {
     if (command.explain) std::fputs(explain(*result.history, command.index).c_str(), stdout);
     if (command.html.empty()) return true;
+
     const std::string page =
         render_timeline_page(*result.history, {.title = "A cluster under faults: no acknowledged record is lost",
                                                .description = result.knobs,
                                                .command = repro_command(command, seed)});
+
     std::ofstream file(command.html, std::ios::binary);
     file << page;
     file.close();
+
     if (file.good()) {
         print_line("page={} bytes={}", command.html, page.size());
         return true;
@@ -137,16 +143,19 @@ struct BatchStats {
             "reordered={} delayed={} resets={} corrupted={}",
             elections, acked, restarts, net.frames, net.dropped, net.duplicated, net.reordered, net.delayed, net.resets,
             net.corrupted);
+
         const uint64_t unknown = coverage[CoveragePoint::append_unknown];
         const uint64_t appends =
             unknown + coverage[CoveragePoint::append_committed] + coverage[CoveragePoint::append_refused_client];
         print_line("appends={} unknown={} unknown_percent={:.3f}", appends, unknown,
                    appends == 0 ? 0.0 : 100.0 * static_cast<double>(unknown) / static_cast<double>(appends));
+
         std::string line = "faults:";
         for (const auto& [name, times] : faults) line += fmt::format(" {}={}", name, times);
         print_line("{}", line);
         if (changes.completed() > 0)
             print_line("changes_completed={} (completed/refused/abandoned: {})", changes.completed(), changes.text());
+
         line = "reached:";
         for (size_t i = 0; i < kCoveragePointCount; ++i)
             line += fmt::format(" {}={}", text_of(static_cast<CoveragePoint>(i)), coverage.counts[i]);
@@ -157,10 +166,14 @@ struct BatchStats {
 SimulationResult run_seed(const CommandLine& command, uint64_t seed) {
     SimulationOptions options = options_of(command, seed);
     SimulationResult result = run_simulation(options);
+
+    // Some seeds run a second time to detect nondeterminism, which would make failures impossible to reproduce. The
+    // second run has no trace or history, so it also shows that those do not affect the run.
     if (result.failure != FailureKind::none || (!command.twice && seed % 100 != 0)) return result;
     options.trace = options.history = false;
     SimulationResult repeat = run_simulation(options);
     if (repeat.hash == result.hash && repeat.events == result.events) return result;
+
     result.failure = FailureKind::nondeterminism;
     result.message = fmt::format("two runs of the same seed differed ({} and {} events)", result.events, repeat.events);
     return result;
@@ -180,10 +193,12 @@ bool add_to_ledger(const std::string& path, ChangeStats changes) {
 int run_seeds(const CommandLine& command, double (*real_seconds)()) {
     double start = real_seconds();
     BatchStats stats;
+
     for (uint64_t i = 0; i < command.seeds; ++i) {
         uint64_t seed = command.simulation.seed + i;
         SimulationResult result = run_seed(command, seed);
         stats.add(result);
+
         const bool last = result.failure != FailureKind::none || i + 1 == command.seeds;
         if (result.history && last && !write_reports(command, seed, result)) return kExitWriteFailed;
         if (result.failure == FailureKind::none) {
@@ -191,6 +206,7 @@ int run_seeds(const CommandLine& command, double (*real_seconds)()) {
                 print_line("knobs: {}\nhash={:016x} committed={}", result.knobs, result.hash, result.committed);
             continue;
         }
+
         const SimulationOptions options = options_of(command, seed);
         print_line("seed {} failed after {:.6f} s: {}\nknobs: {}", options.seed,
                    static_cast<double>(result.virtual_time.ns) / 1e9, result.message, result.knobs);
@@ -200,8 +216,12 @@ int run_seeds(const CommandLine& command, double (*real_seconds)()) {
         print_line("{} --trace", repro_command(command, seed));
         return static_cast<int>(result.failure);
     }
+
     stats.print(real_seconds() - start);
     if (!command.ledger.empty() && !add_to_ledger(command.ledger, stats.changes)) return 1;
+
+    // A batch that misses a required coverage point proves too little. This applies only to large batches with the
+    // profile's own settings, because others may be unable to reach the point.
     bool is_unconstrained =
         command.simulation.members == 0 && !command.simulation.length && !command.simulation.schedule;
     std::string missing = stats.coverage.missing(command.simulation.profile);
@@ -209,6 +229,7 @@ int run_seeds(const CommandLine& command, double (*real_seconds)()) {
         print_line("required coverage points not reached in {} seeds: {}", command.seeds, missing);
         return kExitNotReached;
     }
+
     if (stats.changes.completed() < command.changes_min) {
         print_line("too few membership changes completed: expected at least {}", command.changes_min);
         return 1;
@@ -224,11 +245,13 @@ int shrink_first_failure(const CommandLine& command) {
         const SimulationOptions options = options_of(command, seed);
         SimulationResult failed = run_simulation(options);
         if (failed.failure == FailureKind::none) continue;
+
         const size_t events = failed.schedule.events.size();
         std::fprintf(stderr, "%s failed: %s\n", repro_command(command, seed).c_str(), failed.message.c_str());
         const ShrinkResult smallest = shrink(options, std::move(failed));
         std::fprintf(stderr, "%zu of %zu events remain after %llu runs\n", smallest.options.schedule->events.size(),
                      events, static_cast<unsigned long long>(smallest.runs));
+
         std::fputs(format_scenario(smallest.options, smallest.result.message).c_str(), stdout);
         if (std::fflush(stdout) == 0) return static_cast<int>(smallest.result.failure);
         std::fprintf(stderr, "raftsim: cannot write the scenario\n");
@@ -245,11 +268,13 @@ int replay_black_box(const std::string& path) {
         std::fprintf(stderr, "raftsim: cannot read %s\n", path.c_str());
         return kExitUsage;
     }
+
     print_line("replay={} revision={}", path, kRevision);
     auto events = daemon::replay(as_bytes(box), [](const std::string& line) {
         print_line("{}", line);
         std::fflush(stdout);  // the next event may abort the process
     });
+
     if (!events) {
         std::fprintf(stderr, "raftsim: %s: %s\n", path.c_str(), events.error().message.c_str());
         return kExitUsage;

@@ -150,10 +150,13 @@ void Deployment::run() {
         add_container(number);
         schedule(spread, start, current_[number]);
     }
+
     start_writer();
     schedule(fault_interval_, inject_fault);
     kernel_.run_until(kernel_.now() + length_);
+
     heal();
+    // If several volumes may be lost at once, the cluster may lose its majority, so only safety is checked.
     if (loses_several_) return kernel_.run_until(kernel_.now() + seconds(20));
     check_recovery();
     if (total_count_ > 1 && random_.chance(0.3)) check_replacement();
@@ -164,6 +167,7 @@ void Deployment::run() {
 uint32_t Deployment::resolve(uint32_t dialer, const std::string& name) const {
     for (const Container& container : containers_)  // a container finds itself in /etc/hosts
         if (container.host == dialer && Cluster::name_of(container.number) == name) return dialer;
+
     const Duration delay = {dns_delay_max_.ns / 4 * (dialer % 5)};
     uint32_t host = kNoHost;
     if (const auto records = dns_.find(name); records != dns_.end())
@@ -193,16 +197,19 @@ Container& Deployment::add_container(uint32_t number) {
 void Deployment::start_process(size_t index) {
     Container& container = containers_[index];
     if (container.process != nullptr || container.is_deleted) return;
+
     ++result_.restarts;
     network_.set_host_up(container.host, true);
     container.process.reset(new Container::Process{
         {kernel_, container.storage, container.disk, container.clock, network_, container.host, random_.next()}});
     Machine& machine = container.process->machine;
+
     if (trace_.enabled) {
         machine.log().level_max = static_cast<int>(LogLevel::info);
         machine.log().out = [this, &container](std::string_view line) { note(container, line); };
     }
     machine.on_exit = [this, index] { schedule(microseconds(2), restart, index); };
+
     machine.run([&] {
         const Result<bool> is_blank = daemon::is_blank_volume(machine.files(), kMemberDir);
         if (!is_blank) fail_run("n{} cannot inspect its volume: {}", container.number, is_blank.error().message);
@@ -225,14 +232,17 @@ void Deployment::start_bootstrap(size_t index) {
     options.first_segment_bytes = kSmallSegmentBytes;
     const bool lacks_retention = container.number == 1 && kernel_.now() < retention_corrected_at_;
     if (!lacks_retention) options.retention = kInitialRetention;
+
     Machine& machine = container.process->machine;
     daemon::Bootstrap& bootstrap = container.process->bootstrap.emplace(machine.io(), std::move(options));
     if (auto started = bootstrap.start(); !started) fail_run("n{}: {}", container.number, started.error().message);
     machine.set_handler(&bootstrap);
+
     machine.after_turn = [this, &container, &bootstrap, lacks_retention,
                           calls = container.storage.call_count()]() mutable {
         if (lacks_retention && kernel_.now() >= retention_corrected_at_)
             throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "restarted with the initial retention");
+
         // The stages last only a few rounds, so faults at random times would rarely hit them.
         const uint64_t now = container.storage.call_count();
         const bool has_used_disk = now != calls;
@@ -240,6 +250,7 @@ void Deployment::start_bootstrap(size_t index) {
         if (has_used_disk && random_.chance(0.15))
             schedule(random_.chance(0.5) ? milliseconds(300) : milliseconds(1), lose_volume,
                      random_.chance(0.5) ? container.number : random_.between(1, initial_count_));
+
         if (!bootstrap.result()) return;
         if (!*bootstrap.result()) fail_run("n{}: {}", container.number, bootstrap.result()->error().message);
         throw ProcessExit(ProcessExit::fatal, ExitCode::ok, "bootstrapped");
@@ -260,25 +271,36 @@ void Deployment::start_member(Container& container) {
     options.client = self.client;
     options.accepts_joins = options.simulated = true;
     options.black_box = false;
+
     Machine& machine = container.process->machine;
     auto node = daemon::Node::open(machine.io(), options);
+
+    // A member of a replaced cluster may refuse to start. One that has already stopped for that reason must refuse
+    // forever, or the old cluster could come back.
     const bool is_old = container.identity && container.identity->cluster_id == replaced_cluster_;
     if (is_old && !node && node.error().code == Errc::conflict) return;  // `raftctl run` waits
     if (container.is_replaced) fail_run("n{} starts again although its cluster was replaced", container.number);
     const Result<void> started = node ? (*node)->start() : node.error();
     if (!started) fail_run("n{} does not start: {}", container.number, started.error().message);
+
     container.process->node = std::move(*node);
     machine.set_handler(container.process->node.get());
     machine.after_turn = [this, &container] { check_member(container); };
+
     const snapshot::Identity& identity =
         container.identity.emplace(snapshot::inspect_data_dir(machine.files(), options.settings.data_dir)->identity);
     if (!replaced_cluster_ && container.process->node->state().retention().policy() != kInitialRetention)
         fail_run("n{} starts without the initial retention", container.number);
+
+    // Blank volumes must join the existing cluster, or there would be two logs. They cannot know of that cluster if
+    // every initial member has lost its volume.
     const auto is_initial = [&](uint32_t number) { return number <= initial_count_; };
     const bool is_new = !clusters_.contains(identity.cluster_id);
     if (is_new && !clusters_.empty() && std::ranges::count_if(lost_numbers_, is_initial) < initial_count_)
         fail_run("n{} starts a second cluster although an initial member has its first volume", container.number);
     if (is_new && !lost_numbers_.empty()) coverage_.hit(CoveragePoint::formed_after_loss);
+
+    // A member ID belongs to one volume. A second volume with that ID would lack the member's votes and entries.
     const auto [owner, is_first_start] = clusters_[identity.cluster_id].volumes.emplace(identity.id, &container);
     if (owner->second != &container) fail_run("two volumes have run as member {}", identity.id);
     if (is_first_start && raw(identity.id) > initial_count_)
@@ -303,6 +325,7 @@ void Deployment::check_member(const Container& container) {
         if (leader->second != container.identity->id) fail_run("term {} has two leaders", core.term());
         result_.elections += is_new;
     }
+
     const std::optional<LogPoint> point = node.log_at(core.commit());
     if (!point || point->index == Index{}) return;
     if (cluster.committed_chains.emplace(point->index, point->chain).first->second != point->chain)
@@ -316,6 +339,7 @@ void Deployment::on_sent(uint32_t from, uint32_t, io::ConnClass, const proto::Fr
     pb::JoinResponse response;
     CHECK(proto::decode_payload(payload, response));
     if (response.stage() == pb::JoinResponse::STARTED) return;
+
     const SimStorage& storage = std::ranges::find(containers_, from, &Container::host)->storage;
     const std::vector<std::byte> stored = storage.durable_bytes(std::string(kMemberDir) + "/joining");
     if (!as_text(stored).starts_with(to_hex(proto::get_id(response.incarnation()))) ||
@@ -332,16 +356,20 @@ void Deployment::fire(uint32_t kind, uint64_t data) {
         case restart: {
             if (container.process == nullptr || !container.process->machine.exit_status()) return;
             const ProcessExit status = *container.process->machine.exit_status();
+            // A process may exit because its cluster was replaced, because of an injected crash, or on purpose. Any
+            // other exit is a bug.
             if (status.kind == ProcessExit::fatal && status.code == ExitCode::directory_in_use &&
                 container.identity->cluster_id == replaced_cluster_)
                 return on_replaced(data);
             if (status.kind != ProcessExit::power_loss &&
                 (status.kind != ProcessExit::fatal || status.code != ExitCode::ok))
                 fail_run("n{} exited: {}", container.number, status.message);
+
             note(container, status.message);
             stop_process(container, false);
             return schedule(random_.chance(0.8) ? milliseconds(30) : seconds(3), start, data);
         }
+
         case inject_fault:
             if (is_healed_) return;
             inject();
@@ -366,12 +394,14 @@ void Deployment::inject() {
         ++result_.faults[name];
         note(container, name);
     };
+
     switch (random_.below(7)) {
         case 0:
             count("crash");
             stop_process(container, random_.chance(0.5));
             if (random_.chance(0.5)) publish(container);
             return schedule(seconds(5), start, index);
+
         case 1:
             count("crash_in_disk_call");
             container.storage.fault_hook = [at = container.storage.call_count() + random_.between(1, 60),
@@ -383,6 +413,7 @@ void Deployment::inject() {
             count("pause");
             if (container.process != nullptr) container.process->machine.set_paused(true);
             return schedule(seconds(8), resume, index);
+
         case 3:
             count("partition");
             for (const Container& other : containers_) {
@@ -391,6 +422,7 @@ void Deployment::inject() {
                 if (random_.chance(0.7)) network_.block_link(other.host, container.host, true);
             }
             return schedule(seconds(10), heal_network);
+
         case 4:
             count("name_server_failure");
             network_.fail_name_server(container.host, random_below(random_, seconds(6)));
@@ -414,8 +446,11 @@ void Deployment::heal() {
 /// Replaces the container of a member with one that has no data, if the rules of this run allow that.
 void Deployment::lose(uint32_t number) {
     if (is_healed_ || replaced_cluster_ || number == protected_number_) return;
+    // A run that checks liveness must keep a majority, so it loses a volume only if the previous loss has been
+    // repaired.
     const bool may_lose = loses_several_ || (initial_count_ >= 3 && (lost_numbers_.empty() || is_whole()));
     if (!may_lose) return;
+
     const size_t old_index = current_[number];
     Container& old = containers_[old_index];
     const bool survives = old.process != nullptr && random_.chance(0.25);
@@ -424,10 +459,12 @@ void Deployment::lose(uint32_t number) {
     note(old, fault);
     lost_numbers_.insert(number);
     has_had_survivor_ |= survives;
+
     if (survives)
         schedule(seconds(20), remove, old_index);
     else
         fire(remove, old_index);
+
     Container& fresh = add_container(number);
     if (!survives && old.identity && random_.chance(0.3)) {  // only the data directory is lost
         fresh.storage = old.storage;
@@ -447,6 +484,7 @@ bool Deployment::is_whole() const {
         if (container.process == nullptr || container.process->node == nullptr) return false;
         ids.push_back(container.identity->id);
     }
+
     std::ranges::sort(ids);
     return ids.size() == total_count_ && std::ranges::all_of(current_, [&](const auto& entry) {
                const daemon::ConfigHistory& history = containers_[entry.second].process->node->config_history();
@@ -471,6 +509,7 @@ void Deployment::check_recovery() {
             const uint32_t number = current.first;
             const size_t index = current.second;
             const std::optional<snapshot::Identity>& identity = containers_[index].identity;
+
             // The replacement counts once it is committed, even if its container was deleted before it learned its ID.
             const auto knows_replacement = [&](const Container& other) {
                 if (other.process == nullptr || other.process->node == nullptr) return false;
@@ -479,6 +518,7 @@ void Deployment::check_recovery() {
                     return member.second.name == member_named(number).name && member.first > identity->id;
                 });
             };
+
             if (!identity || !lost_numbers_.contains(number) || std::ranges::none_of(containers_, knows_replacement))
                 continue;
             fire(remove, index);
@@ -486,6 +526,7 @@ void Deployment::check_recovery() {
             start_process(current_[number]);
             ++result_.faults["removed_volume_deleted"];
         }
+
     if (!wait_for(is_complete)) throw Violation(FailureKind::liveness, "the containers did not all become voters");
     const uint64_t acked = result_.acked;
     if (!wait_for([&] { return result_.acked > acked + 1; }))
@@ -500,25 +541,30 @@ void Deployment::check_recovery() {
 void Deployment::recover(Container& survivor) {
     note(survivor, "recover");
     stop_process(survivor, true);
+
     const conf::MemberSpec self = member_named(survivor.number);
     const NodeId id = clusters_.at(survivor.identity->cluster_id).volumes.rbegin()->first + 1;
     replaced_cluster_ = survivor.identity->cluster_id;
+
     snapshot::Genesis genesis;
     genesis.cluster_id = {random_.next(), random_.next()};
     genesis.cluster_name = survivor.identity->cluster_name;
     genesis.feature_level = feature_level_max();
     genesis.members = {{id, self.name, self.peer, self.client, snapshot::genesis_incarnation(genesis.cluster_id, id)}};
     genesis.replaced_clusters = {*replaced_cluster_};
+
     SimFiles files(survivor.storage);
     CHECK_EQ(files.rename(kDataDir, std::string(kDataDir) + ".before-recovery").error, 0);
     CHECK_EQ(files.sync_dir(kMemberDir).error, 0);
     CHECK(snapshot::create_data_dir(files, kDataDir, genesis, id).has_value());
+
     const wal::Options log{.dir = std::string(kDataDir) + "/wal",
                            .cluster_id = genesis.cluster_id,
                            .incarnation = genesis.members[0].incarnation,
                            .base = snapshot::initial_log_base(genesis),
                            .first_segment_bytes = kSmallSegmentBytes};
     CHECK(wal::create_first_segment(files, log).has_value());
+
     survivor.identity = snapshot::inspect_data_dir(files, kDataDir).value().identity;
     clusters_[genesis.cluster_id];
 }
@@ -534,6 +580,7 @@ void Deployment::on_replaced(size_t index) {
 }
 
 void Deployment::check_replacement() {
+    // Separate one initial member from all others, and recover a new cluster from it. The others return later.
     const size_t survivor = current_[static_cast<uint32_t>(random_.between(1, initial_count_))];
     for (const auto& [number, index] : current_) {
         if (index == survivor) continue;
@@ -542,20 +589,24 @@ void Deployment::check_replacement() {
         network_.block_link(containers_[index].host, containers_[survivor].host, true);
         schedule(seconds(6), start, index);
     }
+
     recover(containers_[survivor]);
     schedule(seconds(2), start, survivor);
     schedule(seconds(6), heal_network);
+
     if (const auto number = static_cast<uint32_t>(random_.between(1, total_count_));
         current_[number] != survivor && random_.chance(0.5)) {
         fire(remove, current_[number]);
         add_container(number);  // a blank volume, which meets both clusters
         schedule(seconds(6), start, current_[number]);
     }
+
     is_healed_ = false;
     schedule(fault_interval_, inject_fault);
     kernel_.run_until(kernel_.now() + seconds(8));
     heal();
 
+    // Every old member must stop for good, or clients could still write to the replaced cluster.
     const auto is_old = [this](const Container& container) {
         return !container.is_deleted && container.identity && container.identity->cluster_id == replaced_cluster_;
     };
@@ -563,8 +614,10 @@ void Deployment::check_replacement() {
         const bool is_waiting = container.process != nullptr && container.process->node == nullptr;
         return is_old(container) && !is_waiting;
     };
+
     if (!wait_for([&] { return std::ranges::none_of(containers_, is_old_and_able); }))
         fail_run("a member of the replaced cluster keeps running");
+
     const auto replace_old_volumes = [&] {
         for (const auto& [number, index] : std::map(current_)) {
             if (!is_old(containers_[index])) continue;
@@ -583,12 +636,14 @@ void Deployment::start_writer() {
     writer_.reset();
     writer_ = std::make_unique<Machine>(kernel_, writer_storage_, writer_disk_, writer_clock_, network_, kWriterHost,
                                         random_.next());
+
     client::SessionOptions options;
     for (uint32_t number = 1; number <= total_count_; ++number)
         options.endpoints.push_back(member_named(number).client);
     options.seed = random_.next();
     options.starts_at_random_endpoint = true;
     session_ = std::make_unique<client::Session>(writer_->io().network, writer_->io().clock, options);
+
     writer_->set_handler(this);
     writer_->io().clock.wake_at(append_at_ = writer_->local_now());
     schedule(seconds(10), restart_writer);  // a session stays with the first cluster that it reaches
@@ -601,6 +656,7 @@ void Deployment::end_turn(Instant now) {
         CHECK_NE(session_->submit(client::EncodedBatch::encode({&record, 1})), 0u);
         append_at_ = kNever;
     }
+
     session_->end_turn(now);
     if (client::AppendReceipt receipt; session_->take_result(receipt)) {
         append_at_ = now + random_below(random_, milliseconds(200));
@@ -611,6 +667,7 @@ void Deployment::end_turn(Instant now) {
             ++result_.acked;
         }
     }
+
     writer_->io().clock.wake_at(append_at_);
 }
 
@@ -633,6 +690,7 @@ SimulationResult run_containers(const SimulationOptions& options) {
     context.trace.enabled = options.trace;
     Deployment deployment(context, options, result);
     const Instant begin = context.kernel.now();
+
     try {
         deployment.run();
     } catch (const Violation& violation) {
@@ -640,6 +698,7 @@ SimulationResult run_containers(const SimulationOptions& options) {
         result.message = violation.message;
         result.dumps = deployment.dump();
     }
+
     result.hash = context.kernel.hash();
     result.events = context.kernel.event_count();
     result.virtual_time = context.kernel.now() - begin;

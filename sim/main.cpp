@@ -68,6 +68,7 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
             return !path.empty();
         });
     };
+
     SimulationOptions& run = command.simulation;
     std::optional<uint64_t> seed;
     std::optional<Profile> profile;
@@ -81,18 +82,22 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
                           profile = parse_profile(name);
                           return profile.has_value();
                       });
+
     add_number("--nodes N", "number of members, 1 to 9 (default: random)", 1, 9,
                [&](uint64_t n) { run.members = static_cast<uint32_t>(n); });
     add_number("--time SECONDS", "virtual duration of the fault phase (default: random, 10 to 170)", 1, 1'000'000,
                [&](uint64_t n) { run.length = seconds(static_cast<int64_t>(n)); });
+
     parser.add_flag("--twice", command.twice, "run each seed twice and compare (default: 1% of seeds)");
     add_number("--changes-min N", "fail if fewer than N membership changes complete", 0, UINT64_MAX,
                [&](uint64_t n) { command.changes_min = n; });
+
     add_file("--ledger FILE", command.ledger, "add the membership change counts to the totals in FILE");
     add_file("--html FILE", command.html, "write an HTML timeline of the failed run, or of the last run");
     parser.add_flag("--explain", command.explain, "describe the run, or the events that led to its failure");
     add_number("--index N", "with --explain: follow this log entry on each member", 1, UINT64_MAX,
                [&](uint64_t n) { command.index = n; });
+
     parser.add_flag("--trace", run.trace, "print every event");
     parser.add_flag("--shrink", command.shrink, "minimize the failing run and print it as a scenario");
     parser.add_option("--skip-check NAME",
@@ -101,8 +106,10 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
                           run.skipped_checks.insert(name);
                           return is_gateway_check(name);
                       });
+
     add_file("--scenario FILE", command.scenario, "run a scenario; with --seeds, try COUNT different timings");
     add_file("--replay FILE", command.replay, "replay the black box that raftd wrote when a check failed");
+
     TRY(should_run, parser.parse(argc, argv));
     command.has_run_options = seed || profile || run.members != 0 || run.length;
     run.seed = seed.value_or(run.seed);
@@ -125,7 +132,9 @@ int main(int argc, char** argv) {
         std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", should_run.error().message.c_str());
         return kExitUsage;
     }
+
     const int code = should_run && *should_run ? run_command(std::move(command), real_seconds) : 0;
+    // Output that cannot be written must not look like a successful run.
     if (code != 0 || (std::fflush(stdout) == 0 && std::ferror(stdout) == 0)) return code;
     std::fprintf(stderr, "raftsim: cannot write to standard output\n");
     return kExitWriteFailed;

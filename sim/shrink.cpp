@@ -96,6 +96,7 @@ private:
                         if (event.at > from) event.at = event.at - length;
                     smaller.end = smaller.end - length;
                 });
+                // After a success, the parts of the shorter run are all tried again.
                 if (removed) part = parts;
             }
     }
@@ -105,6 +106,7 @@ private:
             if (std::ranges::any_of(schedule().events, matches))
                 still_fails_with([&](Schedule& smaller) { std::erase_if(smaller.events, matches); });
         };
+        // An event without a description had no effect.
         try_removing([](const Event& event) { return event.description.empty(); });
         for (size_t group = 0; group < Schedule::kGroups.size(); ++group)
             try_removing([group](const Event& event) { return static_cast<size_t>(event.group) == group; });
@@ -168,6 +170,7 @@ bool read_event(std::istream& tokens, Schedule& schedule) {
 bool read_scenario_line(const std::string& key, std::istream& tokens, SimulationOptions& options) {
     Schedule& schedule = *options.schedule;
     std::string word;
+
     if (key == "seed") return static_cast<bool>(tokens >> options.seed);
     if (key == "timing") return static_cast<bool>(tokens >> schedule.timing);
     if (key == "nodes") return tokens >> options.members && options.members >= 1 && options.members <= 9;
@@ -175,10 +178,12 @@ bool read_scenario_line(const std::string& key, std::istream& tokens, Simulation
     if (key == "time") return read_seconds(tokens, options.length.emplace());
     if (key == "end") return read_seconds(tokens, schedule.end);
     if (key == "at") return read_event(tokens, schedule);
+
     if (key == "profile" && tokens >> word && parse_profile(word)) {
         options.profile = *parse_profile(word);
         return true;
     }
+
     if (key != "without") return false;
     while (tokens >> word) {
         if (std::ranges::count(Schedule::kConditions, word) == 0) return false;
@@ -202,11 +207,13 @@ std::string format_scenario(const SimulationOptions& options, std::string_view c
     text << "\nnodes " << options.members << "\nclients " << schedule.clients << "\ntiming " << schedule.timing;
     if (!schedule.disabled.empty()) text << "\nwithout";
     for (const std::string& name : schedule.disabled) text << " " << name;
+
     for (const Schedule::Event& event : schedule.events) {
         text << "\nat " << format_seconds(event.at) << " " << Schedule::kGroups[static_cast<size_t>(event.group)] << " "
              << event.seed;
         if (!event.description.empty()) text << "  # " << event.description;
     }
+
     text << "\nend " << format_seconds(schedule.end) << "\n";
     return text.str();
 }
@@ -215,6 +222,7 @@ Result<SimulationOptions> parse_scenario(const std::string& text) {
     SimulationOptions options;
     Schedule& schedule = options.schedule.emplace();
     schedule.clients = 1;
+
     std::istringstream lines(text);
     size_t number = 1;
     for (std::string line; std::getline(lines, line); ++number) {
@@ -223,6 +231,7 @@ Result<SimulationOptions> parse_scenario(const std::string& text) {
         if (tokens >> word && (!read_scenario_line(word, tokens, options) || tokens >> word))
             return error(Errc::bad_input, fmt::format("line {} is invalid: {}", number, line));
     }
+
     std::ranges::stable_sort(schedule.events, {}, &Schedule::Event::at);
     if (schedule.end == Duration{} || (!schedule.events.empty() && schedule.end < schedule.events.back().at))
         return error(Errc::bad_input, "a scenario needs an `end SECONDS` line that is no earlier than its last event");

@@ -131,10 +131,12 @@ void Simulation::set_up() {
     if (knobs_.source_members != 0) restore_from_source();
     if (!cluster_) cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster);
     context_.network.model = knobs_.net;
+
     oracle_ = std::make_unique<ClientOracle>(cluster_->checker(), coverage_);
     if (knobs_.load.topics != 0) topic_operator_.emplace(context_, *cluster_, 196, knobs_.load.topics);
     if (source_ && topic_operator_) source_->replay(*cluster_->checker().topics);
     if (source_) oracle_->add_restored_records(source_->records());
+
     for (uint32_t i = 1; i <= knobs_.clients; ++i) {
         ClientLoad load = knobs_.load;
         if (i <= knobs_.shared_names) load.producer = "shared";  // either the first two clients or none
@@ -143,29 +145,36 @@ void Simulation::set_up() {
             load.has_unique_name = true;
         }
         load.restarts_often = load.has_unique_name && knobs_.few_producers && i != 1;
+        // The first client must make progress even if the cluster has no room for another producer.
         if (knobs_.few_producers && i == 1) {
             load.producer_chance = 0;
             load.producer.clear();
         }
         clients_.push_back(std::make_unique<SimClient>(context_, *oracle_, i, cluster_->names(), load));
     }
+
     faults_ = std::make_unique<FaultInjector>(context_, *cluster_, clients_, knobs_);
     cluster_->disk(cluster_->count()).archive_delay = knobs_.slow_cleaner;
     if (knobs_.slow_archives != Duration{}) cluster_->disk(1).archive_delay = knobs_.slow_archives;
     churn_ = std::make_unique<MembershipChurn>(context_, *cluster_, clients_, *faults_, knobs_);
     log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198, source_ ? source_->first_lsn() : Lsn{1});
     log_operator_->sets_holds = knobs_.sets_holds;
+
+    // The models must exist before any member starts, so that they see every entry.
     if (knobs_.gateways) cluster_->checker().topics.emplace(knobs_.cluster.state.topics.topics_max);
     if (cluster_->checker().topics) set_up_retention();
     if (knobs_.rules) set_up_rules();
+
     if (knobs_.cursor_workers != 0) cursor_workers_.emplace(context_, *cluster_, 180, knobs_.cursor_workers);
     if (knobs_.greedy_bursts != 0)
         greedy_client_.emplace(context_, *cluster_, 176, knobs_.greedy_bursts, knobs_.length);
     progress_ = std::make_unique<ProgressChecker>(context_, *cluster_, clients_, knobs_.rate_spread);
+
     if (knobs_.gateways) {
         oracle_->foreign_prefix = kGatewayRecordPrefix;
         gateways_.emplace(context_, *cluster_, knobs_, skipped_checks_);
     }
+
     for (uint32_t i = 1; i <= cluster_->count(); ++i)
         cluster_->start_in(i, random_below(kernel_.random, milliseconds(500)));
     if (knobs_.retention_bytes != 0) set_retention();
@@ -186,10 +195,12 @@ void Simulation::set_up_retention() {
 void Simulation::set_up_rules() {
     const state::State& initial = cluster_->checker().retention->replayed();
     coverage_.hit(CoveragePoint::kept_restored, initial.has_plan() && !initial.cleaning().plan()->rows.empty());
+
     log_operator_->fixed_policy = knobs_.fixed_policy;
     rule_operator_.emplace(context_, *cluster_, 194, knobs_.load.topics, knobs_.load.has_keys);
     rule_operator_->on_erasure = std::bind_front(&ErasureWaiter::start, &*erasure_waiter_);
     pattern_reader_.emplace(context_, *cluster_, *oracle_, 179, knobs_.load.expects_corruption);
+
     if (knobs_.crashes_at_as_of)
         file_checker_->on_as_of_raised = std::bind_front(&FaultInjector::on_as_of_raised, faults_.get());
     if (!knobs_.loses_kept_files) return;
@@ -230,9 +241,11 @@ void Simulation::restore_from_source() {
                                               knobs_.load.topics, knobs_.rules);
     if (knobs_.rules) source_->keep_topics(!knobs_.has_restore_point, knobs_.load.has_keys);
     source_->set_policy(knobs_.has_restore_point);
+
     if (!source_->run_until_backup(knobs_.one_uses_other_backup))
         fail_liveness("the source cluster did not take a snapshot");
     source_->shut_down();
+
     if (knobs_.has_restore_point) knobs_.cluster.restore_lsn = source_->choose_restore_point();
     coverage_.hit(CoveragePoint::restored_to_point, knobs_.has_restore_point);
     cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster, source_->backup(), source_->members(),
@@ -244,6 +257,7 @@ void Simulation::run_fault_phase() {
     faults_->start();
     progress_->start(!knobs_.network && profile_ != Profile::slow);  // otherwise progress has no time bound
     if (profile_ == Profile::slow) return run_slow_phase();
+
     started_at_ = kernel_.now();
     for (Schedule::Event& event : schedule_.events) {
         event.description.clear();
@@ -263,9 +277,12 @@ void Simulation::run_fault_phase() {
             default: faults_->inject(event);
         }
     }
+
     kernel_.run_until(started_at_ + schedule_.end);
     log_operator_->check_trims();
     progress_->stop();
+
+    // A run without any fault must also be free of needless elections and of lost responses.
     if (!schedule_.events.empty() || (profile_ != Profile::quiet && profile_ != Profile::speed)) return;
     if (cluster_->checker().elections() > 2) fail_liveness("more than two elections in a run without faults");
     if (oracle_->records_acked() == 0) fail_liveness("no append was acknowledged in a run without faults");
@@ -331,11 +348,13 @@ SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
     load.follow = false;
     load.producer.clear();
     load.producer_chance = knobs_.few_producers ? 0 : load.producer_chance;
+
     std::vector<std::string> names, addresses;
     for (uint32_t i : healed) {
         names.push_back(cluster_->member_name(i));
         addresses.push_back(cluster_->client_address(i));
     }
+
     clients_.push_back(
         std::make_unique<SimClient>(context_, *oracle_, static_cast<uint32_t>(clients_.size()) + 1, names, load));
     clients_.back()->set_members(names, addresses);
@@ -353,6 +372,7 @@ void Simulation::expect_append(const std::set<uint32_t>& members, const std::str
         if (const daemon::Node* node = cluster_->node(i)) shortest = std::min(shortest, raw(node->core().last()));
     const uint64_t missing = knobs_.cluster.read_bytes_per_second != 0 ? committed - shortest : 0;
     const Duration timeout = recovery_timeout() + kCatchUpPerEntry * static_cast<int64_t>(missing);
+
     SimClient& client = add_idle_client(members);
     client.probe();
     wait_for(timeout, description + ": no new append was acknowledged", [&] {
@@ -384,8 +404,10 @@ void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
         begin();
         return false;
     };
+
     churn_->start_final_change(healed);
     wait_for(bound, "cannot change the membership", [&] { return done([&] { churn_->start_final_change(healed); }); });
+
     std::vector<uint32_t> others;
     for (uint32_t i : healed)
         if (ConfigChecker::is_voter(committed_membership(), NodeId{i}) && i != cluster_->checker().leader())
@@ -409,6 +431,7 @@ void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
                  [&] { return client.full_read_end() >= 0; });
         if (client.full_read_end() < wanted)
             fail_run("n{} returned records up to LSN {}, expected at least {}", i, client.full_read_end(), wanted);
+
         if (!pattern_reader_) continue;
         pattern_reader_->read_all(i);
         wait_for(catch_up_timeout(), fmt::format("cannot read all topics from n{}", i),
@@ -441,9 +464,12 @@ void Simulation::check_stable_leader() {
         return !listed.learner && listed.priority > priority(checker.leader()) &&
                !cluster_->is_retired(static_cast<uint32_t>(raw(listed.id)));
     };
+
     wait_for(recovery_timeout(), "leadership did not move to the member with the highest priority", [&] {
         return is_config_stable() && std::ranges::none_of(committed_membership().current, outranks_leader);
     });
+
+    // A quiet minute exposes members that keep disrupting a healthy leader, even if they never win.
     const uint64_t elections = checker.elections();
     const Term term = checker.term_max();
     if (context_.history) context_.history->stop_recording_messages();
@@ -457,6 +483,7 @@ void Simulation::check_stable_leader() {
 std::string Simulation::pending_cleanup(uint32_t member) const {
     if (const uint64_t overdue = cluster_->count_overdue_snapshots(member))
         return fmt::format("has {} overdue snapshots", overdue);
+
     SimStorage image = cluster_->storage(member);
     SimFiles files(image);
     const std::string dir = std::string(Cluster::kDataDir) + "/snapshot";
@@ -484,15 +511,18 @@ void Simulation::check_cleaning(const std::set<uint32_t>& all) {
     for (uint32_t i : all) cluster_->set_clean_delay(i, kFinalCleanDelay);
     if (kernel_.random.chance(0.3)) request_erasure(all);
     remove_obstacles();
+
     if (cluster_->checker().retention->is_paused()) {
         if (!knobs_.time) check_paused_erasure(all);  // the deadline is in log time
         pb::Request resume;
         resume.mutable_change_rule()->set_op(pb::RuleChange::RESUME);
         call(resume, "cannot resume the rules");
     }
+
     check_limits(all);
     check_erasure(all);
     if (knobs_.load.has_keys) check_compaction(all);
+
     erasure_waiter_->stop();
     check_rest(all);
     check_full_reads(all);
@@ -573,12 +603,14 @@ void Simulation::check_erasure(const std::set<uint32_t>& all) {
 /// Requires that a round of erasure removes the superseded records from every disk, and that tombstones expire.
 void Simulation::check_compaction(const std::set<uint32_t>& all) {
     const RetentionChecker& model = *cluster_->checker().retention;
+    // Tombstones expire only if the clocks agree and every member runs, because a tombstone waits for all members.
     const bool expires = !knobs_.time && all.size() == cluster_->checker().configs.committed_config().infos.size();
     std::set<Lsn> due;
     for (Lsn lsn{1}; lsn < cluster_->checker().committed_lsn_end(); ++lsn)
         if (model.is_overwritten(lsn, !knobs_.time) ||
             (expires && model.is_expiring(lsn, RuleOperator::kShortWaitMaxMs)))
             due.insert(lsn);
+
     if (due.empty()) return;
     request_erasure(all);
     const auto is_due = [&](Lsn lsn) { return due.contains(lsn); };
@@ -595,6 +627,7 @@ void Simulation::check_rest(const std::set<uint32_t>& all) {
             return fmt::format("is in an idle cluster that does not come to rest; the last entry is {}",
                                checker.committed());
         if (std::string unfinished = file_checker_->find_unfinished(i); !unfinished.empty()) return unfinished;
+
         const std::string dump = cluster_->dump(i);
         for (const AlarmKind kind :
              {AlarmKind::cleaning_blocked, AlarmKind::cleaning_diverged, AlarmKind::erasure_overdue,
@@ -612,18 +645,23 @@ void Simulation::check_reader_failover(const std::set<uint32_t>& all) {
     const uint32_t failing = *std::next(all.begin(), static_cast<ptrdiff_t>(random.below(all.size())));
     std::set<uint32_t> others = all;
     others.erase(failing);
+    // The check needs a quorum without the failing member.
     const auto is_available = [&](NodeId id) { return others.contains(static_cast<uint32_t>(raw(id))); };
     if (!ConfigChecker::has_quorum(committed_membership(), is_available)) return;
+
+    // The reader knows only that member at first, so its tail starts there.
     SimClient& reader = add_idle_client({failing});
     reader.follow_from(cluster_->checker().committed_lsn_end());
     const Duration timeout = knobs_.cluster.election_timeout;
     kernel_.run_until(kernel_.now() + timeout + random_below(random, timeout));
+
     const bool is_paused = random.chance(0.7);
     if (is_paused) cluster_->set_paused(failing, true);
     for (uint32_t i : others) {
         context_.network.block_link(failing, i, !is_paused);
         context_.network.block_link(i, failing, !is_paused);
     }
+
     const Instant deadline = kernel_.now() + timeout * 3;
     const std::string description = fmt::format("while n{} is {}", failing, is_paused ? "paused" : "cut off");
     expect_append(others, description);
@@ -631,6 +669,7 @@ void Simulation::check_reader_failover(const std::set<uint32_t>& all) {
         const auto position = reader.follow_position({});
         return position && position->next == cluster_->checker().committed_lsn_end();
     });
+
     cluster_->set_paused(failing, false);
     context_.network.heal_all();
     wait_for(recovery_timeout(), fmt::format("n{} did not catch up", failing), [&] { return have_converged(all); });
@@ -659,6 +698,7 @@ void Simulation::check_dns_outage(const std::set<uint32_t>& all) {
         if (ConfigChecker::has_quorum(committed_membership(), is_available))
             expect_append(all, fmt::format("while the name of n{} does not resolve", unresolved));
     }
+
     context_.network.heal_all();
     expect_append(all, "after lookups recovered");
     wait_for(recovery_timeout(), "after lookups recovered: the members did not converge",
@@ -670,15 +710,18 @@ void Simulation::check_disk_reserve(const std::set<uint32_t>& all) {
     pb::Request no_policy, trim;
     no_policy.mutable_change_retention()->set_bytes(0);
     call(no_policy, "cannot remove the retention policy");
+
     cluster_->allow_full_disks();
     const uint64_t segment_bytes = knobs_.cluster.segment_bytes;
     for (uint32_t i : all) {
         const uint64_t above_reserve = kernel_.random.below(2 * segment_bytes);
         cluster_->storage(i).set_free_bytes(segment_bytes * knobs_.cluster.disk_free_reserve + above_reserve);
     }
+
     commit_until_refused(kernel_, context_.network, *cluster_, 197);
     trim.mutable_trim()->set_before(raw(cluster_->checker().committed_lsn_end()));
     call(trim, "cannot trim after commits have filled the disks");
+
     // The log may have been too small, or held, for the trim to make room.
     for (uint32_t i : all) cluster_->storage(i).set_capacity(UINT64_MAX);
     expect_append(all, "after the disks were full");
@@ -687,6 +730,8 @@ void Simulation::check_disk_reserve(const std::set<uint32_t>& all) {
 void Simulation::run() {
     set_up();
     run_fault_phase();
+
+    // End the faults and the load.
     churn_->stop();
     log_operator_->stop();
     topic_operator_.reset();
@@ -697,13 +742,18 @@ void Simulation::run() {
     for (auto& client : clients_) client->set_appending(false);
     cluster_->auto_restart = false;
     if (gateways_) gateways_->heal();
+
+    // Heal only a majority, which must be enough for progress.
     std::set<uint32_t> healed = faults_->heal_majority();
+    // Some combinations of faults can leave no intact majority. Such a run has checked only safety.
     const bool may_lose_majority = knobs_.loses_kept_files || (knobs_.churn && knobs_.corruption);
     if (may_lose_majority && faults_->is_majority_lost()) return coverage_.hit(CoveragePoint::majority_corrupt);
+
     converge(healed, "after healing a majority");
     if (gateways_) gateways_->check_progress("after healing a majority");
     if (gateways_) gateways_->check_outage();
     check_full_reads(healed);
+
     // An idempotent producer resends its appends to the new leader. Any other client waits until its timeout
     // for the member that may have received the append.
     auto have_outcomes = [&](bool all) {
@@ -713,19 +763,25 @@ void Simulation::run() {
     };
     wait_for(recovery_timeout(), "idempotent appends still have no outcome", [&] { return have_outcomes(false); });
     wait_for(knobs_.load.timeout, "appends still have no outcome", [&] { return have_outcomes(true); });
+
+    // Heal the other members, which must catch up.
     faults_->heal_all();
     converge(all_members(), "after healing all members");
     const std::set<uint32_t> all = all_members();  // converging changes the membership
     if (gateways_) check_gateways(all);
     check_full_reads(all);
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
+
     check_stable_leader();
     for (const auto& client : clients_) client->check_caught_up();
     log_operator_->check_trims();
     if (source_ && !source_->has_no_new_acks())
         fail_run("the restored cluster acknowledged an append that was sent to the source cluster");
+
     const std::optional<RetentionChecker>& model = cluster_->checker().retention;
     if (knobs_.rules || (model && model->replayed().has_plan())) check_cleaning(all);
+
+    // The cluster is idle now, so all members must have the same state and archives, and must survive a power loss.
     for (uint32_t i : all) {
         const daemon::Node& node = *cluster_->node(i);
         if (node.state().applied() != node.core().commit()) fail_liveness("the replicated state is not up to date");
@@ -734,6 +790,8 @@ void Simulation::run() {
         wait_for_each({i}, std::bind_front(&Simulation::pending_cleanup, this));
         cluster_->check_recovery(i);
     }
+
+    // These checks inject new faults, so they come last.
     if (knobs_.process) check_reader_failover(all);
     if (knobs_.topology) check_dns_outage(all);
     if (cluster_->has_sized_disks() && kernel_.random.chance(0.25)) check_disk_reserve(all);
@@ -745,10 +803,12 @@ void Simulation::collect_result() {
     std::erase_if(result.schedule.events, [&](const Schedule::Event& event) { return event.at > elapsed; });
     // Leave a margin, because the same failure may occur slightly later with a different timing.
     result.schedule.end = std::min(schedule_.end, seconds(elapsed.ns / 1'000'000'000 + 2));
+
     result.members = knobs_.cluster.members;
     result.hash = kernel_.hash();
     result.events = kernel_.event_count();
     result.virtual_time = kernel_.now() - Instant{1'000'000'000};
+
     if (cluster_ != nullptr) {
         cluster_->checker().count_lost_terms();
         result.elections = cluster_->checker().elections();
@@ -760,6 +820,7 @@ void Simulation::collect_result() {
     if (oracle_ != nullptr) result.acked = oracle_->records_acked();
     if (faults_ != nullptr) result.faults.insert(faults_->counts().begin(), faults_->counts().end());
     if (churn_ != nullptr) result.changes = churn_->stats();
+
     const NetStats& net = result.net = context_.network.stats;
     coverage_.hit(CoveragePoint::client_frame_doubled, net.appends_duplicated);
     coverage_.hit(CoveragePoint::lookup_failed, net.unresolved);
@@ -767,6 +828,7 @@ void Simulation::collect_result() {
     coverage_.hit(CoveragePoint::frame_stray, net.duplicated + net.reordered);
     coverage_.hit(CoveragePoint::connection_timed_out, net.timed_out);
     result.coverage = coverage_;
+
     if (context_.history == nullptr) return;
     if (result.failure != FailureKind::none)
         context_.history->add({kernel_.now(), History::Kind::run_failed, 0, 0, "The run failed: " + result.message});
@@ -787,6 +849,7 @@ SimulationResult run_simulation(const SimulationOptions& options) {
         simulation.result.failure = FailureKind::check_failed;
         simulation.result.message = std::string("simulator: ") + status.what();
     }
+
     simulation.collect_result();
     return std::move(simulation.result);
 }
