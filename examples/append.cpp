@@ -11,11 +11,13 @@ int main(int argc, char** argv) {
         std::cerr << "usage: append HOST:PORT RECORD...\n";
         return 2;
     }
+
     auto client = raftd::Client::open({.endpoints = {argv[1]}});  // any member; the client discovers the others
     if (!client) {
         std::cerr << "append: " << client.error().message << '\n';
         return 2;
     }
+
     for (int i = 2; i < argc; ++i) {
         const raftd::AppendResult result = client->append(argv[i]);
         if (!result) {

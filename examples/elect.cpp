@@ -46,6 +46,7 @@ void step(Node& node, raft::Event event, const std::vector<raft::EntryMeta>& ent
             packet.entries = entries_to_send(node, *append);
         network.push_back(std::move(packet));
     }
+
     if (output.write) step(node, {now, raft::ev::Durable{output.write->id}}, {});
     if (output.proposal) {  // a new leader appends a no-op entry
         const std::vector<raft::EntryMeta> noop{{node.core.next_id(), 96, nullptr}};
@@ -63,11 +64,13 @@ int main() {
         empty.boot = 1;
         nodes.push_back({member.id, raft::Core({}, member.id, empty, 7 * raw(member.id), now), {}});
     }
+
     const auto leader = [&]() -> const Node* {
         for (const Node& node : nodes)
             if (node.core.role() == raft::Role::leader && node.core.commit() > Index{0}) return &node;
         return nullptr;
     };
+
     while (leader() == nullptr) {
         if (network.empty()) {  // no messages in flight, so advance the clock to the next deadline
             Instant next = kNever;
@@ -76,11 +79,13 @@ int main() {
             for (Node& node : nodes) step(node, {now, raft::ev::Tick{}}, {});
             continue;
         }
+
         const Packet packet = std::move(network.front());
         network.pop_front();
         Node& to = nodes[raw(packet.send.to) - 1];
         step(to, {now, raft::ev::Message{packet.from, packet.send.message, packet.entries}}, packet.entries);
     }
+
     std::printf("leader n%llu (term %llu) after %lld ms\n", static_cast<unsigned long long>(raw(leader()->id)),
                 static_cast<unsigned long long>(raw(leader()->core.term())), static_cast<long long>(now.ms()));
     return 0;

@@ -38,6 +38,8 @@ void check_or_exit(bool ok, const char* message) {
 void save(const std::string& dir, const DurableState& disk) {
     std::vector<uint64_t> words{raw(disk.hard_state.term), raw(disk.hard_state.vote)};
     words.insert(words.end(), disk.terms.begin(), disk.terms.end());
+
+    // Replace the file atomically, so that a crash leaves either the old or the new state.
     const std::string path = dir + "/raft", temp_path = path + ".new";
     const int file = open(temp_path.c_str(), O_WRONLY | O_CREAT | O_TRUNC, 0600);
     const int dir_fd = open(dir.c_str(), O_RDONLY);
@@ -51,6 +53,7 @@ DurableState load(const std::string& dir) {
     std::vector<uint64_t> words(1u << 20);
     FILE* file = std::fopen((dir + "/raft").c_str(), "r");
     if (file == nullptr) return {};
+
     words.resize(std::fread(words.data(), sizeof words[0], words.size(), file));
     check_or_exit(std::fclose(file) == 0 && words.size() >= 2, "the state file is corrupt");
     return {{Term{words[0]}, NodeId{words[1]}}, {words.begin() + 2, words.end()}};
@@ -71,6 +74,7 @@ struct Elector {
     }
     void step(decltype(raft::Event::payload) event, const std::vector<raft::EntryMeta>& entries = {}) {
         const auto result = core.step({now(), std::move(event)});
+
         disk.terms.resize(std::min<size_t>(disk.terms.size(), raw(result.keep_upto)));
         for (const auto& entry : entries)
             if (entry.id.index > result.keep_upto && entry.id.index <= result.last)
@@ -86,9 +90,11 @@ struct Elector {
             save(dir, disk);
         }
         for (const raft::OutgoingMessage& outgoing : output.send) send(outgoing);
+
         const auto& role = output.role;
         if (role && role->is_leader) on_leading(role->term);
         if (role && !role->is_leader && role->leader != NodeId{}) on_following(role->term, role->leader);
+
         if (output.write) step(raft::ev::Durable{output.write->id});
         if (output.proposal) {
             const std::vector<raft::EntryMeta> noop{{core.next_id(), 96, nullptr}};
@@ -106,6 +112,7 @@ struct Elector {
         std::memcpy(&words[1], &outgoing.message, sizeof outgoing.message);
         if (const auto* append = std::get_if<raft::msg::AppendEntries>(&outgoing.message))
             for (Index i = append->prev.index + 1; i <= append->last; ++i) words.push_back(raw(core.term_at(i)));
+
         const auto* to = reinterpret_cast<const sockaddr*>(&addresses[raw(outgoing.to) - 1]);
         (void)sendto(socket, words.data(), words.size() * 8, 0, to, sizeof addresses[0]);
     }
@@ -117,6 +124,7 @@ struct Elector {
         const bool is_valid = message.index() < std::variant_size_v<raft::msg::Any>;
         if (!is_valid || size < 1 + kMessageWords) return;
         if (words[0] == 0 || words[0] > addresses.size()) return;  // unknown sender
+
         std::vector<raft::EntryMeta> entries;
         if (const auto* append = std::get_if<raft::msg::AppendEntries>(&message))
             for (auto i = 1 + kMessageWords; i < size; ++i)
@@ -129,6 +137,7 @@ int main(int argc, char** argv) {
     check_or_exit(argc > 3, "election ID DIR HOST:PORT ...");
     std::setvbuf(stdout, nullptr, _IOLBF, 0);
     const NodeId id{std::strtoull(argv[1], nullptr, 10)};
+
     std::vector<sockaddr_in> addresses;
     Configuration members;
     for (int i = 3; i < argc; ++i) {
@@ -137,9 +146,12 @@ int main(int argc, char** argv) {
         addresses.push_back({AF_INET, htons(static_cast<uint16_t>(port)), {inet_addr(host.c_str())}, {}});
         members.current.push_back({NodeId{addresses.size()}});
     }
+
     const int udp = socket(AF_INET, SOCK_DGRAM, 0);
     const auto* own_address = reinterpret_cast<const sockaddr*>(&addresses.at(raw(id) - 1));
     check_or_exit(bind(udp, own_address, sizeof addresses[0]) == 0, "bind");
+
+    // Recover the core from the stored state. It takes the log as runs of entries with the same term.
     const DurableState disk = load(argv[2]);
     std::vector<TermRun> runs;
     for (size_t i = 0; i < disk.terms.size(); ++i)
@@ -148,6 +160,7 @@ int main(int argc, char** argv) {
     const raft::RecoveredState restart{disk.hard_state, {}, runs, Index{disk.terms.size()}, genesis, {}, 1, {}};
     const auto seed = static_cast<uint64_t>(getpid());
     Elector elector{id, argv[2], addresses, udp, disk, raft::Core({}, id, restart, seed, Elector::now())};
+
     for (;;) {
         elector.turn();
         const int64_t wait_ms = (elector.core.deadline() - Elector::now()).ms() + 1;

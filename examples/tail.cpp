@@ -13,6 +13,7 @@ int main(int argc, char** argv) {
         std::cerr << "usage: tail HOST:PORT COUNT\n";
         return 2;
     }
+
     try {
         raftd::Client client = raftd::Client::open({.endpoints = {argv[1]}}).value();
         for (const raftd::Record& record : client.tail(raftd::From::first(), {.follow = true})) {

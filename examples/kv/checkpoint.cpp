@@ -38,6 +38,7 @@ Result<LoadedState> load(Client& client, const Checkpoint& checkpoint) {
         text += raftd::as_text(bytes);
         return {};
     }));
+
     if (compute_sha256(text) != checkpoint.sha256)
         return error(Errc::damaged, "the newest checkpoint does not match its SHA-256");
     TRY(store, Store::load(text));
@@ -65,6 +66,7 @@ Result<LoadedState> load_newest(Client& client) {
             return error(Errc::not_found, "the log begins at LSN " + std::to_string(raw(log.first_lsn)) +
                                               ", but no checkpoint covers the trimmed records");
         }
+
         auto loaded = load(client, *newest);
         if (loaded || loaded.error().code != Errc::not_found || attempt == kAttemptsMax) return loaded;
         // A newer checkpoint replaced this one during the download, so try again.
@@ -75,6 +77,7 @@ Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn last_known)
     TRY(checkpoints, client.checkpoints());
     for (const Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete && checkpoint.upto > last_known) return checkpoint.upto;
+
     const std::string text = store.save();
     std::string_view remaining = text;
     TRY(uploaded, client.put_checkpoint(upto, text.size(), compute_sha256(text), [&](MutableBytes into) {
@@ -82,6 +85,8 @@ Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn last_known)
         remaining.remove_prefix(into.size());
         return Result<void>();
     }));
+
+    // Read the checkpoint back before the trim, because it is then the only copy of that state.
     if (auto stored = load(client, uploaded); !stored) return stored.error();  // verifies the SHA-256
     TRY_VOID(client.trim(upto + 1));                                           // the checkpoint replaces these records
     return uploaded.upto;
@@ -97,6 +102,7 @@ Uploader::~Uploader() {
 void Uploader::start(const Store& store, Lsn upto, Lsn last_known) {
     int pipe_fds[2];
     if (::pipe(pipe_fds) != 0) return std::perror("kvd: pipe");
+
     const pid_t parent = ::getpid();
     child_ = ::fork();
     if (child_ != 0) {
@@ -108,11 +114,15 @@ void Uploader::start(const Store& store, Lsn upto, Lsn last_known) {
         }
         return;
     }
+
+    // The child must not outlive the server. The parent may already have died before prctl() took effect.
     ::prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (::getppid() != parent) ::_exit(1);
+
     // Close the inherited connections, which would otherwise stay open after the parent closes them.
     const int result_fd = ::dup2(pipe_fds[1], 3);
     ::close_range(4, ~0U, 0);
+
     uint64_t newest = 0;
     auto opened = Client::open(options_);
     if (opened) {
@@ -120,6 +130,7 @@ void Uploader::start(const Store& store, Lsn upto, Lsn last_known) {
         if (result) newest = raw(*result);
         if (!result) std::fprintf(stderr, "kvd: checkpoint: %s\n", result.error().message.c_str());
     }
+
     const bool written = ::write(result_fd, &newest, sizeof newest) == sizeof newest;
     ::_exit(written ? 0 : 1);
 }

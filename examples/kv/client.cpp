@@ -34,16 +34,19 @@ struct Socket {
 int connect_to(const std::string& host_port, double timeout_s) {
     const size_t colon = host_port.rfind(':');
     if (colon == std::string::npos) return -1;
+
     addrinfo hints{}, *addresses = nullptr;
     hints.ai_socktype = SOCK_STREAM;
     if (::getaddrinfo(host_port.substr(0, colon).c_str(), host_port.substr(colon + 1).c_str(), &hints, &addresses))
         return -1;
+
     int fd = ::socket(addresses->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     timeval wait{};
     wait.tv_sec = static_cast<time_t>(timeout_s);
     wait.tv_usec = static_cast<suseconds_t>((timeout_s - static_cast<double>(wait.tv_sec)) * 1e6);
     ::setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &wait, sizeof wait);
     ::setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &wait, sizeof wait);  // also applies to connect()
+
     if (::connect(fd, addresses->ai_addr, addresses->ai_addrlen) != 0) {
         ::close(fd);
         fd = -1;
@@ -76,12 +79,15 @@ Response parse_response(const std::string& line) {
 Response send_to_server(const std::string& server, const std::string& line, double timeout_s) {
     const Socket socket(connect_to(server, timeout_s));
     if (socket.fd < 0) return {Response::Kind::unavailable, "cannot connect to " + server};
+
     for (std::string_view remaining = line; !remaining.empty();) {
         const ssize_t count = ::send(socket.fd, remaining.data(), remaining.size(), MSG_NOSIGNAL);
         // The server ignores an incomplete line, so the command had no effect.
         if (count <= 0) return {Response::Kind::unavailable, "lost the connection to " + server};
         remaining.remove_prefix(static_cast<size_t>(count));
     }
+
+    // From here on, the server may execute the command, so a failure leaves its outcome unknown.
     std::string received;
     char bytes[4096];
     while (received.find('\n') == std::string::npos) {
@@ -103,6 +109,7 @@ std::optional<std::string> encode_command(const std::string& op, const std::stri
         line[names.at(i)] = json ? Json::parse(values[i], nullptr, false) : Json(values[i]);
         if (line[names[i]].is_discarded()) return std::nullopt;
     }
+
     try {
         return line.dump() + "\n";
     } catch (const Json::exception&) {
@@ -118,6 +125,7 @@ Response send_command(const std::string& servers, const std::string& line, bool 
             // A read can be repeated, so a server that hangs must leave time to try the others.
             const double limit = is_write ? remaining : std::min(remaining, read_timeout_s);
             const Response response = send_to_server(server, line, std::max(limit, 0.01));
+
             const bool should_retry =
                 response.kind == Response::Kind::unavailable || (response.kind == Response::Kind::unknown && !is_write);
             if (!should_retry) return response;
@@ -132,14 +140,17 @@ std::optional<size_t> stream_commands(const std::string& servers) {
     for (const std::string& server : split(servers))
         if (fd < 0) fd = connect_to(server, 0);
     if (fd < 0) return std::nullopt;
+
     const Socket socket(fd);
     std::string unsent, bytes(64u << 10, '\0');
     size_t sent = 0, responses = 0;
     bool input_open = true, line_complete = true;
+
     for (;;) {
         pollfd poll_fds[2] = {{socket.fd, static_cast<short>(POLLIN | (unsent.empty() ? 0 : POLLOUT)), 0},
                               {input_open && unsent.size() < kUnsentBytesMax ? STDIN_FILENO : -1, POLLIN, 0}};
         ::poll(poll_fds, 2, -1);
+
         if (poll_fds[1].revents != 0) {
             const ssize_t count = std::max<ssize_t>(::read(STDIN_FILENO, bytes.data(), bytes.size()), 0);
             unsent.append(bytes, 0, static_cast<size_t>(count));
@@ -149,12 +160,15 @@ std::optional<size_t> stream_commands(const std::string& servers) {
             sent += static_cast<size_t>(std::count(bytes.begin(), bytes.begin() + count, '\n'));
             if (!input_open) sent += line_complete ? 0 : 1;
         }
+
         if ((poll_fds[0].revents & POLLOUT) != 0) {
             const ssize_t count = ::send(socket.fd, unsent.data(), unsent.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
             if (count > 0) unsent.erase(0, static_cast<size_t>(count));
         }
+
         // After the shutdown, the server sends the remaining responses and closes the connection.
         if (!input_open && unsent.empty()) ::shutdown(socket.fd, SHUT_WR);
+
         if ((poll_fds[0].revents & ~POLLOUT) == 0) continue;
         const ssize_t count = ::recv(socket.fd, bytes.data(), bytes.size(), 0);
         if (count <= 0) return sent - std::min(sent, responses);

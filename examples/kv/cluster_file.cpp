@@ -10,6 +10,7 @@ namespace kv {
 raftd::Result<raftd::ClientOptions> read_cluster(const std::string& path) {
     std::filesystem::path file = path;
     if (std::filesystem::is_directory(file)) file /= "cluster.toml";
+
     raftd::ClientOptions options;
     try {
         const toml::table cluster = toml::parse_file(file.string());
@@ -21,9 +22,11 @@ raftd::Result<raftd::ClientOptions> read_cluster(const std::string& path) {
     } catch (const toml::parse_error& cause) {
         return raftd::error(raftd::Errc::bad_input, file.string() + ": " + std::string(cause.description()));
     }
+
     const std::filesystem::path tls = file.parent_path() / "tls";
     if (std::filesystem::exists(tls / "client.pem") || std::filesystem::exists(tls / "tls.crt"))
         options.tls_dir = tls.string();
+
     if (options.endpoints.empty())
         return raftd::error(raftd::Errc::bad_input, file.string() + " has no member with a client address");
     return options;

@@ -45,23 +45,27 @@ Result<Json> get_required_field(const Json& line, const char* name) {
 Result<Command> parse_command(std::string_view text) {
     TRY(line, parse_json(text));
     if (!line.is_object()) return error(Errc::bad_input, "a command must be a JSON object");
+
     Command command;
     const Json op = line.value("op", Json());
     const Json key = line.value("key", Json());
     if (!key.is_string()) return error(Errc::bad_input, "\"key\" must be a string");
     command.key = key;
     if (const Json id = line.value("id", Json()); id.is_string()) command.id = id;
+
     if (op == "get") return command;
     if (op == "delete") {
         command.op = Command::Op::del;
         return command;
     }
+
     if (op == "set") {
         TRY(value, get_required_field(line, "value"));
         command.op = Command::Op::set;
         command.value = std::move(value);
         return command;
     }
+
     if (op != "cas") return error(Errc::bad_input, "\"op\" must be get, set, cas or delete");
     TRY(value, get_required_field(line, "new"));
     if (!line.contains("old")) return error(Errc::bad_input, "\"old\" is missing; use null if the key must not exist");

@@ -50,15 +50,18 @@ bool Connection::run(Replica& replica) {
         const std::string_view line = std::string_view(in_).substr(begin, end - begin);
         too_long = line.size() > kLineBytesMax;
         if (too_long) break;
+
         auto command = parse_command(line);
         const bool writes = command && command->op != Command::Op::get;
         // Reads and writes must not overlap, so wait for the commands in flight.
         if (!in_flight_.empty() && command && writes != is_writing_) break;
         begin = end + 1;
+
         if (!command) {
             respond_error(command.error().message);
             continue;
         }
+
         is_writing_ = writes;
         Replica::Callback callback = reserve_response_slot();
         if (writes)
@@ -67,6 +70,8 @@ bool Connection::run(Replica& replica) {
             replica.read(std::move(command->key), std::move(callback));
     }
     in_.erase(0, begin);
+
+    // An unfinished line counts too, or a client that never sends a newline would block the connection forever.
     too_long |= in_.size() > kLineBytesMax && in_.find('\n') == std::string::npos;
     if (too_long) {
         respond_error("the line is longer than " + std::to_string(kLineBytesMax) + " bytes");

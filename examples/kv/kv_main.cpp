@@ -42,6 +42,7 @@ int main(int argc, char** argv) {
         "  kv --server 127.0.0.1:7401,127.0.0.1:7402 cas colour green blue\n"
         "Exit codes: 0 success, 1 value mismatch or no such key, 2 usage error, 4 unavailable (the\n"
         "command had no effect), 5 outcome unknown.");
+
     std::string servers, key;
     std::vector<std::string> values;
     bool json = false;
@@ -50,6 +51,7 @@ int main(int argc, char** argv) {
     app.add_flag("--json", json, "parse values as JSON; for cas, null matches a missing key");
     app.add_option("--timeout", timeout_s, "command timeout in seconds")->capture_default_str();
     app.fallthrough();
+
     auto command = [&](const char* name, const char* description, const char* value_name, int count) {
         CLI::App* added = app.add_subcommand(name, description);
         added->add_option("KEY", key)->required();
@@ -59,6 +61,7 @@ int main(int argc, char** argv) {
     command("set", "set the value of a key", "VALUE", 1);
     command("cas", "set a key to the new value if it has the old value", "OLD_NEW", 2);
     command("delete", "delete a key", "", 0);
+
     app.require_subcommand(0, 1);
     CLI11_PARSE(app, argc, argv);
 
@@ -66,6 +69,7 @@ int main(int argc, char** argv) {
     const std::string op = app.get_subcommands().front()->get_name();
     const auto line = kv::encode_command(op, key, values, json);
     if (!line) return print_response({kv::Response::Kind::refused, "a value is not valid JSON or UTF-8"});
+
     kv::Response response = kv::send_command(servers, *line, op != "get", timeout_s);
     if (op == "get" && response.kind == kv::Response::Kind::ok && response.value == "null")
         response = {kv::Response::Kind::no_match, "there is no such key"};

@@ -30,14 +30,17 @@ int serve(const std::string& listen, kv::ReplicaOptions options) {
     if (!server) return fail(server.error(), 2);
     auto client = raftd::Client::open(options.session);
     if (!client) return fail(client.error(), 2);
+
     std::random_device random;
     kv::Replica replica(std::move(*client), std::move(options), uint64_t{random()} << 32 | random());
+    // Keep trying while the cluster is down, so that kvd may start first.
     for (auto loaded = replica.load(); !loaded; loaded = replica.load()) {
         const raftd::Errc code = loaded.error().code;
         fail(loaded.error(), 0);
         if (code != raftd::Errc::unavailable && code != raftd::Errc::unreachable) return 1;
         if (g_stopping) return 0;
     }
+
     std::printf("kvd: listening on %s, starting from LSN %llu\n", server->address().c_str(),
                 static_cast<unsigned long long>(raw(replica.applied()) + 1));
     std::fflush(stdout);
@@ -52,6 +55,7 @@ int main(int argc, char** argv) {
         "A replicated key-value server on a raftd cluster.\n"
         "  kvd --cluster demo --listen 127.0.0.1:7401\n"
         "  kvd --cluster demo --listen 127.0.0.1:7402 --checkpoint-every 1000");
+
     std::string cluster, listen;
     double timeout = 5;
     kv::ReplicaOptions options;
@@ -69,6 +73,7 @@ int main(int argc, char** argv) {
     if (!session) return fail(session.error(), 2);
     options.session = std::move(*session);
     options.session.timeout = std::chrono::milliseconds(static_cast<int64_t>(timeout * 1000));
+
     install_signal_handlers();
     return serve(listen, std::move(options));
 }

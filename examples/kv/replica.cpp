@@ -50,11 +50,13 @@ Result<void> Replica::load() {
 void Replica::write(Command command, Callback callback) {
     const uint64_t number = ++last_number_;
     command.id = id_prefix_ + std::to_string(number);
+
     // The library resends the record after a lost connection, and the idempotent producer prevents
     // duplicates.
     const std::optional<raftd::Ticket> ticket = client_.submit(serialize_command(command));
     if (!ticket) return callback(error_response("unavailable"));  // the send window is full, so nothing was queued
     tickets_.emplace(*ticket, number);
+
     // Expire after the library's own timeout, because the library reports a more precise outcome.
     const Clock::time_point deadline = Clock::now() + options_.session.timeout + 1s;
     writes_.emplace(number, Write{deadline, std::move(callback)});
@@ -107,12 +109,15 @@ Result<size_t> Replica::apply_records() {
             if (const auto position = tail_->next_position()) applied_ = raftd::as_lsn(*position) - 1;
             break;
         }
+
         const raftd::Record& record = **next;
         applied_ = record.lsn;
         if (record.position) continue;  // a topic can delete its record before another kvd has read it
         auto command = parse_command(record.data);
         if (!command) continue;  // every kvd skips records from other programs
         const Json response = store_.apply(*command);
+
+        // Only the server that submitted the command has a client that waits for the result.
         if (!command->id.starts_with(id_prefix_)) continue;
         uint64_t number = 0;
         const char* end = command->id.data() + command->id.size();
@@ -129,6 +134,7 @@ void Replica::poll_read_index() {
         const bool is_confirmed = read_index_tail_->next(0ms).has_value();
         if (read_index_tail_->has_ended()) on_read_index(is_confirmed);
     }
+
     if (read_index_tail_ || queued_reads_.empty()) return;
     unconfirmed_reads_.swap(queued_reads_);
     // This tail ends as soon as a leader has confirmed the commit LSN. The first call to next() sends the request.
@@ -160,6 +166,7 @@ void Replica::expire_requests() {
     const Clock::time_point now = Clock::now();
     while (!writes_.empty() && writes_.begin()->second.deadline < now)
         complete_write(writes_.begin()->first, error_response("unknown"));
+
     while (!confirmed_reads_.empty() && confirmed_reads_.front().read.deadline < now) {
         const Read read = std::move(confirmed_reads_.front().read);
         confirmed_reads_.pop_front();
@@ -174,6 +181,7 @@ Result<void> Replica::reload_from_checkpoint(const raftd::Error& cause) {
                  static_cast<unsigned long long>(raw(applied_)), cause.message.c_str());
     auto loaded = load();
     if (!loaded && loaded.error().code != Errc::unavailable && loaded.error().code != Errc::unreachable) return loaded;
+
     // A checkpoint does not contain the results of the skipped writes, so their outcome is unknown.
     while (!writes_.empty()) complete_write(writes_.begin()->first, error_response("unknown"));
     return {};
@@ -185,6 +193,7 @@ void Replica::maybe_checkpoint() {
         const Lsn since = *newest == Lsn{} ? applied_ : checkpoint_;
         next_checkpoint_ = since + options_.checkpoint_every + stagger_;
     }
+
     if (options_.checkpoint_every == 0 || uploader_.is_busy() || applied_ < next_checkpoint_) return;
     uploader_.start(store_, applied_, checkpoint_);
 }

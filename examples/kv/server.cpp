@@ -41,17 +41,20 @@ Result<Server> Server::listen(const std::string& host_port) {
     const size_t colon = host_port.rfind(':');
     if (colon == std::string::npos) return error(Errc::bad_input, host_port + ": expected HOST:PORT");
     const std::string host = host_port.substr(0, colon), port = host_port.substr(colon + 1);
+
     addrinfo hints{}, *addresses = nullptr;
     hints.ai_socktype = SOCK_STREAM;
     hints.ai_flags = AI_PASSIVE;
     if (const int error_number = ::getaddrinfo(host.c_str(), port.c_str(), &hints, &addresses); error_number != 0)
         return error(Errc::bad_input, host_port + ": " + ::gai_strerror(error_number));
+
     const int fd = ::socket(addresses->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     const int on = 1;
     const bool ready = fd >= 0 && ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
                        ::bind(fd, addresses->ai_addr, addresses->ai_addrlen) == 0 && ::listen(fd, SOMAXCONN) == 0;
     const int error_number = errno;
     ::freeaddrinfo(addresses);
+
     if (ready) return Server(fd, host + ":" + local_port(fd));
     if (fd >= 0) ::close(fd);
     return error(Errc::io, host_port + ": " + std::strerror(error_number));
@@ -74,14 +77,17 @@ Result<void> Server::run(Replica& replica, const volatile sig_atomic_t& stopping
         const auto now = std::chrono::steady_clock::now();
         if (stopping && !shutdown_deadline) shutdown_deadline = now + kShutdownGrace;
         if (shutdown_deadline && now > *shutdown_deadline) break;  // a client is not reading responses
+
         more = false;
         if (!stopping) accept_all();
         for (const auto& connection : connections_) {
             connection->receive();
             if (!stopping) more |= connection->run(replica);
         }
+
         TRY(has_progress, replica.turn());
         more |= has_progress;
+
         for (const auto& connection : connections_) connection->send();
         connections_.remove_if([&](const auto& connection) { return connection->is_finished(stopping != 0); });
     }

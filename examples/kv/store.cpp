@@ -24,6 +24,7 @@ Json Store::apply(const Command& command) {
             if ((it == values_.end() ? Json() : it->second) != command.expected) return {{"ok", false}};
             break;
     }
+
     values_[command.key] = command.value;
     return ok_response(command.value);
 }
