@@ -358,7 +358,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
     for (const auto& [name, cursor] : replayed.retention().cursors())
         if (cursor.hold) retention.holds.emplace(name, cursor);
     retention.has_earlier_records = state::has_earlier_records(replayed.topics(), replayed.trim_point());
-    retention.needs_pause = replayed.keeping().can_remove_records(replayed.topics());
+    retention.needs_pause = replayed.topic_retention().can_remove_records(replayed.topics());
     retention.clock_history = replayed.clock_history();
     retention.tokens =
         std::make_shared<pb::TokenTable>(replayed.gateways().contents(source.dir.genesis.cluster_id).tokens());

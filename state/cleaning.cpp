@@ -38,7 +38,7 @@ public:
         PlanRow row{floor.topic, floor.position, floor.lsn, std::min(floor.end_lsn, plan_.upto.lsn)};
         if (row.lsn >= row.end_lsn) return;
         if (const PlanRow* earlier = find_previous(floor.topic)) inherit(*earlier, row);
-        if (policy.is_compacted() && !state_.keeping().is_paused())
+        if (policy.is_compacted() && !state_.topic_retention().is_paused())
             advance_compaction(policy, find_sweep_end(state_, floor), row);
         plan_.rows.push_back(row);
     }

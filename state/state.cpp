@@ -105,7 +105,7 @@ State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_l
       feature_level_(feature_level),
       archives_(limits.archive, base),
       retention_(limits.retention, base.lsn_next, policy),
-      keeping_(limits.keep),
+      topic_retention_(limits.topic_retention),
       evicted_(limits.evicted_max) {
     if (genesis.membership.current.empty()) return;
     EntryHeader header{};
@@ -180,7 +180,7 @@ void State::add_topic_batch(const EntryHeader& batch, ApplyResult& effects) {
         !topics_.add_batch(batch.topic, batch.position, batch.record_count, Index{batch.index});
     if (effects.has_invalid_position) return;
     TopicDetails& details = *topics_.find_details(batch.topic);
-    if (feature_level_ >= kPositionMarksLevel) keeping_.mark_batch(details, batch, trim_point());
+    if (feature_level_ >= kPositionMarksLevel) topic_retention_.mark_batch(details, batch, trim_point());
     add_to_details(details, batch, trim_point());
     if (details.has_own_age()) archives_.note_own_age(batch);
     if (details.policy.is_compacted()) note_dirty(batch, details.end_lsn);
@@ -262,7 +262,7 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
     if (request.has_note_clock()) clock_history_.apply(header, point_.timestamp_ms, request.note_clock());
     if (request.has_create_topics()) create_topics(header, command, effects);
     if (request.has_delete_topics()) delete_topics(header, request.delete_topics(), effects);
-    if (header.kind == EntryKind::command) apply_keeping(header, command, effects);
+    if (header.kind == EntryKind::command) apply_topic_retention(header, command, effects);
     if (command.has_cluster_id()) effects.work += gateways_.apply(Index{header.index}, command);
     if (request.has_commit_offsets() && !can_commit(request.commit_offsets())) return;
     if (request.keep().has_advance() && !has_plan()) return;
@@ -287,47 +287,47 @@ void State::apply_retention(const EntryHeader& header, const pb::Command& comman
     if (has_trimmed || archives_.marks().front().first != first_mark) note_death(header);
 }
 
-void State::apply_keeping(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
+void State::apply_topic_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::Request& request = command.request();
     if (request.has_change_rule()) {
         const ChangeId id = retention_.change_id_of(header, command);
-        effects.keeping = keeping_.change_rule(id, request.change_rule(), trim_point(), topics_);
+        effects.topic_retention = topic_retention_.change_rule(id, request.change_rule(), trim_point(), topics_);
     } else if (request.has_change_settings()) {
-        effects.keeping = change_settings(Index{header.index}, command);
+        effects.topic_retention = change_settings(Index{header.index}, command);
     } else if (request.has_trim_topic()) {
-        if (feature_level_ >= kPositionMarksLevel) keeping_.mark_trim(request.trim_topic(), topics_);
-        effects.keeping = keeping_.trim_topic(request.trim_topic(), trim_point(), topics_);
+        if (feature_level_ >= kPositionMarksLevel) topic_retention_.mark_trim(request.trim_topic(), topics_);
+        effects.topic_retention = topic_retention_.trim_topic(request.trim_topic(), trim_point(), topics_);
     } else if (request.keep().has_expire()) {
         const pb::KeepStep::Expire& expire = request.keep().expire();
-        effects.keeping = keeping_.expire(expire.age_ms(), Lsn{expire.before()}, topics_);
+        effects.topic_retention = topic_retention_.expire(expire.age_ms(), Lsn{expire.before()}, topics_);
     } else if (request.keep().has_clean()) {
         apply_clean(header, request.keep().clean(), effects);
     } else if (request.keep().has_end_purge()) {
         cleaning_.end_purge(Index{request.keep().end_purge().purged_at()});
     } else if (request.has_erase()) {
         cleaning_.request_erasure(Index{header.index}, Lsn{request.erase().before()});
-        effects.keeping.emplace();
+        effects.topic_retention.emplace();
     }
-    if (!effects.keeping) return;
-    if (effects.keeping->changed_rules && !request.has_create_topics())
-        keeping_.note_policy_change(Index{header.index});
-    note_keeping(header, *effects.keeping);
-    effects.work += effects.keeping->work;
+    if (!effects.topic_retention) return;
+    if (effects.topic_retention->changed_rules && !request.has_create_topics())
+        topic_retention_.note_policy_change(Index{header.index});
+    note_topic_retention(header, *effects.topic_retention);
+    effects.work += effects.topic_retention->work;
 }
 
 /// Without a plan, only the purge takes effect.
 void State::apply_clean(const EntryHeader& header, const pb::Clean& step, ApplyResult& effects) {
-    effects.keeping.emplace();
+    effects.topic_retention.emplace();
     if (has_plan()) {
         cleaning_.set_plan(make_next_plan(*this, step, LogTime{header.timestamp_ms}));
         effects.has_new_plan = true;
-        effects.work += 2 * keeping_.recount_waits(topics_);
+        effects.work += 2 * topic_retention_.recount_waits(topics_);
     }
     if (step.is_purge()) cleaning_.purge(Index{header.index}, has_plan() ? cleaning_.plan()->upto : gapless_boundary());
 }
 
 /// Schedules the cleaning and the erasure that a change of policies or floors calls for.
-void State::note_keeping(const EntryHeader& header, const KeepResult& result) {
+void State::note_topic_retention(const EntryHeader& header, const TopicRetentionResult& result) {
     if (result.needs_plan) cleaning_.start(Index{header.index}, gapless_boundary(), gapless_index());
     note_dirty(header, result.compacted_end);
     if (result.died.empty()) return;
@@ -488,11 +488,11 @@ void State::create_topics(const EntryHeader& header, const pb::Command& command,
             topic.details.settings = inherited.settings;
             topic.details.replication_factor = inherited.replication_factor;
         }
-        keeping_.on_creation(topic);
+        topic_retention_.on_creation(topic);
         if (topic.details.policy != TopicPolicy{})
-            effects.keeping = KeepResult{.changed_rules = true, .needs_plan = true};
+            effects.topic_retention = TopicRetentionResult{.changed_rules = true, .needs_plan = true};
     }
-    effects.work += added.size() * keeping_.rules().size() / 8;
+    effects.work += added.size() * topic_retention_.rules().size() / 8;
     effects.work += 3 * topics_.add(added);  // the plan and the response also search for each name
 }
 
@@ -505,17 +505,17 @@ Result<std::string> State::plan_texts(const pb::ChangeSettings& change) const {
     return texts_.plan_change(topic->details.texts, change.settings());
 }
 
-KeepResult State::change_settings(Index at, const pb::Command& command) {
+TopicRetentionResult State::change_settings(Index at, const pb::Command& command) {
     const pb::ChangeSettings& change = command.request().change_settings();
     const Result<std::string> texts = plan_texts(change);
     if (!texts) return {.is_rejected = true};
-    KeepResult result = keeping_.change_settings(change, trim_point(), topics_);
+    TopicRetentionResult result = topic_retention_.change_settings(change, trim_point(), topics_);
     result.work += 3 * texts_.size();
     SettingTexts::Id& id = topics_.find_details(TopicId{change.topic()})->texts;
     if (result.is_rejected || *texts == texts_.find(id)) return result;
     texts_.release(id);
     id = texts_.acquire(*texts, {1, command.owner()});
-    keeping_.note_policy_change(at);
+    topic_retention_.note_policy_change(at);
     return result;
 }
 
@@ -524,7 +524,7 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
     for (const pb::TopicInfo& topic : params.topics())
         if (const TopicId id{topic.id()}; topics_.find(id) != nullptr) ids.insert(id);
     effects.deleted_topics.assign(ids.begin(), ids.end());
-    KeepResult& result = effects.keeping.emplace();
+    TopicRetentionResult& result = effects.topic_retention.emplace();
     result.needs_plan = !ids.empty();
     for (TopicId id : ids) result.died.extend(live_range_of(topics_.describe(id)->details, trim_point()));
     std::vector<DeletedTopic> with_records;
@@ -536,7 +536,7 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
     for (TopicId id : ids) texts_.release(topics_.find_details(id)->texts);
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) retention_.remove_cursors_of(id);
-    for (TopicId id : ids) keeping_.marks().remove(id);
+    for (TopicId id : ids) topic_retention_.marks().remove(id);
 }
 
 void State::apply_membership(const EntryHeader& header, ByteView body) {
@@ -652,7 +652,7 @@ bool State::check_invariants() const {
     CHECK(retention_.check_invariants());
     CHECK(topics_.check_invariants());
     CHECK(texts_.check_invariants());
-    CHECK(keeping_.check_invariants());
+    CHECK(topic_retention_.check_invariants());
     CHECK(cleaning_.check_invariants());
     return true;
 }
@@ -665,7 +665,7 @@ uint64_t State::memory_bytes() const {
            producer_count(true) * kProxiedBytes + proxied_by_use_.size() * kUseSecondBytes +
            by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
            archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes() +
-           gateways_.memory_bytes() + keeping_.memory_bytes() + cleaning_.memory_bytes() +
+           gateways_.memory_bytes() + topic_retention_.memory_bytes() + cleaning_.memory_bytes() +
            clock_history_.memory_bytes() + texts_.memory_bytes() + owner_infos_.size() * kOwnerInfoBytes;
 }
 
@@ -679,7 +679,7 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
            ArchiveBounds::memory_bytes_max(limits.archive) + RetentionState::memory_bytes_max(limits.retention) +
            EvictedProducers::memory_bytes_max(limits.evicted_max) +
            TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max) +
-           GatewayRegistry::memory_bytes_max() + TopicRetention::memory_bytes_max(limits.keep) +
+           GatewayRegistry::memory_bytes_max() + TopicRetention::memory_bytes_max(limits.topic_retention) +
            CleaningState::memory_bytes_max(limits.topics.topics_max) + ClockHistory::memory_bytes_max() +
            SettingTexts::memory_bytes_max() + kOwnerInfosMax * kOwnerInfoBytes;
 }
@@ -735,12 +735,13 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             return content.keys.size() * kKeyWork + gateways_.memory_bytes() / kEncodedBytesPerWork;
         case Part::retention:
             retention_.encode_into(content);
-            if (std::string rules = keeping_.encode(); !rules.empty()) store(std::string(kRulesKey), std::move(rules));
+            if (std::string rules = topic_retention_.encode(); !rules.empty())
+                store(std::string(kRulesKey), std::move(rules));
             if (std::string clocks = clock_history_.encode(); !clocks.empty())
                 store(std::string(kClockHistoryKey), std::move(clocks));
-            keeping_.marks().encode(store);
+            topic_retention_.marks().encode(store);
             encoding.next_part = Part::cursors;
-            return (keeping_.memory_bytes() + retention_.metadata_bytes()) / kEncodedBytesPerWork;
+            return (topic_retention_.memory_bytes() + retention_.metadata_bytes()) / kEncodedBytesPerWork;
         case Part::cursors:
             encoding.next_cursor = retention_.encode_cursors(content, encoding.next_cursor, kCursorsPerStep);
             if (encoding.next_cursor.empty()) encoding.next_part = Part::evicted;

@@ -71,7 +71,7 @@ struct StateLimits {
     TopicLimits topics{};
     uint64_t proxied_max = 100'000;      // proxied producers, which do not count toward `producers_max`
     uint64_t proxied_idle_ms = 300'000;  // replaces `producer_idle_ms` for proxied producers
-    KeepLimits keep{};
+    TopicRetentionLimits topic_retention{};
     bool operator==(const StateLimits&) const = default;
 };
 
@@ -159,10 +159,10 @@ struct ApplyResult {
     ProducerChange producer = ProducerChange::none;
     uint64_t producer_id = 0;
     std::vector<uint64_t> evicted;
-    std::optional<uint32_t> feature_level;     // the new level, if the entry raised it
-    bool ends_archive = false;                 // the entry is the last of an archive
-    std::optional<RetentionResult> retention;  // set if the entry could affect retention
-    std::optional<KeepResult> keeping;         // set if the entry could affect retention per topic
+    std::optional<uint32_t> feature_level;                // the new level, if the entry raised it
+    bool ends_archive = false;                            // the entry is the last of an archive
+    std::optional<RetentionResult> retention;             // set if the entry could affect retention
+    std::optional<TopicRetentionResult> topic_retention;  // set if the entry could affect retention per topic
     bool has_new_plan = false;
     std::vector<TopicId> deleted_topics;  // sorted
     bool has_invalid_position = false;    // the batch does not continue its topic; a leader never appends one
@@ -296,7 +296,7 @@ public:
     /// Returns the trim point, retention policy, cursors and checkpoints.
     const RetentionState& retention() const { return retention_; }
     /// Returns the retention rules and the topics' policies.
-    const TopicRetention& keeping() const { return keeping_; }
+    const TopicRetention& topic_retention() const { return topic_retention_; }
     /// Returns the plan for the members' cleaners and the progress of erasure.
     const CleaningState& cleaning() const { return cleaning_; }
     bool has_plan() const { return cleaning_.plan() != nullptr; }
@@ -346,13 +346,13 @@ private:
     void describe_owner(const pb::Command& command, ApplyResult& effects);
     bool holds_half_a_share(uint64_t owner, const OwnerInfo& info) const;
     void create_topics(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
-    KeepResult change_settings(Index at, const pb::Command& command);
+    TopicRetentionResult change_settings(Index at, const pb::Command& command);
     void delete_topics(const EntryHeader& header, const pb::DeleteTopics& params, ApplyResult& effects);
     void add_topic_batch(const EntryHeader& batch, ApplyResult& effects);
-    void apply_keeping(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
+    void apply_topic_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
     void apply_clean(const EntryHeader& header, const pb::Clean& step, ApplyResult& effects);
     void apply_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
-    void note_keeping(const EntryHeader& header, const KeepResult& result);
+    void note_topic_retention(const EntryHeader& header, const TopicRetentionResult& result);
     void note_dirty(const EntryHeader& header, Lsn end);
     void note_death(const EntryHeader& header);
     Producer* find_mutable(uint64_t id);
@@ -376,7 +376,7 @@ private:
     RetentionState retention_;
     TopicTable topics_;
     SettingTexts texts_;
-    TopicRetention keeping_;
+    TopicRetention topic_retention_;
     CleaningState cleaning_;
     ClockHistory clock_history_;
     GatewayRegistry gateways_;

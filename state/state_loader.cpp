@@ -25,7 +25,7 @@ bool can_apply_with(const StateLimits& limits) {
 /// Decodes the store's keys in order, then validates them and assembles a State.
 class State::Loader {
 public:
-    explicit Loader(const StateLimits& limits) : keeping_(limits.keep) {}
+    explicit Loader(const StateLimits& limits) : topic_retention_(limits.topic_retention) {}
 
     /// Decodes all keys of `store`, and returns the point after the last applied entry.
     Result<LogPoint> read(const Store& store) {
@@ -57,7 +57,7 @@ public:
                 defaults.topics,
                 defaults.proxied_max,
                 defaults.proxied_idle_ms,
-                defaults.keep};
+                defaults.topic_retention};
     }
 
     /// Returns the assembled state. Requires read().
@@ -65,7 +65,7 @@ public:
         const Error inconsistent =
             error(Errc::damaged, "the stored values are inconsistent or do not match this version's limits");
         if (stored_limits(limits) != limits) return inconsistent;
-        if (!topics_.is_consistent(applied.index) || !keeping_.is_consistent(topics_)) return inconsistent;
+        if (!topics_.is_consistent(applied.index) || !topic_retention_.is_consistent(topics_)) return inconsistent;
         const size_t stored_sets = texts_.size();
         if (!texts_.recount(topics_) || texts_.size() != stored_sets) return inconsistent;
         if (configs_.size() > kConfigsKept) return inconsistent;
@@ -78,7 +78,7 @@ public:
         state.configs_ = std::move(configs_);
         state.topics_ = std::move(topics_);
         state.texts_ = std::move(texts_);
-        state.keeping_ = std::move(keeping_);
+        state.topic_retention_ = std::move(topic_retention_);
         state.clock_history_ = std::move(clock_history_);
         state.gateways_ = std::move(gateways_);
         if (!restore_archives(state) || !restore_retention(state) || !restore_producers(state)) return inconsistent;
@@ -102,9 +102,9 @@ private:
         if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(TopicId{*first}, value);
         if (auto first = parse_state_key(key, kTopicDetailKeys)) return topics_.decode_details(TopicId{*first}, value);
         if (auto first = parse_state_key(key, kPositionMarkKeys))
-            return keeping_.marks().decode_block(TopicId{*first}, value);
+            return topic_retention_.marks().decode_block(TopicId{*first}, value);
         if (auto id = parse_state_key(key, kSettingTextKeys)) return texts_.decode(*id, value);
-        if (key == kRulesKey) return keeping_.decode(value);
+        if (key == kRulesKey) return topic_retention_.decode(value);
         if (key == kCleaningKey || parse_state_key(key, kPlanRowKeys)) {
             std::string& encoded = key == kCleaningKey ? cleaning_ : plan_rows_;
             encoded += value;
@@ -235,7 +235,7 @@ private:
     std::map<std::string, std::pair<size_t, size_t>, std::less<>> result_blocks_;
     TopicTable topics_;
     SettingTexts texts_;
-    TopicRetention keeping_;
+    TopicRetention topic_retention_;
     std::string cleaning_, plan_rows_;  // undecoded
     ClockHistory clock_history_;
     GatewayRegistry gateways_;

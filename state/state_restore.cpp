@@ -18,18 +18,19 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
         restored.back().owner = topic.owner;
     });
     TopicLosses losses = later.find_losses(topics_, restored, trim_point(), gapless_lsn());
-    keeping_.cut_off();
+    topic_retention_.cut_off();
     cleaning_.cut_off(at);
     TopicTable topics;
     topics.add(restored);
     topics_ = std::move(topics);  // invalidates the names in `restored`
-    keeping_.marks().cut_off(topics_);
+    topic_retention_.marks().cut_off(topics_);
     retention_.cut_off(at.index);
     forget_producers();
     configs_.erase(configs_.upper_bound(at.index), configs_.end());
     point_ = at;
     if (!texts_.recount(topics_)) return error(Errc::damaged, "the settings of a topic are missing");
-    if (!keeping_.is_consistent(topics_)) return error(Errc::damaged, "the retention rules do not match the log");
+    if (!topic_retention_.is_consistent(topics_))
+        return error(Errc::damaged, "the retention rules do not match the log");
     if (!retention_.is_consistent(at, archives_.bytes_total(), topics_) || !is_plan_behind_gapless_points())
         return error(Errc::damaged, "the trim point or the checkpoints do not match the log");
     DCHECK(check_invariants());
@@ -51,7 +52,7 @@ void State::forget_producers() {
 
 void State::pause_retention() {
     retention_.turn_policy_off();
-    keeping_.pause_expiry(topics_);
+    topic_retention_.pause_expiry(topics_);
 }
 
 void State::keep_revocations(const pb::TokenTable& table, ClusterId cluster) {

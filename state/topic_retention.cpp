@@ -277,7 +277,8 @@ void TopicRetention::assign_policy(TopicDetails& details, const NamedRule* rule)
 }
 
 /// Like assign_policy(), but for an existing topic. Adds the effects to `result`.
-void TopicRetention::change_policy(NamedTopic& topic, const NamedRule* rule, Lsn trim_point, KeepResult& result) {
+void TopicRetention::change_policy(NamedTopic& topic, const NamedRule* rule, Lsn trim_point,
+                                   TopicRetentionResult& result) {
     TopicDetails& details = topic.details;
     const TopicPolicy previous = details.policy;
     const LsnRange live = live_range_of(details, trim_point);
@@ -292,7 +293,8 @@ void TopicRetention::change_policy(NamedTopic& topic, const NamedRule* rule, Lsn
     if (details.policy.is_compacted()) result.compacted_end = std::max(result.compacted_end, details.end_lsn);
 }
 
-KeepResult TopicRetention::change_rule(ChangeId id, const pb::RuleChange& change, Lsn trim_point, TopicTable& topics) {
+TopicRetentionResult TopicRetention::change_rule(ChangeId id, const pb::RuleChange& change, Lsn trim_point,
+                                                 TopicTable& topics) {
     if (change.op() == pb::RuleChange::RESUME || change.op() == pb::RuleChange::PAUSE) {
         record_.is_expiry_paused = 0;
         if (change.op() == pb::RuleChange::PAUSE) pause_expiry(topics);
@@ -312,12 +314,12 @@ KeepResult TopicRetention::change_rule(ChangeId id, const pb::RuleChange& change
 }
 
 /// Chooses the rule for each topic that the pattern `changed` covers, unless a more specific rule applies.
-KeepResult TopicRetention::reassign_topics(const Pattern& changed, Lsn trim_point, TopicTable& topics) {
+TopicRetentionResult TopicRetention::reassign_topics(const Pattern& changed, Lsn trim_point, TopicTable& topics) {
     std::vector<const NamedRule*> candidates;
     for (const NamedRule& rule : rules_)
         if (changed.literal().starts_with(rule.first.literal())) candidates.push_back(&rule);
     std::ranges::sort(candidates, std::greater(), [](auto* rule) { return rule->first.specificity(); });
-    KeepResult result{.changed_rules = true};
+    TopicRetentionResult result{.changed_rules = true};
     const uint64_t cost = topics.edit(changed.literal(), [&](NamedTopic& topic) {
         if (topic.details.rule > changed.specificity() || !changed.covers(topic.name)) return;
         const auto best = std::ranges::find_if(candidates, [&](auto* rule) { return rule->first.covers(topic.name); });
@@ -327,10 +329,11 @@ KeepResult TopicRetention::reassign_topics(const Pattern& changed, Lsn trim_poin
     return result;
 }
 
-KeepResult TopicRetention::change_settings(const pb::ChangeSettings& change, Lsn trim_point, TopicTable& topics) {
+TopicRetentionResult TopicRetention::change_settings(const pb::ChangeSettings& change, Lsn trim_point,
+                                                     TopicTable& topics) {
     const Result<Pattern> partitions = Pattern::parse(topics.name_of(TopicId{change.topic()}));
     if (!partitions) return {.is_rejected = true};
-    KeepResult result;
+    TopicRetentionResult result;
     const auto update = [&](NamedTopic& topic) {
         if (!partitions->covers(topic.name)) return;
         topic.details.settings = decode_settings(change.settings(), topic.details.settings);
@@ -343,7 +346,7 @@ KeepResult TopicRetention::change_settings(const pb::ChangeSettings& change, Lsn
     return result;
 }
 
-KeepResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn trim_point, TopicTable& topics) const {
+TopicRetentionResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn trim_point, TopicTable& topics) const {
     const std::optional<NamedTopic> topic = topics.describe(TopicId{trim.topic()});
     const Position before{trim.before()};
     if (!topic || before > topic->record.next_position) return {.is_rejected = true};
@@ -364,9 +367,9 @@ KeepResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn trim_point,
     return {.needs_plan = true, .is_expiry = trim.bytes_max() != 0, .died = died};
 }
 
-KeepResult TopicRetention::expire(uint64_t age_ms, Lsn before, TopicTable& topics) const {
+TopicRetentionResult TopicRetention::expire(uint64_t age_ms, Lsn before, TopicTable& topics) const {
     if (is_paused()) return {.is_rejected = true};
-    KeepResult result{.is_expiry = true};
+    TopicRetentionResult result{.is_expiry = true};
     result.work = topics.edit({}, [&](NamedTopic& topic) {
         const TopicPolicy& policy = topic.details.policy;
         if (policy.has_age_limit() && policy.age_ms <= age_ms)
@@ -392,12 +395,12 @@ bool TopicRetention::check_invariants() const {
 
 uint64_t TopicRetention::memory_bytes() const { return rules_.size() * kRuleBytes + marks_.memory_bytes(); }
 
-uint64_t TopicRetention::memory_bytes_max(const KeepLimits& limits) {
+uint64_t TopicRetention::memory_bytes_max(const TopicRetentionLimits& limits) {
     return limits.rules_max * kRuleBytes + PositionMarks::memory_bytes_max();
 }
 
 std::string TopicRetention::encode() const {
-    if (record_ == KeepRecord{} && rules_.empty()) return {};
+    if (record_ == TopicRetentionRecord{} && rules_.empty()) return {};
     ByteWriter writer;
     writer.put(record_);
     for (const auto& [pattern, rule] : rules_) {
@@ -409,7 +412,7 @@ std::string TopicRetention::encode() const {
 
 bool TopicRetention::decode(std::string_view value) {
     ByteReader reader(as_bytes(value));
-    record_ = reader.get<KeepRecord>();
+    record_ = reader.get<TopicRetentionRecord>();
     while (!reader.remaining().empty()) {
         const auto rule = reader.get<Rule>();
         const Result<Pattern> pattern = Pattern::parse(reader.get_text());

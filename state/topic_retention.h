@@ -24,10 +24,10 @@ class TrimTopic;
 namespace raftd::state {
 
 /// The limits of retention per topic. Only `rules_max` must be identical on all members.
-struct KeepLimits {
+struct TopicRetentionLimits {
     uint64_t rules_max = 1024;
     uint64_t compacted_keys_max = 1'500'000;  // in one pass of compaction by key, which then takes about 50 MiB
-    bool operator==(const KeepLimits&) const = default;
+    bool operator==(const TopicRetentionLimits&) const = default;
 };
 
 /// The LSNs in [begin, end).
@@ -82,7 +82,7 @@ uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point);
 void add_to_details(TopicDetails& details, const EntryHeader& batch, Lsn trim_point);
 
 /// The effect of a command on the topics' policies and floors.
-struct KeepResult {
+struct TopicRetentionResult {
     bool is_rejected = false;    // the command had no effect, because it is invalid or outdated
     bool changed_rules = false;  // or the policy of a topic
     bool needs_plan = false;     // a topic has got a policy of its own, or was trimmed or deleted
@@ -93,25 +93,25 @@ struct KeepResult {
 };
 
 /// The stored counters of TopicRetention.
-struct KeepRecord {
+struct TopicRetentionRecord {
     ChangeId rules_changed_by{};
     uint64_t is_expiry_paused = 0;  // 1 after a restore, until an operator resumes retention
     uint64_t settings_wait_ms = 0;  // at least the longest finite time in the policies that come from settings
     Index policies_changed{};       // no later entry has changed the policy or the texts of an existing topic
-    bool operator==(const KeepRecord&) const = default;
+    bool operator==(const TopicRetentionRecord&) const = default;
 };
-static_assert(sizeof(KeepRecord) == 40);
+static_assert(sizeof(TopicRetentionRecord) == 40);
 
 /// Holds the rules and the position marks, and maintains the policies and the floors in the topic table. Updates are
 /// deterministic.
 ///
-/// Invariant: there are at most KeepLimits::rules_max rules.
+/// Invariant: there are at most TopicRetentionLimits::rules_max rules.
 class TopicRetention {
 public:
-    explicit TopicRetention(const KeepLimits& limits = {}) : limits_(limits) {}
+    explicit TopicRetention(const TopicRetentionLimits& limits = {}) : limits_(limits) {}
 
     const std::map<Pattern, Rule>& rules() const { return rules_; }
-    const KeepRecord& record() const { return record_; }
+    const TopicRetentionRecord& record() const { return record_; }
     const PositionMarks& marks() const { return marks_; }
     PositionMarks& marks() { return marks_; }
     /// Returns true while nothing expires and nothing is compacted.
@@ -138,14 +138,14 @@ public:
     // The commands. A new policy never revives the records before `trim_point`.
 
     /// Sets or removes a rule, or pauses or resumes expiry.
-    KeepResult change_rule(ChangeId id, const pb::RuleChange& change, Lsn trim_point, TopicTable& topics);
+    TopicRetentionResult change_rule(ChangeId id, const pb::RuleChange& change, Lsn trim_point, TopicTable& topics);
     /// Changes the settings of a topic and of its partitions. Rejects an unknown topic.
-    KeepResult change_settings(const pb::ChangeSettings& change, Lsn trim_point, TopicTable& topics);
+    TopicRetentionResult change_settings(const pb::ChangeSettings& change, Lsn trim_point, TopicTable& topics);
     /// Makes the records of a topic before a position dead. Rejects a position beyond the topic's next one, an
     /// impossible LSN, and a trim for a size limit that is no longer in force.
-    KeepResult trim_topic(const pb::TrimTopic& trim, Lsn trim_point, TopicTable& topics) const;
+    TopicRetentionResult trim_topic(const pb::TrimTopic& trim, Lsn trim_point, TopicTable& topics) const;
     /// Makes the records before `before` dead in every topic whose own age limit is at most `age_ms`.
-    KeepResult expire(uint64_t age_ms, Lsn before, TopicTable& topics) const;
+    TopicRetentionResult expire(uint64_t age_ms, Lsn before, TopicTable& topics) const;
     /// Chooses the rule and the policy of a topic that is about to be created.
     void on_creation(NamedTopic& topic);
     /// Records that the entry `at` may have changed the policy or the texts of an existing topic.
@@ -163,7 +163,7 @@ public:
     bool check_invariants() const;
     uint64_t memory_bytes() const;  // estimated
     /// Returns an upper bound on memory_bytes() under `limits`.
-    static uint64_t memory_bytes_max(const KeepLimits& limits);
+    static uint64_t memory_bytes_max(const TopicRetentionLimits& limits);
 
     /// Returns the stored form, without the marks. It is empty if there has never been a rule or a setting.
     std::string encode() const;
@@ -175,12 +175,12 @@ public:
 private:
     void mark_first_run(TopicId topic, const TopicDetails& details);
     void assign_policy(TopicDetails& details, const NamedRule* rule);
-    void change_policy(NamedTopic& topic, const NamedRule* rule, Lsn trim_point, KeepResult& result);
-    KeepResult reassign_topics(const Pattern& changed, Lsn trim_point, TopicTable& topics);
+    void change_policy(NamedTopic& topic, const NamedRule* rule, Lsn trim_point, TopicRetentionResult& result);
+    TopicRetentionResult reassign_topics(const Pattern& changed, Lsn trim_point, TopicTable& topics);
 
-    KeepLimits limits_;
+    TopicRetentionLimits limits_;
     std::map<Pattern, Rule> rules_;
-    KeepRecord record_;
+    TopicRetentionRecord record_;
     PositionMarks marks_;
 };
 

@@ -162,7 +162,7 @@ std::string advise_on_topics(const LocatedCluster& cluster, const RetentionInfo&
             "(raftctl topic delete {0}); appends resume automatically",
             topic->name, format_bytes(topic->bytes));
     if (!is_large(policy_bytes)) return {};
-    return describe_keeping(retention) +
+    return describe_topic_policies(retention) +
            "; to free space, set a shorter rule (raftctl retention set --topic PATTERN --age DUR), trim a topic "
            "(raftctl trim --topic TOPIC --before POSITION) or delete one (raftctl topic delete TOPIC)";
 }
@@ -207,7 +207,7 @@ Result<std::vector<std::string>> find_default_topics(Client& client) {
     return names;
 }
 
-std::string describe_keeping(const RetentionInfo& retention) {
+std::string describe_topic_policies(const RetentionInfo& retention) {
     std::vector<std::string> parts;
     if (const std::string by_rules = format_kept_topics(retention.rules); !by_rules.empty())
         parts.push_back("retention rules keep " + by_rules);

@@ -34,7 +34,7 @@ std::string format_policy_source(const TopicInfo& topic);
 
 /// Returns a sentence about the topics that have a policy of their own, largest rule first, or an empty string if there
 /// are none.
-std::string describe_keeping(const RetentionInfo& retention);
+std::string describe_topic_policies(const RetentionInfo& retention);
 
 /// A change of the retention rules.
 struct ProposedRule {

@@ -78,7 +78,7 @@ std::string format_retention(const Context& context, const RetentionInfo& retent
 
 std::string describe_retained(const RetentionInfo& retention) {
     const bool has_gaps = retention.gapless_lsn != retention.first_lsn;
-    const std::string kept = describe_keeping(retention);
+    const std::string kept = describe_topic_policies(retention);
     return fmt::format("retained{}: {}{} from LSN {}, {}{}", has_topic_policies(retention) ? " in the log" : "",
                        has_gaps ? "up to " : "", format_count(retention.next_lsn - retention.first_lsn, "record"),
                        retention.first_lsn, format_bytes(retention.data_bytes), kept.empty() ? "" : "; " + kept);

@@ -196,7 +196,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     } else {
         print_step(context, fmt::format("the first record is LSN {}\n", result.first_lsn));
         const auto retention = client.retention();
-        if (const std::string kept = retention ? describe_keeping(*retention) : ""; !kept.empty())
+        if (const std::string kept = retention ? describe_topic_policies(*retention) : ""; !kept.empty())
             print_note(context, kept);
         json.add("first_lsn", result.first_lsn).add("rules", rules_to_json(result.rules));
     }

@@ -107,7 +107,7 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     }
 
     TrimEffect effect = make_trim_effect(std::move(loss), std::move(overtaken));
-    if (const std::string kept = describe_keeping(retention); !kept.empty()) effect.loss += "; " + kept;
+    if (const std::string kept = describe_topic_policies(retention); !kept.empty()) effect.loss += "; " + kept;
     effect.hold = remaining;
     return effect;
 }

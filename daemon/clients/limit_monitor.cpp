@@ -32,7 +32,7 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         {"setting_sets", state_.setting_texts().size(), state::SettingTexts::kSetsMax},
         {"setting_bytes", setting_bytes, state::SettingTexts::kBytesMax,
          setting_bytes + state::SettingTexts::kSetBytesMax > state::SettingTexts::kBytesMax},
-        {"retention_rules", state_.keeping().rules().size(), tables.keep.rules_max},
+        {"retention_rules", state_.topic_retention().rules().size(), tables.topic_retention.rules_max},
         {"producer_names", state_.evicted_producers().size(), tables.evicted_max},
         {"standalone_gateways", static_cast<uint64_t>(standalone), proto::kStandaloneGatewaysMax},
         {"tokens", static_cast<uint64_t>(shared.tokens().tokens_size()), proto::kTokensMax},

@@ -171,7 +171,7 @@ bool AgeClock::is_delayed(uint64_t age_ms) const {
 
 bool AgeClock::is_retention_delayed() const {
     if (!can_judge()) return false;
-    return is_delayed(state_.retention().policy().age_ms) || is_delayed(state_.keeping().longest_wait_ms());
+    return is_delayed(state_.retention().policy().age_ms) || is_delayed(state_.topic_retention().longest_wait_ms());
 }
 
 void AgeClock::add_alarms(std::vector<std::string>& alarms) const {

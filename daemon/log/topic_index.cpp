@@ -51,7 +51,7 @@ PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn
     PatternExtent extent{.begin = state.point().lsn_next};
     extent.work = state.topics().visit(pattern.literal(), [&](const state::NamedTopic& topic) {
         if (!pattern.covers(topic.name)) return;
-        extent.loss_end = std::max(extent.loss_end, state.keeping().find_start(topic, trim_point).loss_end);
+        extent.loss_end = std::max(extent.loss_end, state.topic_retention().find_start(topic, trim_point).loss_end);
         if (topic.details.has_gaps != 0)
             extent.compact_before = std::max(extent.compact_before, find_compact_before(state, topic.record.id));
         const Lsn begin = std::max(state::floor_of(topic, trim_point).lsn, topic.details.begin_lsn);

@@ -28,7 +28,7 @@ state::TopicFloor CursorLag::floor_of(TopicId topic) const {
 
 /// Requires that the topic exists.
 state::StartBounds CursorLag::start_of(TopicId topic) const {
-    return state_.keeping().find_start(state_.topics().describe(topic).value(), state_.trim_point());
+    return state_.topic_retention().find_start(state_.topics().describe(topic).value(), state_.trim_point());
 }
 
 /// Returns true if a read from the cursor is known to fail.

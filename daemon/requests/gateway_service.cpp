@@ -379,7 +379,7 @@ void GatewayService::respond(uint64_t id, const Waiter& waiter) {
     pb::Response response;
     pb::GatewayLease& granted = *response.mutable_gateway_lease();
     granted.set_id(id);
-    granted.set_policies_changed(raw(state_.keeping().record().policies_changed));
+    granted.set_policies_changed(raw(state_.topic_retention().record().policies_changed));
     granted.set_lease_ms(to_ms(lease_period() + std::min(context_.now - waiter.arrived_at, waiter.wait)));
     if (waiter.table_version != shared.table().version()) *granted.mutable_table() = shared.table();
     if (waiter.tokens_version != shared.tokens().version()) *granted.mutable_tokens() = shared.tokens();

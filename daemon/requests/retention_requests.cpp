@@ -303,7 +303,7 @@ pb::Response RetentionRequests::describe_policy(const pb::RetentionRequest& quer
     const Counted counted = query.counts_all() ? Counted::all : Counted::default_age;
     if (query.keep_bytes() != 0) info.set_keep_lsn(raw(lsn_of_newest(state_, query.keep_bytes(), counted)));
     if (query.with_rules()) add_rule_infos(info);
-    describe_keeping(info);
+    describe_topic_retention(info);
     return response;
 }
 

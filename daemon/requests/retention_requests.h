@@ -109,7 +109,7 @@ private:
     void describe_checkpoint(uint64_t id, pb::CheckpointInfo& info) const;
     void add_rule_infos(pb::RetentionInfo& info) const;
     static pb::RetentionRequest query_with_rules();
-    void describe_keeping(pb::RetentionInfo& info) const;
+    void describe_topic_retention(pb::RetentionInfo& info) const;
     bool has_applied_all_holds() const;
     bool has_applied_all_changes(const CursorId& cursor) const;
     void mark_changing(const CursorId& cursor, const EntryHeader& entry);

@@ -77,7 +77,7 @@ EarlierRecords estimate_earlier_records(const state::State& state, const LogRead
 /// Adds each rule to `info`, with the number and size of its topics, and the same for the topics whose policy comes
 /// from their settings. Takes time for each topic.
 void RetentionRequests::add_rule_infos(pb::RetentionInfo& info) const {
-    const state::TopicRetention& keeping = state_.keeping();
+    const state::TopicRetention& topic_retention = state_.topic_retention();
     const Lsn cleaned_end = state_.has_plan() ? state_.cleaning().plan()->upto.lsn : Lsn{};
     std::map<const state::Rule*, TopicSizes> by_rule;
     TopicSizes by_settings;
@@ -85,10 +85,10 @@ void RetentionRequests::add_rule_infos(pb::RetentionInfo& info) const {
     state_.topics().visit({}, [&](const state::NamedTopic& topic) {
         const uint64_t compacted_bytes = estimate_bytes_before(state_, topic, find_compacted_end(state_, topic));
         uncompacted_kept_bytes += estimate_bytes_before(state_, topic, cleaned_end) - compacted_bytes;
-        const state::PolicySource source = keeping.source_of(topic);
+        const state::PolicySource source = topic_retention.source_of(topic);
         if (source == state::PolicySource::by_default) return;
         TopicSizes& sizes =
-            source == state::PolicySource::settings ? by_settings : by_rule[&keeping.rule_of(topic)->second];
+            source == state::PolicySource::settings ? by_settings : by_rule[&topic_retention.rule_of(topic)->second];
         ++sizes.topics;
         sizes.bytes += state::estimate_live_bytes(topic, state_.trim_point()) - compacted_bytes;
         sizes.compacted_bytes += compacted_bytes;
@@ -101,7 +101,7 @@ void RetentionRequests::add_rule_infos(pb::RetentionInfo& info) const {
         out.set_topics(sizes.topics);
         out.set_bytes(sizes.bytes + std::min(sizes.compacted_bytes, compacted_bytes_max));
     };
-    for (const auto& rule : keeping.rules()) {
+    for (const auto& rule : topic_retention.rules()) {
         pb::RuleInfo& added = *info.add_rules();
         describe_rule(rule, added);
         store(by_rule[&rule.second], added);
@@ -124,7 +124,8 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
         return send_error(clients_, from, error(Errc::bad_input, "this member does not support the operation"));
     if (!check_caught_up(from)) return;
     // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
-    if (!pending_.check_precondition(from, request, "rules", state_.keeping().record().rules_changed_by)) return;
+    if (!pending_.check_precondition(from, request, "rules", state_.topic_retention().record().rules_changed_by))
+        return;
     // Without a precondition, a client would take this refusal for that of a leader that does not know rules.
     if (params.op() == pb::RuleChange::SET)
         if (const Result<void> usable = check_rule_pattern(state_, *pattern); !usable)
@@ -132,11 +133,11 @@ void RetentionRequests::handle_change_rule(const Requester& from, const pb::Requ
     pb::Command command = state::command_of(request);
     command.set_precondition_serial(request.precondition().serial());
     pending_.propose(from, command, [this](const Requester& to, const state::ApplyResult& effects) {
-        if (!effects.keeping->is_rejected) return send_policy(to, query_with_rules());
+        if (!effects.topic_retention->is_rejected) return send_policy(to, query_with_rules());
         send_error(clients_, to,
                    error(Errc::conflict, Reason::rule_limit,
                          fmt::format("cannot add a retention rule: the cluster has {} rules, which is the limit",
-                                     state_.keeping().rules().size()),
+                                     state_.topic_retention().rules().size()),
                          "combine rules with a pattern, such as 'order/*'"));
     });
 }
@@ -171,7 +172,7 @@ void RetentionRequests::propose_topic_trim(const Requester& from, TopicId id, co
     trim.set_before(raw(cut.before));
     trim.set_lsn(raw(cut.lsn));
     pending_.propose(from, command, [this, id, cut](const Requester& to, const state::ApplyResult& effects) {
-        if (effects.keeping->is_rejected) return send_error(clients_, to, explain_invalid_trim(id, cut.before));
+        if (effects.topic_retention->is_rejected) return send_error(clients_, to, explain_invalid_trim(id, cut.before));
         pb::Response response = make_response();
         pb::RetentionInfo& info = *response.mutable_retained();
         describe_erasure(state::loss_end_of(*state_.topics().describe(id), state_.trim_point()), info);
@@ -211,7 +212,7 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
         return send_error(clients_, from, allowed.error());
     const auto on_applied = [this, change = request.change_settings()](const Requester& to,
                                                                        const state::ApplyResult& effects) {
-        if (!effects.keeping->is_rejected) return send_response(clients_, to, make_response());
+        if (!effects.topic_retention->is_rejected) return send_response(clients_, to, make_response());
         const Result<std::string> texts = state_.plan_texts(change);
         send_error(clients_, to, texts ? deleted_topic_error({}) : texts.error());
     };
@@ -307,9 +308,9 @@ pb::RetentionRequest RetentionRequests::query_with_rules() {
 }
 
 /// Sets the fields of `info` that describe the kept files and the progress of erasure.
-void RetentionRequests::describe_keeping(pb::RetentionInfo& info) const {
+void RetentionRequests::describe_topic_retention(pb::RetentionInfo& info) const {
     const state::ErasureRecord& erasure = state_.cleaning().erasure();
-    info.set_is_expiry_paused(state_.keeping().is_paused());
+    info.set_is_expiry_paused(state_.topic_retention().is_paused());
     info.set_kept_file_bytes(reader_.kept_file_bytes());
     info.set_erase_index(raw(std::max(erasure.last_death, erasure.erase_requested)));
     info.set_purged_at(raw(erasure.purged_at));

@@ -54,7 +54,7 @@ std::optional<double> seconds_until_limit(const state::State& state) {
 /// Returns DiskSample::limits. Visits each topic once, unless no limit can be in force.
 PartitionLimits survey_limits(const state::State& state) {
     PartitionLimits limits{.other_bytes = static_cast<double>(state.archives().record_bytes_total())};
-    if (!state.has_plan() || state.keeping().is_paused()) return limits;
+    if (!state.has_plan() || state.topic_retention().is_paused()) return limits;
     limits.held_bytes = static_cast<double>(held_record_bytes(state));
     state.topics().visit({}, [&](const state::NamedTopic& topic) {
         const uint64_t limit = topic.details.policy.bytes_max;
@@ -308,7 +308,8 @@ void StatusRequests::fill_status(pb::Status& status) const {
         raw(state.has_plan() ? state.trim_point() : std::max(reader_.base().lsn_next, state.trim_point())));
     status.set_cursors(state.retention().cursor_count());
     status.set_topics(state.topics().size());
-    status.set_has_paused_limits(state.keeping().is_paused() && state.keeping().can_remove_records(state.topics()));
+    status.set_has_paused_limits(state.topic_retention().is_paused() &&
+                                 state.topic_retention().can_remove_records(state.topics()));
     status.set_clients(clients_.count());
     status.set_tails(clients_.tail_count());
     status.set_applied_index(raw(applier_.state().applied()));

@@ -33,12 +33,12 @@ void describe_rule(const NamedRule& rule, pb::RuleInfo& info) {
 }
 
 void describe_topic_policy(const state::State& state, const state::NamedTopic& topic, pb::TopicInfo& info) {
-    if (const NamedRule* rule = state.keeping().rule_of(topic)) describe_rule(*rule, *info.mutable_rule());
+    if (const NamedRule* rule = state.topic_retention().rule_of(topic)) describe_rule(*rule, *info.mutable_rule());
     if (topic.details.settings != state::TopicSettings{})
         state::encode_settings(topic.details.settings, *info.mutable_settings());
-    const state::PolicySource source = state.keeping().source_of(topic);
+    const state::PolicySource source = state.topic_retention().source_of(topic);
     if (source == state::PolicySource::by_default) return;
-    const state::TopicPolicy policy = state.keeping().policy_of(topic);
+    const state::TopicPolicy policy = state.topic_retention().policy_of(topic);
     pb::TopicPolicy& described = *info.mutable_policy();
     described.set_age_ms(policy.age_ms);
     described.set_bytes_max(policy.bytes_max);
@@ -52,7 +52,7 @@ Result<void> check_settings(const state::State& state, const Permissions& permis
     if (settings == state::TopicSettings{}) return {};
     // Existing names count too, because the command creates them again if an earlier entry deletes them.
     for (const std::string& name : params.names())
-        TRY_VOID(check_against_rule(state.keeping().find_rule(name), permissions, name, settings));
+        TRY_VOID(check_against_rule(state.topic_retention().find_rule(name), permissions, name, settings));
     return {};
 }
 
@@ -65,7 +65,7 @@ Result<void> check_settings(const state::State& state, const Permissions& permis
     Result<void> result;
     const auto check = [&](const state::NamedTopic& topic) {
         if (!result || !partitions.covers(topic.name)) return;
-        const NamedRule* rule = state.keeping().rule_of(topic);
+        const NamedRule* rule = state.topic_retention().rule_of(topic);
         // Settings from before the rule may contradict it. They must not prevent a change that agrees with it.
         if (check_against_rule(rule, permissions, topic.name, state::decode_settings(change.settings()))) return;
         result = check_against_rule(rule, permissions, topic.name,

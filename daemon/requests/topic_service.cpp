@@ -258,7 +258,7 @@ void TopicService::send_validated(const Requester& to, const pb::CreateTopics& p
     state::NamedTopic topic{};
     topic.name = missing->front();
     topic.details.settings = state::decode_settings(params.settings());
-    if (const auto* rule = state_.keeping().find_rule(topic.name))
+    if (const auto* rule = state_.topic_retention().find_rule(topic.name))
         topic.details.rule = static_cast<uint16_t>(rule->first.specificity());
     pb::TopicInfo& info = *response.mutable_topics()->add_topics();
     info.set_name(std::string(topic.name));
@@ -379,7 +379,7 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
 pb::Response TopicService::make_response(const Requester& to) const {
     pb::Response response;
     if (!to.permissions().is_limited()) response.mutable_topics()->set_total(state_.topics().size());
-    response.mutable_topics()->set_policies_changed(raw(state_.keeping().record().policies_changed));
+    response.mutable_topics()->set_policies_changed(raw(state_.topic_retention().record().policies_changed));
     response.mutable_topics()->set_first_lsn(raw(state_.trim_point()));
     response.mutable_topics()->set_last_lsn(raw(state_.point().lsn_next) - 1);
     response.mutable_topics()->set_gapless_lsn(raw(state_.gapless_lsn()));

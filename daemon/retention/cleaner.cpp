@@ -220,7 +220,7 @@ void Cleaner::begin_round() {
     auto job = std::make_unique<StepJob>();
     job->options = {.dir = context_.dir.path + "/snapshot",
                     .compression = static_cast<int>(context_.options.settings.snapshot.compression),
-                    .keys_max = context_.options.state_limits.keep.compacted_keys_max,
+                    .keys_max = context_.options.state_limits.topic_retention.compacted_keys_max,
                     .block_weight_max = state_.limits().archive.bytes / 2};
     job->plan = plan;
     job->manifest = files_.current();

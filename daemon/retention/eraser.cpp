@@ -76,7 +76,7 @@ Eraser::Eraser(Context& context, const Replica& replica, const Applier& applier,
       catching_up_since_(context.now) {}
 
 void Eraser::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
-    if (effects.keeping && state_.cleaning().erasure().purged_at == Index{header.index}) begin_round(true);
+    if (effects.topic_retention && state_.cleaning().erasure().purged_at == Index{header.index}) begin_round(true);
 }
 
 void Eraser::begin_turn() {

@@ -63,9 +63,9 @@ ErasureJudge::ErasureJudge(Context& context, const Replica& replica, const state
 
 void ErasureJudge::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
     const state::ErasureRecord& record = state_.cleaning().erasure();
-    if (!effects.keeping || record.purged_at != Index{header.index} || !is_leader()) return;
+    if (!effects.topic_retention || record.purged_at != Index{header.index} || !is_leader()) return;
     remember({record.purged_at, record.purged_upto.lsn, find_uncompacted_topics(state_),
-              state_.keeping().record().policies_changed});
+              state_.topic_retention().record().policies_changed});
 }
 
 void ErasureJudge::remember(Purge purge) {

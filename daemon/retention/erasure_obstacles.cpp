@@ -63,7 +63,7 @@ uint64_t add_topic_obstacle(const state::State& state, const state::NamedTopic& 
                       "compact the topic again, or run raftctl trim --erase, which does not cover these records"});
         return proto::kWaitForOperatorMs;
     }
-    if (state.keeping().is_paused()) {
+    if (state.topic_retention().is_paused()) {
         add_obstacle(
             erasure,
             {proto::kObstaclePausedRules, name,
@@ -152,7 +152,7 @@ uint64_t add_topic_obstacles(const state::State& state, const pb::ErasureTicket&
     const int count_max = erasure.obstacles_size() + kTopicObstaclesMax;
     for (const UncompactedTopic& topic : find_uncompacted_topics(state)) {
         if (erasure.obstacles_size() == count_max) break;
-        if (!topic.keeps_records_of(ticket, state.keeping().record().policies_changed)) continue;
+        if (!topic.keeps_records_of(ticket, state.topic_retention().record().policies_changed)) continue;
         const state::NamedTopic named = *state.topics().describe(topic.id);
         wait_ms = std::max(wait_ms, add_topic_obstacle(state, named, before, step, now_ms, erasure));
     }

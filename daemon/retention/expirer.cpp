@@ -37,7 +37,8 @@ Expirer::Expirer(Context& context, Replica& replica, const state::State& state, 
       trims_(trims) {}
 
 bool Expirer::is_enabled() const {
-    return state_.has_plan() && !state_.keeping().is_paused() && can_decide_retention(context_, replica_, state_);
+    return state_.has_plan() && !state_.topic_retention().is_paused() &&
+           can_decide_retention(context_, replica_, state_);
 }
 
 void Expirer::add_lags(pb::Clean& step) const {

@@ -86,9 +86,10 @@ void Planner::on_applied(const EntryHeader& header, const state::ApplyResult& ef
     const bool has_trimmed = effects.retention && effects.retention->trimmed_to != Lsn{};
     const bool has_advanced = effects.retention && effects.retention->has_advanced;
     if (has_trimmed && effects.retention->reason == state::TrimReason::requested) findings_.has_deletion = true;
-    if (effects.keeping && !effects.keeping->died.empty() && !effects.keeping->is_expiry) findings_.has_deletion = true;
+    if (effects.topic_retention && !effects.topic_retention->died.empty() && !effects.topic_retention->is_expiry)
+        findings_.has_deletion = true;
     // A probe visits every topic, so other commands wait for the next regular one.
-    const bool is_plan_outdated = effects.keeping && deletes_planned_records(*effects.keeping);
+    const bool is_plan_outdated = effects.topic_retention && deletes_planned_records(*effects.topic_retention);
     const bool is_erase_request = erasure().erase_requested == Index{header.index};
     const bool is_news = effects.ends_archive || has_trimmed || has_advanced;
     if (!is_news && !is_plan_outdated && !is_erase_request) return;
@@ -97,7 +98,7 @@ void Planner::on_applied(const EntryHeader& header, const state::ApplyResult& ef
 }
 
 /// Returns true if an operator's command has deleted records in the files that the plan covers.
-bool Planner::deletes_planned_records(const state::KeepResult& result) const {
+bool Planner::deletes_planned_records(const state::TopicRetentionResult& result) const {
     if (result.is_expiry || result.died.empty() || !state_.has_plan()) return false;
     return result.died.begin < state_.cleaning().plan()->upto.lsn;
 }
@@ -162,12 +163,12 @@ std::optional<pb::Command> Planner::decide() {
 /// have to set holds again, so only a deletion raises the gapless points until the rules are resumed.
 Lsn Planner::find_removable_end() const {
     const Lsn dirty_end = state_.cleaning().record().dirty_end;
-    return state_.keeping().is_paused() ? std::min(dirty_end, waste_.deleted_end()) : dirty_end;
+    return state_.topic_retention().is_paused() ? std::min(dirty_end, waste_.deleted_end()) : dirty_end;
 }
 
 /// Returns true if the pause may keep records that were dead in the backup, and their purge would have been due.
 bool Planner::does_pause_delay_erasure() const {
-    if (!state_.keeping().is_paused() || !waste_.may_precede_genesis()) return false;
+    if (!state_.topic_retention().is_paused() || !waste_.may_precede_genesis()) return false;
     const snapshot::Genesis& genesis = context_.dir.genesis;
     const Lsn end = std::min(state_.cleaning().record().dirty_end, genesis.lsn_next);
     if (end <= std::max(state_.gapless_boundary().lsn, find_removable_end())) return false;

@@ -68,7 +68,7 @@ private:
         std::string held_alarm{};
     };
 
-    bool deletes_planned_records(const state::KeepResult& result) const;
+    bool deletes_planned_records(const state::TopicRetentionResult& result) const;
     void note_own_round();
     std::optional<pb::Command> decide();
     std::optional<pb::Command> decide_without_plan();

@@ -144,7 +144,8 @@ void TrimFinder::begin_scan(Search& search, Position end) {
     // The topic may have been deleted while its rows were read.
     const std::optional<state::NamedTopic> topic = state_.topics().describe(search.topic);
     if (!topic || topic->details.has_gaps == 0) return;
-    search.needs_live_batch = search.cut.before <= state_.keeping().find_start(*topic, state_.trim_point()).first_max;
+    search.needs_live_batch =
+        search.cut.before <= state_.topic_retention().find_start(*topic, state_.trim_point()).first_max;
 }
 
 void TrimFinder::scan(Search& search, Lsn live_begin) {

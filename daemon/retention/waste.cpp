@@ -63,9 +63,9 @@ void Waste::on_applied(const EntryHeader& header, const state::ApplyResult& effe
     // A deletion also concerns the topic's records that had expired.
     if (!effects.deleted_topics.empty())
         tally_.deleted_end = std::max(tally_.deleted_end, find_deleted_topics_end(state_));
-    if (!effects.keeping) return;
+    if (!effects.topic_retention) return;
 
-    const state::KeepResult& result = *effects.keeping;
+    const state::TopicRetentionResult& result = *effects.topic_retention;
     tally_.recent.lsns.extend(result.died);
     if (!result.is_expiry) tally_.deleted_end = std::max(tally_.deleted_end, result.died.end);
     if (result.compacted_end != Lsn{}) {  // any of the topics' records may be superseded

@@ -39,7 +39,7 @@ std::optional<state::NamedTopic> IndexedTail::refresh(TopicRead& read) {
         return topic;
     }
     read.floor = state::floor_of(*topic, shared_.trim_point());
-    read.start = state_.keeping().find_start(*topic, shared_.trim_point());
+    read.start = state_.topic_retention().find_start(*topic, shared_.trim_point());
     if (shared_.has_later_files() || (read.floor.has_gaps && shared_.has_unswept_files())) {
         end(proto::TailCode::lagging);
         return std::nullopt;

@@ -175,7 +175,7 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
     if (!topic || !pattern_.covers(topic->name)) return true;
     const Lsn trim_point = shared_.trim_point();
     const Lsn live = std::max(wanted, first + state::floor_of(*topic, trim_point).count_dead(header));
-    if (live > wanted && state_.keeping().find_start(*topic, trim_point).loss_end > accepted_loss_) {
+    if (live > wanted && state_.topic_retention().find_start(*topic, trim_point).loss_end > accepted_loss_) {
         send(frame);
         frame.batches.clear();
         uint64_t no_budget = 0;

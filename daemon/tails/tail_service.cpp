@@ -141,7 +141,7 @@ std::vector<io::ConnId> TailService::conns_awaiting_read_index() const {
 
 void TailService::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
     const Index index{header.index};
-    if (effects.keeping || !effects.deleted_topics.empty() || index != shared_.last_applied + 1)
+    if (effects.topic_retention || !effects.deleted_topics.empty() || index != shared_.last_applied + 1)
         shared_.last_floor_change = index;
     shared_.last_applied = index;
     if (header.topic != kNoTopic && !parked_.empty()) appended_topics_.push_back(header.topic);

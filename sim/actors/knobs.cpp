@@ -289,7 +289,7 @@ void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
     knobs.loses_kept_files = random.chance(0.5) && knobs.source_members == 0;
     knobs.load.expects_corruption |= knobs.loses_kept_files;
 
-    state::KeepLimits& limits = knobs.cluster.state.keep;
+    state::TopicRetentionLimits& limits = knobs.cluster.state.topic_retention;
     Random keys(seed ^ 0xc0a9ac7);
     knobs.load.has_keys = keys.chance(0.7);  // such runs compact topics
     if (keys.chance(0.4)) limits.compacted_keys_max = keys.between(1, 40);
@@ -433,7 +433,7 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
     number("mixed_clean_delays", knobs.has_mixed_clean_delays);
 
     if (knobs.rules) {
-        const state::KeepLimits& limits = knobs.cluster.state.keep;
+        const state::TopicRetentionLimits& limits = knobs.cluster.state.topic_retention;
         number("[rules] every_s", static_cast<double>(knobs.rule_operator_every.ns) / 1e9);
         number("first_level", knobs.cluster.feature_level == kFirstFeatureLevel);
         number("fixed_default", knobs.fixed_policy.has_value());
@@ -591,7 +591,7 @@ std::string Knobs::text() const {
     number("restored_from", source_members);
     flag("one_otherwise", one_uses_other_backup);
     flag("certified", cluster.use_tls);
-    flag("[keeping]", log_operator);
+    flag("[retention]", log_operator);
     if (log_operator) number("every_s", static_cast<double>(log_operator_every.ns) / 1e9);
     number("cursor_workers", cursor_workers);
     if (slow_archives > Duration{}) number("slow_archives_s", static_cast<double>(slow_archives.ns) / 1e9);

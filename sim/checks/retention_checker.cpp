@@ -399,7 +399,8 @@ void RetentionChecker::follow_plan() {
             if (topics_.locate(lsn).topic == row.topic) keys.insert(compaction_.at(lsn).key);
     keys.erase(0);
     coverage_.hit(CoveragePoint::compacted, !keys.empty());
-    coverage_.hit(CoveragePoint::compacted_in_passes, keys.size() > replayed_.limits().keep.compacted_keys_max);
+    coverage_.hit(CoveragePoint::compacted_in_passes,
+                  keys.size() > replayed_.limits().topic_retention.compacted_keys_max);
 }
 
 /// The LSN of a trim may pass records that compaction has removed, so a floor may exceed the model's by those.

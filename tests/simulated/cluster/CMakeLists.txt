@@ -42,6 +42,7 @@ raftd_add_unit_tests(bucket ci SOURCES bucket_check_test.cpp bucket_random_test.
     LINK raftd_backup raftd_sim)
 raftd_add_unit_tests(lost_attempts ci SOURCES lost_attempts_test.cpp LINK raftd_sim raftd_gateway raftd_client_admin)
 raftd_add_unit_tests(eraser ci SOURCES eraser_test.cpp LINK raftd_sim)
-raftd_add_unit_tests(keeping ci SOURCES erasure_ticket_test.cpp keeping_test.cpp LINK raftd_sim)
+raftd_add_unit_tests(topic_retention ci SOURCES erasure_ticket_test.cpp topic_retention_test.cpp
+    LINK raftd_sim)
 raftd_add_unit_tests(grants ci SOURCES attribution_test.cpp grants_matrix_test.cpp grants_test.cpp table_shares_test.cpp
     LINK raftd_sim raftd_gateway raftd_view)

@@ -1,5 +1,5 @@
 // Tests each member's part of erasure (P14): its deadline, its alarm, and that faults can neither lose a round nor make
-// a member request snapshots forever. These clusters have no plan; keeping_test.cpp erases single records.
+// a member request snapshots forever. These clusters have no plan; topic_retention_test.cpp erases single records.
 // tests/e2e/storage/erasure_test.py searches the files of real members.
 #include <gtest/gtest.h>
 

@@ -1,15 +1,15 @@
 // Tests the leader's answer about an erasure (docs/decisions/0067-erasure-tickets.md) across elections and obstacles.
-#include "tests/simulated/cluster/keeping_fixture.h"
+#include "tests/simulated/cluster/topic_retention_fixture.h"
 
 namespace raftd::sim {
 namespace {
 
 /// Asks the leader about one erasure. No purge comes without a request, and the segments stay until one does.
-struct SimErasure : SimKeeping {
+struct SimErasure : SimTopicRetention {
     pb::EraseRequest erasure_request;
     pb::Erasure erasure;
 
-    SimErasure() : SimKeeping(long_log_options()) {}
+    SimErasure() : SimTopicRetention(long_log_options()) {}
 
     pb::Response send_erase(const pb::EraseRequest& params) {
         pb::Request request;

@@ -330,7 +330,7 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
         if (const state::Producer* producer = now.find(bank.producer_id))
             text += fmt::format("producer {} {}\n", producer->epoch, producer->last_sequence);
         return text + fmt::format("log {} {} {} {} {} {}", now.trim_point(), has_log_end ? now.point().lsn_next : Lsn{},
-                                  now.retention().policy().records, now.keeping().rules().size(),
+                                  now.retention().policy().records, now.topic_retention().rules().size(),
                                   now.retention().checkpoints().size(), shared_state().tokens().version());
     }
     /// Returns the names and records of `bank` that `credential` must not learn.

@@ -149,7 +149,7 @@ const Command kCommands[] = {
     {"ChangeRetention", [](World&, pb::Request& request) { request.mutable_change_retention()->set_records(9); },
      [](World& world) { return world.current().retention().policy().records == 9; }},
     {"ChangeRule", [](World&, pb::Request& request) { request.mutable_change_rule()->set_pattern("t"); },
-     [](World& world) { return !world.current().keeping().rules().empty(); }},
+     [](World& world) { return !world.current().topic_retention().rules().empty(); }},
     {"ChangeSettings",
      [](World& world, pb::Request& request) {
          request.mutable_change_settings()->set_topic(raw(world.topic));

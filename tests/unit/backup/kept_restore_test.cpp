@@ -202,7 +202,7 @@ struct KeptRestore : testing::Test, KeptLog {
         const Restored restored = restore(before_accident);
         EXPECT_EQ(select(restored.state, audit), Lsns(std::prev(expected.end(), count), expected.end()));
         EXPECT_EQ(restored.losses.incomplete, Names{"audit"});
-        EXPECT_TRUE(restored.state.keeping().rules() == state.keeping().rules());
+        EXPECT_TRUE(restored.state.topic_retention().rules() == state.topic_retention().rules());
     }
 };
 
@@ -313,9 +313,9 @@ TEST_F(KeptRestore, PausesExpiryAndRepeatsErasure) {
     EXPECT_GT(earlier.cleaning().erasure().last_death, earlier.cleaning().erasure().purged_at);
     EXPECT_NE(earlier.cleaning().erasure().death_ms, LogTime{0});
     EXPECT_EQ(earlier.cleaning().plan()->index, earlier.applied());
-    EXPECT_TRUE(earlier.keeping().is_paused());
+    EXPECT_TRUE(earlier.topic_retention().is_paused());
     EXPECT_EQ(whole.cleaning().record(), state.cleaning().record());
-    EXPECT_TRUE(whole.keeping().is_paused());
+    EXPECT_TRUE(whole.topic_retention().is_paused());
 }
 
 TEST_F(KeptRestore, RefusesPointBeforeTheGaplessLsn) {
@@ -406,7 +406,7 @@ TEST_F(KeptRestore, MatchesTheStateAtEachPoint) {
             SCOPED_TRACE(testing::Message() << "seed " << seed << ", entry " << raw(then.applied()));
             const Restored restored = model.restore(item.first);
             ASSERT_EQ(restored.state.topics().size() + restored.losses.deleted.size(), then.topics().size());
-            ASSERT_TRUE(restored.state.keeping().rules() == model.state.keeping().rules());
+            ASSERT_TRUE(restored.state.topic_retention().rules() == model.state.topic_retention().rules());
             then.topics().visit(
                 {}, [&](const state::NamedTopic& topic) { expect_cut_topic(model, then, restored, topic); });
             ASSERT_FALSE(HasFailure());

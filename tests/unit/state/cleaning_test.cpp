@@ -254,7 +254,8 @@ TEST(CleaningHistory, NothingRevivesAndNoPlanOmitsALiveRecord) {
             ASSERT_TRUE(state.gapless_lsn() >= gapless_lsn && state.gapless_index() >= gapless_index);
             const bool has_trimmed = result.retention && result.retention->trimmed_to != Lsn{};
             const bool is_topic_trim = state::decode_command(entry.body).request().has_trim_topic();
-            const bool may_delete = has_trimmed || is_topic_trim || (result.keeping && !result.keeping->died.empty());
+            const bool may_delete =
+                has_trimmed || is_topic_trim || (result.topic_retention && !result.topic_retention->died.empty());
             Lsn died_end{};
             ASSERT_NO_FATAL_FAILURE(check_deaths(state, may_delete, died_end, batches)) << "entry " << i;
             // A random trim of a topic can have too low an LSN, which the state cannot notice.

@@ -32,7 +32,7 @@ struct MarkedTopic : RuleState {
     /// positions that are live but not known to be, or 1 if only the loss end is too high.
     uint64_t expire(Lsn floor) {
         apply(fmt::format("keep {{ expire {{ age_ms: 1 before: {} }} }}", floor));
-        const state::StartBounds start = state.keeping().find_start(topic("t"), state.trim_point());
+        const state::StartBounds start = state.topic_retention().find_start(topic("t"), state.trim_point());
         const auto live = std::ranges::lower_bound(lsns, floor);
         const Position first = Position{1} + static_cast<uint64_t>(live - lsns.begin());
         const Lsn loss_end = live == lsns.begin() ? Lsn{} : *std::prev(live) + 1;
@@ -74,7 +74,7 @@ TEST_F(MarkedTopic, TrimWithinAGapKeepsTheLossEndWhenRunsAreAdded) {
     ASSERT_TRUE(trim_topic("t", "before: 2 lsn: 21"));
 
     for (int i = 0; i < 3; ++i) {
-        EXPECT_EQ(state.keeping().find_start(topic("t"), state.trim_point()).loss_end, Lsn{2}) << i;
+        EXPECT_EQ(state.topic_retention().find_start(topic("t"), state.trim_point()).loss_end, Lsn{2}) << i;
         add_run();
     }
 }
@@ -87,7 +87,7 @@ TEST_F(MarkedTopic, BusyTopicKeepsTheMarksOfItsPauses) {
     log.now_ms += 100;
     daemon::apply(state, log.batch(0, 0, 0, 2));
     add_batches(1000, random);
-    ASSERT_EQ(state.keeping().marks().of(topic("t").record.id).size(), PositionMarks::kTopicMarksMax);
+    ASSERT_EQ(state.topic_retention().marks().of(topic("t").record.id).size(), PositionMarks::kTopicMarksMax);
 
     for (Lsn floor{1}; floor < pause; floor = floor + 37) EXPECT_LT(expire(floor), lsns.size() / 40) << floor;
     EXPECT_EQ(expire(pause + 1), 0u);
@@ -98,7 +98,7 @@ TEST_F(MarkedTopic, MarksBeginWithTheRaise) {
     Random random(3);
     add_batches(30, random);
     ASSERT_TRUE(trim_topic("t", fmt::format("before: 2 lsn: {}", lsns[0] + 1)));
-    EXPECT_EQ(state.keeping().marks().memory_bytes(), 0u);
+    EXPECT_EQ(state.topic_retention().marks().memory_bytes(), 0u);
 
     const Lsn raised = log.end.lsn_next;
     raise_level();
@@ -113,7 +113,7 @@ TEST_F(MarkedTopic, DeletionRemovesTheMarks) {
     Random random(4);
     add_batches(10, random);
     apply(fmt::format("delete_topics {{ topics {{ id: {} }} }}", topic("t").record.id));
-    EXPECT_EQ(state.keeping().marks().memory_bytes(), 0u);
+    EXPECT_EQ(state.topic_retention().marks().memory_bytes(), 0u);
 }
 
 TEST(PositionMarks, TopicsShareTheLimitEqually) {

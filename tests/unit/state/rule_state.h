@@ -11,7 +11,7 @@
 namespace raftd::snapshot {
 
 struct RuleState : testing::Test {
-    state::StateLimits limits{.keep = {.rules_max = 6}};
+    state::StateLimits limits{.topic_retention = {.rules_max = 6}};
     state::State state{limits, {}, kFirstFeatureLevel};
     daemon::StateLog log;
 
@@ -24,7 +24,7 @@ struct RuleState : testing::Test {
     }
     bool apply(const pb::Request& request) {
         const state::ApplyResult result = apply(log.add_request(request));
-        return result.keeping && !result.keeping->is_rejected;
+        return result.topic_retention && !result.topic_retention->is_rejected;
     }
     state::ApplyResult apply(const daemon::LoggedEntry& entry) {
         const state::ApplyResult result = daemon::apply(state, entry);
@@ -48,7 +48,7 @@ struct RuleState : testing::Test {
     }
     std::string rule_of(const std::string& name) {
         const state::NamedTopic found = topic(name);
-        const auto* rule = state.keeping().rule_of(found);
+        const auto* rule = state.topic_retention().rule_of(found);
         return rule != nullptr ? rule->first.text() : "";
     }
     /// Appends ten records to the topic and ends the archive.

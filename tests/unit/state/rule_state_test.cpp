@@ -49,8 +49,8 @@ TEST_F(RuleState, MostSpecificSourceDecidesThePolicy) {
         const std::string pattern = name + (expected.rule != nullptr ? expected.rule : "/other");
         ASSERT_TRUE(apply(fmt::format("change_rule {{ pattern: '{}' {} }}", pattern, expected.values)));
         ASSERT_TRUE(change(name, expected.settings));
-        EXPECT_EQ(state.keeping().policy_of(topic(name)), expected.policy) << name;
-        EXPECT_EQ(state.keeping().source_of(topic(name)), expected.source) << name;
+        EXPECT_EQ(state.topic_retention().policy_of(topic(name)), expected.policy) << name;
+        EXPECT_EQ(state.topic_retention().source_of(topic(name)), expected.source) << name;
         remove(pattern);
     }
 }
@@ -253,7 +253,7 @@ TEST_F(RuleState, EqualTextsAreSharedAndFreedWithTheirLastTopic) {
     };
     EXPECT_EQ(state.setting_texts().size(), 1u);
     EXPECT_TRUE(change("a", "texts { name: 'm' value: '' }"));
-    EXPECT_EQ(state.keeping().record().policies_changed, state.applied());
+    EXPECT_EQ(state.topic_retention().record().policies_changed, state.applied());
     EXPECT_FALSE(change("a:1", "texts { name: 'm' value: '2' }"));
     EXPECT_FALSE(change("a", "retention_ms: 5 texts { name: 'm=' value: '2' }"));
     EXPECT_FALSE(change("a", "texts { name: 'm' value: '" + std::string(2048, 'v') + "' }"));

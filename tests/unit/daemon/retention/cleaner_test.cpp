@@ -227,7 +227,7 @@ TEST_F(Cleaning, RefusesInvalidRequests) {
 }
 
 TEST_F(Cleaning, AcceptsRulesUpToTheLimit) {
-    for (uint64_t i = 1; i < state().limits().keep.rules_max; ++i)
+    for (uint64_t i = 1; i < state().limits().topic_retention.rules_max; ++i)
         ASSERT_TRUE(rpc(fmt::format("change_rule {{ pattern: 'r{}' }}", i)).has_retained()) << i;
     EXPECT_TRUE(is_error(rpc("change_rule { pattern: 'more' }"), Errc::conflict, Reason::rule_limit));
     EXPECT_TRUE(rpc("change_rule { op: REMOVE pattern: 'r1' }").has_retained());

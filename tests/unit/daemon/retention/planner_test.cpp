@@ -150,7 +150,7 @@ struct PlanningWhilePaused : Planning {
     /// Expects a purge of the first archive alone, so that a hold can still start in the second one.
     void expect_purge_of_first_archive() {
         harness.run_for(seconds(20));
-        EXPECT_TRUE(state().keeping().is_paused());
+        EXPECT_TRUE(state().topic_retention().is_paused());
         EXPECT_EQ(state().cleaning().erasure().purged_upto.lsn, Lsn{4});
         EXPECT_EQ(state().gapless_lsn(), Lsn{4});
     }

@@ -1,12 +1,12 @@
 // Tests retention per topic under faults that random runs cannot produce, or whose repair they do not await. The
 // simulator's model checks every manifest, every deletion and every read (sim/monitors/file_checker.h).
-#include "tests/simulated/cluster/keeping_fixture.h"
+#include "tests/simulated/cluster/topic_retention_fixture.h"
 
 namespace raftd::sim {
 namespace {
 
 // Without the member's own check, a bug in the plan would destroy every copy of a record.
-TEST_F(SimKeeping, MemberKeepsItsSourcesIfThePlanOmitsALiveBatch) {
+TEST_F(SimTopicRetention, MemberKeepsItsSourcesIfThePlanOmitsALiveBatch) {
     const uint32_t member = follower();
     cluster.disk(member).archive_delay = milliseconds(100);  // the round must begin after the floor is right again
     cluster.corrupt_topics(member).find_details(topic("t1"))->first_position = Position{20};
@@ -26,7 +26,7 @@ TEST_F(SimKeeping, MemberKeepsItsSourcesIfThePlanOmitsALiveBatch) {
 }
 
 // The operator may need the dead records to find the cause of the divergence.
-TEST_F(SimKeeping, DivergenceStopsRewritesAndErasure) {
+TEST_F(SimTopicRetention, DivergenceStopsRewritesAndErasure) {
     cluster.corrupt_topics(follower()).find_details(topic("t1"))->bytes += 1;
     write_for(seconds(2));
     ASSERT_TRUE(cluster.node(leader())->has_divergent_member());
@@ -39,7 +39,7 @@ TEST_F(SimKeeping, DivergenceStopsRewritesAndErasure) {
     }
 }
 
-TEST_F(SimKeeping, DeletedTopicIsErasedAfterTheDelay) {
+TEST_F(SimTopicRetention, DeletedTopicIsErasedAfterTheDelay) {
     delete_topic("t2");
     EXPECT_NE(files->find_erasable(1, model().committed()), "");
     run_for(kPurgeDelay * 2);
@@ -49,7 +49,7 @@ TEST_F(SimKeeping, DeletedTopicIsErasedAfterTheDelay) {
 }
 
 // The trimmed record shares its batch with live records.
-TEST_F(SimKeeping, ErasureRemovesSingleRecords) {
+TEST_F(SimTopicRetention, ErasureRemovesSingleRecords) {
     const std::vector<Lsn>& lsns = records_of("t1").lsns;
     const auto is_same_batch = [&](Lsn first, Lsn second) {
         return model().compaction().at(first).index == model().compaction().at(second).index;
@@ -63,7 +63,7 @@ TEST_F(SimKeeping, ErasureRemovesSingleRecords) {
 }
 
 // A round that made the next round pending would write to the disks forever.
-TEST_F(SimKeeping, IdleClusterComesToRest) {
+TEST_F(SimTopicRetention, IdleClusterComesToRest) {
     set_rule("t1", {.tombstone_ms = 1000});
     set_rule("t2", {.age_ms = 1000});
     run_for(kPurgeDelay * 4);
@@ -79,7 +79,7 @@ TEST_F(SimKeeping, IdleClusterComesToRest) {
     }
 }
 
-TEST_F(SimKeeping, RoundNeedsNothingFromTheLeaderThatPlannedIt) {
+TEST_F(SimTopicRetention, RoundNeedsNothingFromTheLeaderThatPlannedIt) {
     const uint32_t planner = leader();
     delete_topic("t2");
     run_until([&] { return plan().round != 0; });
@@ -87,7 +87,7 @@ TEST_F(SimKeeping, RoundNeedsNothingFromTheLeaderThatPlannedIt) {
     await_erasure(cluster.machines());
 }
 
-TEST_F(SimKeeping, PowerLossDoesNotLoseARound) {
+TEST_F(SimTopicRetention, PowerLossDoesNotLoseARound) {
     for (uint64_t calls = 0; calls < 300 && !HasFailure(); calls += 20) {
         SCOPED_TRACE("power loss after call " + std::to_string(calls));
         const uint32_t victim = follower();
@@ -104,7 +104,7 @@ TEST_F(SimKeeping, PowerLossDoesNotLoseARound) {
 }
 
 // No member has the source under its name any longer.
-TEST_F(SimKeeping, SlowMemberSurvivesTheLossOfASourceThatKeptFilesReplace) {
+TEST_F(SimTopicRetention, SlowMemberSurvivesTheLossOfASourceThatKeptFilesReplace) {
     const uint32_t slow = follower();
     cluster.disk(slow).archive_delay = seconds(20);
     cluster.expect_corruption(slow);
@@ -123,7 +123,7 @@ TEST_F(SimKeeping, SlowMemberSurvivesTheLossOfASourceThatKeptFilesReplace) {
 
 // A member without a plan skips the trimmed entries that it has not archived yet. With a plan it must read them, but it
 // need not exit if they are unreadable and the other members have cleaned them.
-TEST_F(SimKeeping, SlowMemberSurvivesTheLossOfEntriesThatKeptFilesReplace) {
+TEST_F(SimTopicRetention, SlowMemberSurvivesTheLossOfEntriesThatKeptFilesReplace) {
     const uint32_t slow = follower();
     cluster.disk(slow).archive_delay = seconds(2);
     write_for(seconds(6));
@@ -144,11 +144,11 @@ TEST_F(SimKeeping, SlowMemberSurvivesTheLossOfEntriesThatKeptFilesReplace) {
 }
 
 /// The writer reads nothing, because some member has lost records.
-struct SimKeepingWithLoss : SimKeeping {
-    SimKeepingWithLoss() { load.follow = false; }
+struct SimTopicRetentionWithLoss : SimTopicRetention {
+    SimTopicRetentionWithLoss() { load.follow = false; }
 };
 
-TEST_F(SimKeepingWithLoss, TrimPastAFileThatNoMemberHasUnblocksTheRound) {
+TEST_F(SimTopicRetentionWithLoss, TrimPastAFileThatNoMemberHasUnblocksTheRound) {
     const snapshot::ArchiveInfo lost = find_mixed_archive(1);
     for (uint32_t member = 1; member <= 3; ++member) {
         cluster.expect_corruption(member);
@@ -165,7 +165,7 @@ TEST_F(SimKeepingWithLoss, TrimPastAFileThatNoMemberHasUnblocksTheRound) {
 }
 
 // The member in the minority may have values that the others have removed, so their tombstones are still needed.
-TEST_F(SimKeepingWithLoss, DivergingFilesRaiseAnAlarmAndKeepTheTombstones) {
+TEST_F(SimTopicRetentionWithLoss, DivergingFilesRaiseAnAlarmAndKeepTheTombstones) {
     trim_log();
     await_round({1, 2, 3});
     const uint32_t member = follower();
@@ -190,14 +190,14 @@ TEST_F(SimKeepingWithLoss, DivergingFilesRaiseAnAlarmAndKeepTheTombstones) {
 }
 
 /// The members have the default delays, so only the rules for a tight disk make them clean in time.
-struct SimKeepingOnFullDisks : SimKeeping {
+struct SimTopicRetentionOnFullDisks : SimTopicRetention {
     static ClusterOptions options() {
         ClusterOptions options = small_archives();
         options.wal_keep_bytes = 0;
         options.segment_bytes = 256u << 10;  // this is also the reserve, which must have room for the manifests
         return options;
     }
-    SimKeepingOnFullDisks() : SimKeeping(options()) {
+    SimTopicRetentionOnFullDisks() : SimTopicRetention(options()) {
         load.bytes_max = 400;
         load.is_incompressible = true;
         load.follow = false;
@@ -220,30 +220,30 @@ struct SimKeepingOnFullDisks : SimKeeping {
 };
 
 // If each archive needed a snapshot of its own, the time would grow quadratically and exceed 400 s here.
-TEST_F(SimKeepingOnFullDisks, AppendsResumeSoonAfterATrim) {
+TEST_F(SimTopicRetentionOnFullDisks, AppendsResumeSoonAfterATrim) {
     const uint64_t acked = fill_disks();
     for (const char* name : {"t1", "t2"}) trim_topic(name, records_of(name).next_position());
     run_until([&] { return writer->acked() > acked + 500; }, seconds(60));
     EXPECT_EQ(cluster.checker().first_lsn(), Lsn{1});
 }
 
-TEST_F(SimKeepingOnFullDisks, AppendsResumeAfterADeletionWhileTheRulesArePaused) {
+TEST_F(SimTopicRetentionOnFullDisks, AppendsResumeAfterADeletionWhileTheRulesArePaused) {
     set_rule("t*", {.age_ms = 36'000'000});
     run_for(seconds(1));
     // Only a restore pauses the rules. All members are at the same entry.
     for (uint32_t member = 1; member <= 3; ++member) const_cast<state::State&>(state(member)).pause_retention();
     const uint64_t acked = fill_disks();
-    ASSERT_TRUE(state(1).keeping().is_paused());
+    ASSERT_TRUE(state(1).topic_retention().is_paused());
 
     for (const char* name : {"t1", "t2"}) delete_topic(name);
     run_until([&] { return writer->acked() > acked + 500; }, seconds(60));
 }
 
 /// The members have the default delays and ample disks, and all topics follow a default policy with a size limit.
-struct SimKeepingWithSizeLimit : SimKeeping {
+struct SimTopicRetentionWithSizeLimit : SimTopicRetention {
     static constexpr uint64_t kLimitInArchives = 30, kSpareArchives = 7;  // see the formula in operations.md
 
-    SimKeepingWithSizeLimit() : SimKeeping(small_archives()) {
+    SimTopicRetentionWithSizeLimit() : SimTopicRetention(small_archives()) {
         load.bytes_max = 400;
         load.is_incompressible = true;
         load.follow = false;
@@ -283,7 +283,7 @@ struct SimKeepingWithSizeLimit : SimKeeping {
 
 // Each erasure rewrites the entire log. The files would double if their sources stayed until the end of the round, or
 // if the next round waited for as many bytes.
-TEST_F(SimKeepingWithSizeLimit, ErasuresStayWithinTheBound) {
+TEST_F(SimTopicRetentionWithSizeLimit, ErasuresStayWithinTheBound) {
     const uint64_t bound = (kLimitInArchives + kSpareArchives) * archive_bytes();
     remove_rule("t*");
     pb::Request limit;
@@ -301,7 +301,7 @@ TEST_F(SimKeepingWithSizeLimit, ErasuresStayWithinTheBound) {
 
 /// A cluster in which the isolated member `absent` needs the leader's snapshot, but lacks room even for its kept files.
 /// The others have trimmed the member's entire log and replaced its kept files. The other follower has all segments.
-struct SimKeepingCatchUp : SimKeeping {
+struct SimTopicRetentionCatchUp : SimTopicRetention {
     uint32_t absent = 0;
 
     static ClusterOptions options() {
@@ -309,9 +309,9 @@ struct SimKeepingCatchUp : SimKeeping {
         options.wal_keep_bytes = 1u << 30;
         return options;
     }
-    SimKeepingCatchUp() : SimKeeping(options()) {}
+    SimTopicRetentionCatchUp() : SimTopicRetention(options()) {}
     void SetUp() override {
-        SimKeeping::SetUp();
+        SimTopicRetention::SetUp();
         set_rule("t1", {});
         remove_rule("t*");
         trim_log();
@@ -351,7 +351,7 @@ struct SimKeepingCatchUp : SimKeeping {
 };
 
 // The member would wait forever if it kept its trimmed archives until it had the entire snapshot.
-TEST_F(SimKeepingCatchUp, MemberWithoutRoomForBothSnapshotsCatchesUp) {
+TEST_F(SimTopicRetentionCatchUp, MemberWithoutRoomForBothSnapshotsCatchesUp) {
     await_adoption_and_crash();
     cluster.start(absent);
     expect_caught_up();
@@ -360,7 +360,7 @@ TEST_F(SimKeepingCatchUp, MemberWithoutRoomForBothSnapshotsCatchesUp) {
 
 // The member passes states in which records are live that it has deleted. Its snapshots of those states must say so,
 // and it must not lose the fetched files along with the installation.
-TEST_F(SimKeepingCatchUp, MemberCatchesUpFromAnotherLogAfterDeletingItsArchives) {
+TEST_F(SimTopicRetentionCatchUp, MemberCatchesUpFromAnotherLogAfterDeletingItsArchives) {
     const uint32_t source = leader();
     await_adoption_and_crash();
     cluster.kill(source);
@@ -375,7 +375,7 @@ TEST_F(SimKeepingCatchUp, MemberCatchesUpFromAnotherLogAfterDeletingItsArchives)
 }
 
 /// A cluster with readers that keep their tails open.
-struct SimKeepingReads : SimKeeping {
+struct SimTopicRetentionReads : SimTopicRetention {
     struct Reader {
         client::TailId id;
         std::vector<Lsn> lsns{};
@@ -384,7 +384,7 @@ struct SimKeepingReads : SimKeeping {
     std::vector<Reader> readers;
 
     void SetUp() override {
-        SimKeeping::SetUp();
+        SimTopicRetention::SetUp();
         consumer.restart(cluster.committed_addresses());
     }
     void open(const client::TailRequest& request) { readers.push_back({consumer.session().open_tail(request)}); }
@@ -419,7 +419,7 @@ struct SimKeepingReads : SimKeeping {
     }
 };
 
-TEST_F(SimKeepingReads, NewReadersStartAfterTheExpiredRecords) {
+TEST_F(SimTopicRetentionReads, NewReadersStartAfterTheExpiredRecords) {
     set_rule("t*", {.age_ms = 2000});
     run_for(kPurgeDelay);
     ASSERT_EQ(model().find_unexpired(2000), Lsn{});
@@ -429,7 +429,7 @@ TEST_F(SimKeepingReads, NewReadersStartAfterTheExpiredRecords) {
     expect_all_healthy();
 }
 
-TEST_F(SimKeepingReads, CaughtUpReadersOutliveAllRecordsOfAQuietTopic) {
+TEST_F(SimTopicRetentionReads, CaughtUpReadersOutliveAllRecordsOfAQuietTopic) {
     follow_all(false);
     read_for(seconds(1));
     set_rule("t*", {.age_ms = 2000});
@@ -441,7 +441,7 @@ TEST_F(SimKeepingReads, CaughtUpReadersOutliveAllRecordsOfAQuietTopic) {
 }
 
 // A trim that overestimated the LSN of its position would fail the reader of the pattern.
-TEST_F(SimKeepingReads, TrimsBehindTheReadersDisturbNone) {
+TEST_F(SimTopicRetentionReads, TrimsBehindTheReadersDisturbNone) {
     follow_all(false);
     for (int i = 0; i < 50; ++i) {
         write_and_read_for(milliseconds(100));
@@ -456,7 +456,7 @@ TEST_F(SimKeepingReads, TrimsBehindTheReadersDisturbNone) {
     expect_all_healthy();
 }
 
-TEST_F(SimKeepingReads, ReaderUnderAHoldSeesNoGap) {
+TEST_F(SimTopicRetentionReads, ReaderUnderAHoldSeesNoGap) {
     const Lsn held{raw(cluster.checker().committed_lsn_end()) / 2};
     pb::Request request;
     request.mutable_change_cursor()->set_name("audit");
@@ -474,8 +474,8 @@ TEST_F(SimKeepingReads, ReaderUnderAHoldSeesNoGap) {
     EXPECT_EQ(tail(readers[1]).failure()->reason, Reason::gap);
 }
 
-struct SimCompaction : SimKeeping {
-    using SimKeeping::SimKeeping;
+struct SimCompaction : SimTopicRetention {
+    using SimTopicRetention::SimTopicRetention;
     void compact() { set_rule("t*", {.tombstone_ms = 1000}); }
     std::string find_superseded(uint32_t member) {
         return files->find_record(member, [&](Lsn lsn) { return model().is_overwritten(lsn, true); });

@@ -27,12 +27,12 @@ inline ClusterOptions long_log_options() {
 inline std::string path_of(const snapshot::ArchiveInfo& file) { return "/data/snapshot/" + file.name(); }
 
 /// A cluster with several archives and no default policy, in which a rule keeps the topics t1 and t2 forever.
-struct SimKeeping : SimFixture, testing::Test {
+struct SimTopicRetention : SimFixture, testing::Test {
     std::optional<FileChecker> files;
     ControlClient admin{kernel, network, 190};
     ClientLoad load{.appends_per_second = 100, .reads_per_second = 0, .topics = 2, .has_keys = true};
 
-    explicit SimKeeping(const ClusterOptions& options = cleaning_options()) : SimFixture(63, options) {}
+    explicit SimTopicRetention(const ClusterOptions& options = cleaning_options()) : SimFixture(63, options) {}
     void SetUp() override {
         trace.enabled = std::getenv("RAFTD_TRACE") != nullptr;
         cluster.checker().topics.emplace(100);
