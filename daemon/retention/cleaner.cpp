@@ -206,7 +206,7 @@ state::SharedPlan Cleaner::choose_plan() {
 
 void Cleaner::begin_round() {
     // A round keeps obsolete files from being deleted, so those go first.
-    if (!files_.current() || files_.is_sweep_due()) return;
+    if (!files_.current() || files_.is_garbage_collection_due()) return;
     if (!can_run(state_.cleaning().plan())) unblock();
     const state::SharedPlan plan = choose_plan();
     if (!plan) return;

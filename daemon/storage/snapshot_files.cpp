@@ -207,7 +207,7 @@ void SnapshotFiles::set_current(SharedManifest manifest) {
     current_name_ = current_->name();
     next_revision_ = 0;
     has_deleted_first_ = false;
-    if (!maybe_live_.empty()) request_sweep();
+    if (!maybe_live_.empty()) request_garbage_collection();
     maybe_live_.clear();
     reader_.set_files(current_);
 }
@@ -235,7 +235,7 @@ SnapshotFiles::Pin& SnapshotFiles::Pin::operator=(Pin other) noexcept {
 SnapshotFiles::Pin::~Pin() {
     if (owner_ == nullptr) return;
     const bool was_held = owner_->pinned_.erase(id_) != 0;  // false if the pin was revoked
-    if (was_held) owner_->request_sweep();
+    if (was_held) owner_->request_garbage_collection();
 }
 
 SnapshotFiles::Pin SnapshotFiles::add_pin(Pinned pinned) {
@@ -271,7 +271,7 @@ void SnapshotFiles::revoke_idle_transfer_pins() {
 void SnapshotFiles::revoke_transfer_pins() {
     const size_t revoked = std::erase_if(
         pinned_, [this](const auto& item) { return item.second.is_transfer && item.second.manifest != current_; });
-    if (revoked != 0) request_sweep();
+    if (revoked != 0) request_garbage_collection();
 }
 
 void SnapshotFiles::begin_round() {
@@ -315,8 +315,8 @@ void SnapshotFiles::publish(ManifestChange change, std::function<void(const Resu
     const bool lacks_reserve = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve;
     job->is_disk_full = lacks_reserve && !change_->is_new_snapshot() && !change_->adopted;
     job->needed = needed_files();
-    // Sweep as well. The exceptions are an adoption, whose files may have been reported as unused, and the cleaner's
-    // revisions, which can run while an archive is being written again.
+    // Collect garbage as well. The exceptions are an adoption, whose files may have been reported as unused, and the
+    // cleaner's revisions, which can run while an archive is being written again.
     if (!change_->adopted && !change_->cleaned) job->obsolete = take_obsolete();
     activity_ = Activity::publishing;
     context_.world.worker.submit(io::WorkQueue::snapshot, std::move(job),
@@ -342,7 +342,7 @@ void SnapshotFiles::on_publish_done(PublishJob& job) {
     }
     if (job.change->is_new_snapshot()) staged_.clear();
     if (job.change->adopted) ++replacement_count_;
-    if (!obsolete_.suspects.empty()) request_sweep();
+    if (!obsolete_.suspects.empty()) request_garbage_collection();
     set_current(std::move(job.published));
 }
 
@@ -383,12 +383,12 @@ void SnapshotFiles::update_sizes() {
 
 void SnapshotFiles::discard(std::string name) {
     obsolete_.superseded.push_back(std::move(name));
-    request_sweep();
+    request_garbage_collection();
 }
 
 void SnapshotFiles::delete_if_unused(std::list<std::string> names) {
     obsolete_.suspects.splice(obsolete_.suspects.end(), names);
-    request_sweep();
+    request_garbage_collection();
 }
 
 NeededFiles SnapshotFiles::needed_files() const {
@@ -398,27 +398,29 @@ NeededFiles SnapshotFiles::needed_files() const {
 }
 
 ObsoleteFiles SnapshotFiles::take_obsolete() {
-    sweep_due_ = false;
+    is_garbage_collection_due_ = false;
     return std::exchange(obsolete_, {});
 }
 
-std::optional<SnapshotFiles::Sweep> SnapshotFiles::begin_sweep() {
-    if (!sweep_due_ || is_busy()) return std::nullopt;
-    Sweep sweep;
-    sweep.obsolete_ = take_obsolete();
-    if (sweep.obsolete_.empty()) return std::nullopt;
-    sweep.dir_ = dir();
-    sweep.needed_ = needed_files();
-    activity_ = Activity::sweeping;
-    return sweep;
+std::optional<SnapshotFiles::GarbageCollection> SnapshotFiles::begin_garbage_collection() {
+    if (!is_garbage_collection_due_ || is_busy()) return std::nullopt;
+    GarbageCollection collection;
+    collection.obsolete_ = take_obsolete();
+    if (collection.obsolete_.empty()) return std::nullopt;
+    collection.dir_ = dir();
+    collection.needed_ = needed_files();
+    activity_ = Activity::collecting;
+    return collection;
 }
 
-void SnapshotFiles::Sweep::run(io::Files& files) { remove_files(files, dir_, obsolete_.take_deletable(needed_, {})); }
+void SnapshotFiles::GarbageCollection::run(io::Files& files) {
+    remove_files(files, dir_, obsolete_.take_deletable(needed_, {}));
+}
 
-void SnapshotFiles::end_sweep(Sweep& sweep) {
-    CHECK(activity_ == Activity::sweeping);
+void SnapshotFiles::end_garbage_collection(GarbageCollection& collection) {
+    CHECK(activity_ == Activity::collecting);
     activity_ = Activity::idle;
-    obsolete_.splice(sweep.obsolete_);
+    obsolete_.splice(collection.obsolete_);
 }
 
 void SnapshotFiles::find_strays(std::function<void(const Result<Strays>&)> done) {

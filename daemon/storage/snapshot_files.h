@@ -2,11 +2,12 @@
 // need, but only SnapshotFiles deletes a staged, live or obsolete file. The class comment lists who deletes the others.
 //
 // A file is *temporary* while it is written, *staged* while it waits for a manifest, and *live* while the current
-// manifest lists it. It is *obsolete* after that, and a *sweep* deletes it once no pin covers it. After a crash,
-// startup removes the files that neither CURRENT nor an unfinished installation refers to, before this class exists.
+// manifest lists it. It is *obsolete* after that, and a *garbage collection* deletes it once no pin covers it. After a
+// crash, startup removes the files that neither CURRENT nor an unfinished installation refers to, before this class
+// exists.
 //
 // Loop thread only. Work that takes time per archive belongs in a job (daemon/log/shared_manifest.h). See also
-// daemon/storage/snapshotter.h and daemon/retention/cleaner.h, which decide when to publish and to sweep.
+// daemon/storage/snapshotter.h and daemon/retention/cleaner.h, which decide when to publish and to collect garbage.
 #pragma once
 
 #include <functional>
@@ -82,7 +83,7 @@ public:
     };
 
     /// The obsolete files, on loan to a job.
-    class Sweep {
+    class GarbageCollection {
     public:
         /// Deletes the files that are not needed. Blocks, so only a job may call this function.
         void run(io::Files& files);
@@ -139,7 +140,8 @@ public:
     /// Makes the round's `unpublished` files obsolete unless they are live.
     void end_round(std::list<std::string> unpublished);
 
-    /// Returns true during a sweep, a step of cleaning or a replacement of the manifest, which exclude each other.
+    /// Returns true during a garbage collection, a step of cleaning or a replacement of the manifest, which exclude
+    /// each other.
     bool is_busy() const { return activity_ != Activity::idle; }
     /// Publishes the next manifest, deletes the files that it omits, and then calls `done`. Chooses the manifest's
     /// revision. Requires !is_busy() and a change that is based on current(). After an error, current() is unchanged.
@@ -159,13 +161,13 @@ public:
     void discard(std::string name);
     /// Makes files obsolete once neither the current nor an upcoming snapshot needs them. Takes no time per file.
     void delete_if_unused(std::list<std::string> names);
-    /// Makes a sweep due, so that obsolete files that had to wait are considered again.
-    void request_sweep() { sweep_due_ = true; }
-    bool is_sweep_due() const { return sweep_due_; }
-    /// Returns the sweep that is due, if there is one and !is_busy(). Run it on WorkQueue::snapshot and then pass it to
-    /// end_sweep().
-    std::optional<Sweep> begin_sweep();
-    void end_sweep(Sweep& sweep);
+    /// Makes a garbage collection due, so that obsolete files that had to wait are considered again.
+    void request_garbage_collection() { is_garbage_collection_due_ = true; }
+    bool is_garbage_collection_due() const { return is_garbage_collection_due_; }
+    /// Returns the garbage collection that is due, if there is one and !is_busy(). Run it on WorkQueue::snapshot and
+    /// then pass it to end_garbage_collection().
+    std::optional<GarbageCollection> begin_garbage_collection();
+    void end_garbage_collection(GarbageCollection& collection);
 
     /// Deletes the abandoned temporary archives, lists the directory and calls `done`. Requires a current snapshot.
     /// Errors: io.
@@ -176,7 +178,7 @@ public:
 
 private:
     struct PublishJob;
-    enum class Activity : uint8_t { idle, sweeping, cleaning, publishing, resizing };
+    enum class Activity : uint8_t { idle, collecting, cleaning, publishing, resizing };
     struct Pinned {
         SharedManifest manifest;
         bool is_transfer = false;
@@ -213,8 +215,8 @@ private:
     std::set<std::string> maybe_live_;           // see NeededFiles
     std::map<uint64_t, Pinned> pinned_;          // by Pin::id_
     uint64_t last_pin_id_ = 0;
-    ObsoleteFiles obsolete_;  // lacks the files that the running job has taken
-    bool sweep_due_ = false;  // an obsolete file may have become deletable
+    ObsoleteFiles obsolete_;                  // lacks the files that the running job has taken
+    bool is_garbage_collection_due_ = false;  // an obsolete file may have become deletable
 };
 
 }  // namespace raftd::daemon

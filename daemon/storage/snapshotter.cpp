@@ -48,7 +48,7 @@ void Snapshotter::end_turn() {
     // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
     if (can_resume() && context_.now >= next_run_at()) resume();
-    if (can_start_work()) sweep();
+    if (can_start_work()) collect_garbage();
     update_backpressure();
     wal_limiter_.enforce();
 }
@@ -86,12 +86,12 @@ void Snapshotter::skip_lost_entries() {
 
 /// Submits a job that only deletes obsolete files. Other jobs delete such files too, because separate jobs
 /// could starve archiving.
-void Snapshotter::sweep() {
-    std::optional<SnapshotFiles::Sweep> due = files_.begin_sweep();
+void Snapshotter::collect_garbage() {
+    std::optional<SnapshotFiles::GarbageCollection> due = files_.begin_garbage_collection();
     if (!due) return;
     auto job = std::make_unique<Job>();
-    job->sweep = std::move(due);
-    submit(Activity::sweeping, std::move(job));
+    job->collection = std::move(due);
+    submit(Activity::collecting, std::move(job));
 }
 
 /// Remembers the state digest at an archive boundary. This includes the snapshot loaded at startup, so that
@@ -109,7 +109,7 @@ void Snapshotter::poll_saved_state() {
     record_digest(saved->point.at.index, *saved->file);
     if (is_outdated(*saved)) {
         if (saved->file->name != files_.current()->state.name) discard_state(*saved);
-        files_.request_sweep();
+        files_.request_garbage_collection();
         if (!target_) last_error_.clear();
         return;
     }
@@ -152,7 +152,7 @@ void Snapshotter::discard_outdated_targets() {
                                          [](std::unique_ptr<RemoveTemporaryFileJob>) {});
         progress_ = {};
     }
-    files_.request_sweep();
+    files_.request_garbage_collection();
 }
 
 /// Selects the oldest queued state whose archive is still needed, or else the newest state.
@@ -235,7 +235,7 @@ void Snapshotter::submit_archive_job(std::vector<Slice> entries, uint64_t log_by
     progress_.builder->level = static_cast<int>(context_.options.settings.snapshot.compression);
     job->builder = std::move(progress_.builder);
     job->entries = std::move(entries);
-    job->sweep = files_.begin_sweep();
+    job->collection = files_.begin_garbage_collection();
     submit(Activity::archiving, std::move(job));
 }
 
@@ -350,9 +350,9 @@ void Snapshotter::submit(Activity activity, std::unique_ptr<Job> job) {
 }
 
 void Snapshotter::on_job_done(Job& job) {
-    CHECK(activity_ == Activity::archiving || activity_ == Activity::sweeping);
+    CHECK(activity_ == Activity::archiving || activity_ == Activity::collecting);
     activity_ = Activity::idle;
-    if (job.sweep) files_.end_sweep(*job.sweep);
+    if (job.collection) files_.end_garbage_collection(*job.collection);
     if (job.builder) on_archive_done(job);
 }
 
@@ -387,7 +387,7 @@ void Snapshotter::publish(Activity activity, ManifestChange change) {
 /// Raises no alarm, because nothing would clear it if the installation were canceled. The installer reports the lack of
 /// space and retries.
 void Snapshotter::on_adoption_failed(const Error& cause) {
-    files_.request_sweep();
+    files_.request_garbage_collection();
     context_.log(LogLevel::warn, "adoption_failed")("message", cause.message);
 }
 
@@ -422,7 +422,7 @@ void Snapshotter::retry_later(const Error& cause) {
     progress_.builder.reset();
     retry_at_ = context_.now + backoff_.fail(kSnapshotBackoff);
     limit_queued_states(1);  // the retry may need the disk space
-    files_.request_sweep();
+    files_.request_garbage_collection();
     report_error(cause);
 }
 
@@ -436,7 +436,7 @@ void Snapshotter::report_error(const Error& cause) {
 bool Snapshotter::check_invariants() const {
     switch (activity_) {
         case Activity::idle:
-        case Activity::sweeping: break;
+        case Activity::collecting: break;
         case Activity::reading: CHECK(target_.has_value()); break;
         case Activity::archiving: CHECK(target_ && !progress_.builder); break;
         case Activity::committing: CHECK(target_ && archived_upto().index == target_->point.at.index); break;

@@ -44,7 +44,7 @@ namespace raftd::daemon {
 ///   committing  The archives have reached the target, and a job makes it the current snapshot.
 ///   pruning     A job replaces the current manifest with one that omits the trimmed archives.
 ///   adopting    A job replaces the current manifest as adopt_kept_files() describes.
-///   sweeping    A job only deletes obsolete files.
+///   collecting  A job only collects garbage: it deletes obsolete files.
 ///
 /// Invariants, which check_invariants() verifies after each turn:
 /// - The current snapshot, the target and the queued states are in log order.
@@ -107,7 +107,7 @@ private:
     struct ArchiveBuilder;
     struct Job;
     using Target = SavedState;
-    enum class Activity : uint8_t { idle, reading, archiving, committing, pruning, adopting, sweeping };
+    enum class Activity : uint8_t { idle, reading, archiving, committing, pruning, adopting, collecting };
     /// How far the log after the current snapshot has been archived, apart from the staged archives.
     struct Progress {
         LogPoint skipped_upto{};                  // end of the last skipped (trimmed) archive
@@ -148,7 +148,7 @@ private:
     bool can_prune() const;
     void prune_archives();
     void drop_trimmed(ManifestChange& change, Index first_index) const;
-    void sweep();
+    void collect_garbage();
     LogPoint snapshot_end() const { return files_.current() ? files_.current()->at : context_.dir.base; }
     /// Returns the point up to which entries have been archived or skipped.
     LogPoint archived_upto() const {

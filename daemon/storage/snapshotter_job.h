@@ -39,17 +39,17 @@ struct Snapshotter::ArchiveBuilder {
     }
 };
 
-/// Runs a sweep, archives a part of the log, or does both in that order.
+/// Runs a garbage collection, archives a part of the log, or does both in that order.
 struct Snapshotter::Job {
-    std::optional<SnapshotFiles::Sweep> sweep;
-    std::unique_ptr<ArchiveBuilder> builder;  // null if the job only sweeps
+    std::optional<SnapshotFiles::GarbageCollection> collection;
+    std::unique_ptr<ArchiveBuilder> builder;  // null if the job only collects garbage
     std::vector<Slice> entries;
     uint64_t log_bytes = 0;
     std::vector<snapshot::ArchiveInfo> new_archives;
     std::optional<Error> error;
 
     void run(io::Files& files) noexcept {
-        if (sweep) sweep->run(files);
+        if (collection) collection->run(files);
         if (!builder) return;
         const Result<void> result = archive(files);
         if (result) return;

@@ -7,7 +7,7 @@
 namespace raftd::gateway::kafka {
 namespace {
 
-constexpr Duration kGroupSweepInterval = milliseconds(100), kStoreRetryDelay = milliseconds(500);
+constexpr Duration kGroupExpiryInterval = milliseconds(100), kStoreRetryDelay = milliseconds(500);
 /// Covers the default interval between heartbeats, which is 3 s. The handover does not end once each member has been
 /// told, because kafkajs ignores the error if a fetch fails at the same time.
 constexpr Duration kHandoverTime = milliseconds(3500);
@@ -128,8 +128,8 @@ Instant Coordinator::run(Instant now) {
     if (!is_active_) return handover_ends_at_;
 
     bool has_progress = false;  // requests may be waiting for the outcome
-    if (now >= sweep_at_) {
-        sweep(now);
+    if (now >= expire_at_) {
+        expire_members(now);
         has_progress = !groups_.empty();
     }
 
@@ -141,11 +141,11 @@ Instant Coordinator::run(Instant now) {
 
     CHECK(check_invariants());
     if (has_progress) return now;
-    return groups_.empty() ? kNever : sweep_at_;
+    return groups_.empty() ? kNever : expire_at_;
 }
 
-void Coordinator::sweep(Instant now) {
-    sweep_at_ = now + kGroupSweepInterval;
+void Coordinator::expire_members(Instant now) {
+    expire_at_ = now + kGroupExpiryInterval;
     for (auto& [name, group] : groups_) {
         group.expire(now);
         if (backend_.auth)

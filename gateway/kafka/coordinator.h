@@ -67,7 +67,7 @@ public:
 private:
     bool check_invariants() const;
     size_t count_members() const;
-    void sweep(Instant now);
+    void expire_members(Instant now);
     void start_store();
     void finish_store(const QueryResult& result, Instant now);
 
@@ -75,7 +75,7 @@ private:
     uint64_t epoch_ = 0;      // the epoch to which `groups_` belongs; 0 if this gateway is not the coordinator
     bool is_active_ = false;  // `epoch_` is not 0, and the gateway holds a lease
     uint64_t takeover_count_ = 0, last_serial_ = 0;
-    Instant sweep_at_ = kDistantPast, store_at_ = kNever;
+    Instant expire_at_ = kDistantPast, store_at_ = kNever;
     std::map<std::string, Group> groups_;
     std::optional<Query> store_;
     std::set<std::string> storing_;  // the groups in `store_`; all are in `groups_`

@@ -412,7 +412,8 @@ void delete_group(Exchange& exchange, const std::string& name, const std::functi
     Coordinator& coordinator = exchange.services.coordinator;
     if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return then(error);
 
-    // Static members never leave, so a tool may wait exactly for their session timeout, which the sweep would exceed.
+    // Static members never leave, so a tool may wait exactly for their session timeout. The periodic expiry could
+    // come later than that.
     if (Group* group = coordinator.find(name)) group->expire(exchange.backend.clock.now());
     if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
 

@@ -13,8 +13,8 @@
 
 namespace raftd::disk_calls {
 
-FaultSweep& fault_sweep() {
-    static FaultSweep instance;
+FaultSeries& fault_series() {
+    static FaultSeries instance;
     return instance;
 }
 
@@ -65,12 +65,12 @@ struct Trial {
 void check_trial(const Fault& fault, Trial& trial, const ChildResult& after) {
     SCOPED_TRACE(fault.spec_at(trial.n));
     const std::string outcome = outcome_of(trial.result);
-    ++fault_sweep().outcomes[fault.kind + " " + fault.effect + " " + fault.duration][outcome];
+    ++fault_series().outcomes[fault.kind + " " + fault.effect + " " + fault.duration][outcome];
     EXPECT_TRUE(is_documented(fault, outcome)) << outcome << ": " << last_output_line(trial.result);
     const bool is_intact = after.exit_code == 0 || after.exit_code == static_cast<int>(ScriptExit::refused);
     EXPECT_TRUE(is_intact) << outcome << ", then " << outcome_of(after) << ": " << last_output_line(after);
-    ++fault_sweep().runs;
-    fault_sweep().intact += is_intact;
+    ++fault_series().runs;
+    fault_series().intact += is_intact;
 }
 
 /// Runs the trials concurrently, because they spend most of their time waiting. Returns the number of trials
@@ -165,16 +165,16 @@ class FaultTest : public testing::TestWithParam<Fault> {};
 
 TEST_P(FaultTest, NothingAcknowledgedIsLost) {
     const Fault& fault = GetParam();
-    const uint64_t step = fault_sweep().step;
+    const uint64_t step = fault_series().step;
     uint64_t runs = 0;
-    for (uint64_t n = 1 + fault_sweep().seed % step; !HasFailure();) {
+    for (uint64_t n = 1 + fault_series().seed % step; !HasFailure();) {
         std::vector<uint64_t> call_numbers;
         for (; call_numbers.size() < kParallelRuns; n += step) call_numbers.push_back(n);
         const size_t hit = run_trials(fault, call_numbers);
         runs += hit;
         if (hit < kParallelRuns) break;  // beyond the last call
     }
-    EXPECT_GT(runs + fault_sweep().step, 1u) << "no call of this kind was made";
+    EXPECT_GT(runs + fault_series().step, 1u) << "no call of this kind was made";
 }
 
 std::string name_of(const testing::TestParamInfo<Fault>& test) {

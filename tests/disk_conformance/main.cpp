@@ -21,11 +21,11 @@
 namespace {
 
 void print_outcomes() {
-    using raftd::disk_calls::fault_sweep;
-    if (fault_sweep().runs == 0) return;
+    using raftd::disk_calls::fault_series;
+    if (fault_series().runs == 0) return;
     std::printf("%-22s %9s %9s %9s %9s %9s %9s\n", "fault", "continues", "waits", "refused", "exit 20", "killed",
                 "hangs");
-    for (const auto& [fault, outcomes] : fault_sweep().outcomes) {
+    for (const auto& [fault, outcomes] : fault_series().outcomes) {
         std::printf("%-22s", fault.c_str());
         for (const char* outcome : {"continues", "waits", "refused", "exit 20", "killed", "hangs"}) {
             const auto found = outcomes.find(outcome);
@@ -33,14 +33,14 @@ void print_outcomes() {
         }
         std::printf("\n");
     }
-    std::printf("%lu faults injected; %lu restarts recovered all acknowledged data\n", fault_sweep().runs,
-                fault_sweep().intact);
+    std::printf("%lu faults injected; %lu restarts recovered all acknowledged data\n", fault_series().runs,
+                fault_series().intact);
 }
 
 }  // namespace
 
 int main(int argc, char** argv) {
-    using raftd::disk_calls::fault_sweep;
+    using raftd::disk_calls::fault_series;
     for (const char* mode : {"--work", "--files", "--signals", "--small-write", "--removal", "--recycle"})
         if (argc >= 2 && std::strcmp(argv[1], mode) == 0) return raftd::disk_calls::run_mode(mode);
     if (argc >= 3 && std::strcmp(argv[1], "--check") == 0)
@@ -49,9 +49,9 @@ int main(int argc, char** argv) {
     for (int at = 1; at + 1 < argc; at += 2) {
         const uint64_t number = std::strtoull(argv[at + 1], nullptr, 10);
         if (std::strcmp(argv[at], "--step") == 0)
-            fault_sweep().step = std::max<uint64_t>(1, number);
+            fault_series().step = std::max<uint64_t>(1, number);
         else if (std::strcmp(argv[at], "--seed") == 0)
-            fault_sweep().seed = number;
+            fault_series().seed = number;
         else
             return std::fprintf(stderr, "test_disk_calls: unknown option %s\n", argv[at]), 2;
     }

@@ -28,7 +28,7 @@ constexpr uint32_t kReadsPerTurn = 256, kAcceptsPerTurn = 64;
 constexpr Duration kOwnerTimePerTurn = milliseconds(4), kReadTimeMin = microseconds(16);
 /// The limit for all unauthenticated connections together, because one attacker can have many addresses.
 constexpr Duration kUnauthenticatedTimePerTurn = milliseconds(20);
-constexpr std::chrono::milliseconds kSweepInterval{250};
+constexpr std::chrono::milliseconds kTimeoutCheckInterval{250};
 constexpr Duration kEvictionStallTime = seconds(1);
 /// The part of conf::kGatewayConnectionBytes that is set aside for TLS state. OpenSSL needs about 30 KiB after a normal
 /// handshake and twice that during it. The minimum of the total leaves room for OpenSSL's caches.
@@ -295,9 +295,9 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
             // accept() fails with EMFILE even if no connection is pending.
             if (errno == EMFILE && !has_pending_connection(acceptor->socket.native_handle())) break;
             if (errno == EMFILE && evict_connection()) continue;
-            // Without free descriptors the listener stays readable, so leave the retry to the next sweep.
+            // Without free descriptors the listener stays readable, so leave the retry to the next timeout check.
             const bool lacks_resources = errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM;
-            if (lacks_resources) return schedule_sweep();
+            if (lacks_resources) return schedule_timeout_check();
             break;
         }
 
@@ -323,7 +323,7 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
     }
 
     if (accepts_this_turn_ < kAcceptsPerTurn) wait_to_accept(acceptor);
-    schedule_sweep();
+    schedule_timeout_check();
 }
 
 void StreamServer::set_owner(ServerConnection& conn, bool is_authenticated, const std::string& name) {
@@ -669,10 +669,10 @@ void StreamServer::on_output_drained(const Ptr& conn) {
 
 // The functions below enforce the timeouts.
 
-void StreamServer::schedule_sweep() {
+void StreamServer::schedule_timeout_check() {
     if (timer_->is_scheduled) return;
     timer_->is_scheduled = true;
-    timer_->timer.expires_after(kSweepInterval);
+    timer_->timer.expires_after(kTimeoutCheckInterval);
     timer_->timer.async_wait([this, timer = std::weak_ptr(timer_)](const boost::system::error_code& error) {
         if (error || timer.expired()) return;
         timer_->is_scheduled = false;
@@ -681,7 +681,7 @@ void StreamServer::schedule_sweep() {
         for (const Ptr& conn : std::vector<Ptr>(connections_)) check_timeouts(conn, at);
         for (const auto& acceptor : acceptors_)
             if (acceptor->is_accepting) accept(acceptor);  // retry after running out of descriptors
-        if (!connections_.empty()) schedule_sweep();
+        if (!connections_.empty()) schedule_timeout_check();
     });
 }
 

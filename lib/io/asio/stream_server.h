@@ -130,7 +130,7 @@ private:
     bool decrypt(const Ptr& conn, std::string_view ciphertext);
     void wait_to_write(const Ptr& conn);
     void on_output_drained(const Ptr& conn);
-    void schedule_sweep();
+    void schedule_timeout_check();
     void check_timeouts(const Ptr& conn, Instant at);
     Ptr find_active(StreamId id) const;
 

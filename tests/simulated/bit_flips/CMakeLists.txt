@@ -2,13 +2,13 @@
 raftd_add_test_program(test_flips BUSY
     SOURCES
         baseline.cpp
+        flipper.cpp
+        flipper_test.cpp
         readers.cpp
         readers_log.cpp
         readers_test.cpp
         restart_trial.cpp
         stopped_cluster.cpp
-        sweep.cpp
-        sweep_test.cpp
         ../../support/sim_env.cpp
     LINK raftd_sim leveldb::leveldb GTest::gtest_main)
 

@@ -1,4 +1,4 @@
-// Verifies that the sweep's checks can fail, by simulating corruption that the readers do not detect.
+// Verifies that the flipper's checks can fail, by simulating corruption that the readers do not detect.
 #include "tests/simulated/bit_flips/readers.h"
 
 #include <gtest/gtest-spi.h>

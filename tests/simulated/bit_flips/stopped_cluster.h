@@ -1,5 +1,5 @@
-// A cleanly stopped cluster of three members, one of whose data directories the bit flip sweep corrupts
-// (tests/simulated/bit_flips/sweep.h). The contents are deterministic, so a number identifies the same bit in every
+// A cleanly stopped cluster of three members, one of whose data directories the bit flipper corrupts
+// (tests/simulated/bit_flips/flipper.h). The contents are deterministic, so a number identifies the same bit in every
 // run.
 #pragma once
 

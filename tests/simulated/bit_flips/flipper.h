@@ -3,7 +3,7 @@
 // these readers, so bits in the same 4 KiB of a file that produce identical reader output form an equivalence class
 // with one outcome. The first bit of each class gets a full cluster restart
 // (tests/simulated/bit_flips/restart_trial.h), which costs about 100 times as much. One in a few thousand other bits is
-// also restarted to check this assumption. The sweep does not combine a flip with a second flip or a crash.
+// also restarted to check this assumption. The flipper does not combine a flip with a second flip or a crash.
 #pragma once
 
 #include <array>
@@ -14,7 +14,7 @@
 
 namespace raftd::flips {
 
-struct SweepStats {
+struct FlipStats {
     /// The number of flipped bits, by kind of file and by the outcome of their class.
     std::map<std::string, std::array<uint64_t, kOutcomeCount>> bits;
     uint64_t classes = 0, runs = 0;
@@ -23,15 +23,15 @@ struct SweepStats {
     void print() const;
 };
 
-class Sweep {
+class Flipper {
 public:
-    Sweep();
+    Flipper();
     const BitSpace& bit_space() const { return bit_space_; }
     /// Checks `bit` with the readers. Also runs a restart trial if the bit is the first of its class, is
     /// sampled, or `force_restart` is set. Violations fail the running test.
     void flip(const Bit& bit, uint64_t seed, bool force_restart);
 
-    SweepStats stats;
+    FlipStats stats;
 
 private:
     Verdict check_readers(const Bit& bit);

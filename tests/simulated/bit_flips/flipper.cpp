@@ -1,4 +1,4 @@
-#include "tests/simulated/bit_flips/sweep.h"
+#include "tests/simulated/bit_flips/flipper.h"
 
 #include <gtest/gtest.h>
 
@@ -22,14 +22,14 @@ uint64_t class_of(const Bit& bit, const Verdict& verdict) {
 
 }  // namespace
 
-uint64_t SweepStats::flipped() const {
+uint64_t FlipStats::flipped() const {
     uint64_t sum = 0;
     for (const auto& [kind, outcomes] : bits)
         for (uint64_t count : outcomes) sum += count;
     return sum;
 }
 
-void SweepStats::print() const {
+void FlipStats::print() const {
     for (const auto& [kind, outcomes] : bits) {
         std::printf("bits of %-14s", kind.c_str());
         for (int i = 0; i < kOutcomeCount; ++i)
@@ -38,9 +38,9 @@ void SweepStats::print() const {
     }
 }
 
-Sweep::Sweep() { EXPECT_EQ(original_.read_error, ""); }
+Flipper::Flipper() { EXPECT_EQ(original_.read_error, ""); }
 
-Verdict Sweep::check_readers(const Bit& bit) {
+Verdict Flipper::check_readers(const Bit& bit) {
     SimStorage& disk = bit.path.starts_with(kStateDir) ? state_ : disk_;
     EXPECT_TRUE(disk.flip_bit(bit.path, bit.byte, bit.bit));
     Verdict verdict = readers_.check(bit);
@@ -48,7 +48,7 @@ Verdict Sweep::check_readers(const Bit& bit) {
     return verdict;
 }
 
-Outcome Sweep::run_restart(const Bit& bit, uint64_t seed, const Verdict& verdict) {
+Outcome Flipper::run_restart(const Bit& bit, uint64_t seed, const Verdict& verdict) {
     ++stats.runs;
     RestartTrial trial(stopped_, original_, seed);
     const Outcome outcome = trial.run(bit);
@@ -60,7 +60,7 @@ Outcome Sweep::run_restart(const Bit& bit, uint64_t seed, const Verdict& verdict
     return outcome;
 }
 
-void Sweep::flip(const Bit& bit, uint64_t seed, bool force_restart) {
+void Flipper::flip(const Bit& bit, uint64_t seed, bool force_restart) {
     SCOPED_TRACE(bit.path + " at " + std::to_string(bit.byte) + " bit " + std::to_string(bit.bit));
     const Verdict verdict = check_readers(bit);
     EXPECT_NE(verdict.kind, Verdict::undetected) << verdict.text;
