@@ -46,7 +46,7 @@ public:
     const snapshot::SnapshotManifest& snapshot() const { return *current_.snapshot; }
     /// Returns true if entries after the snapshot have removed some of its records, so that a restore cannot end at an
     /// earlier point. This is possible only for a member's directory or a bucket.
-    bool needs_later_log() const { return snapshot().is_pruned || snapshot().cleaning.as_of != Index{}; }
+    bool needs_later_log() const { return snapshot().is_pruned || snapshot().cleaning.readable_at != Index{}; }
     /// Returns the file system through which the backup's files can be opened as path() + "/NAME".
     io::Files& files() const { return tar_ ? *tar_ : *directory_files_; }
 

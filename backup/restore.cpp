@@ -283,7 +283,7 @@ uint64_t count_archives(const snapshot::SnapshotManifest& manifest, const Restor
 Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir, const BackupReader& backup,
                                        const RestorePlan& plan, NodeId self) {
     CHECK_IMPLIES(plan.restore_point, plan.log_end == Index{});  // A log cannot follow a shortened snapshot.
-    if (plan.log_end < backup.snapshot().cleaning.as_of) return files_ahead_of_log_error(backup);
+    if (plan.log_end < backup.snapshot().cleaning.readable_at) return files_ahead_of_log_error(backup);
     TRY(restored, load_restored_state(backup, plan.restore_point, plan.should_continue));
     TRY_VOID(check_member_ids(backup, restored.state, plan));
     auto member = std::ranges::find(plan.members, self, &snapshot::GenesisMember::id);

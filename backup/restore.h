@@ -84,8 +84,8 @@ struct RestoreResult {
 /// exist, and backup.verify() or verify_entries() must have succeeded. The caller must then create the log, which
 /// starts after RestoreResult::snapshot.at, in the same term.
 ///
-/// Errors: conflict if the directory is not empty or the log would not reach CleaningProgress::as_of, bad_input if
-/// `self` is not in the plan or a member ID was used before, failed if interrupted, damaged, io.
+/// Errors: conflict if the directory is not empty or the log would not reach CleaningProgress::readable_at, bad_input
+/// if `self` is not in the plan or a member ID was used before, failed if interrupted, damaged, io.
 Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir, const BackupReader& backup,
                                        const RestorePlan& plan, NodeId self);
 

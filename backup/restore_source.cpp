@@ -139,14 +139,14 @@ Result<void> replay_log(
 /// because the log of a member that has adopted a peer's files may end with entries that were never committed.
 Result<void> check_log_explains_files(const BackupReader& backup, const state::State& replayed) {
     const snapshot::SnapshotManifest& manifest = backup.snapshot();
-    if (replayed.applied() >= manifest.cleaning.as_of && explains_files(replayed, manifest)) return {};
+    if (replayed.applied() >= manifest.cleaning.readable_at && explains_files(replayed, manifest)) return {};
     return files_ahead_of_log_error(backup);
 }
 
 /// Returns true if `manifest` does not tell which later entry has removed its archives. Trims remove archives only
 /// until there is a plan, so those trims precede the entry as of which a round has cleaned the files.
 bool is_pruned_by_unknown_entry(const snapshot::SnapshotManifest& manifest) {
-    const bool is_cleaned_ahead = manifest.cleaning.as_of != Index{} && manifest.cleaning.started != 0;
+    const bool is_cleaned_ahead = manifest.cleaning.readable_at != Index{} && manifest.cleaning.started != 0;
     return manifest.is_pruned && !is_cleaned_ahead;
 }
 
@@ -313,7 +313,7 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const Rest
                                       source.first_lsn)));
 
     const Index last = last_kept ? last_kept->index : Index{};
-    if (source.backup && last < source.backup->snapshot().cleaning.as_of)
+    if (source.backup && last < source.backup->snapshot().cleaning.readable_at)
         return files_ahead_of_log_error(*source.backup);
 
     if (last_kept) {

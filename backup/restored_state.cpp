@@ -16,7 +16,7 @@ Result<void> check_against_manifest(const BackupReader& backup, const state::Sta
         return corrupt_state_error(backup, "the state is not at an archive boundary or has the wrong feature level");
     if (saved.archives().marks().back().number != manifest.archive_count)
         return corrupt_state_error(backup, "the number of archives does not match the manifest");
-    if (manifest.cleaning.as_of == Index{} && !explains_files(saved, manifest))
+    if (manifest.cleaning.readable_at == Index{} && !explains_files(saved, manifest))
         return corrupt_state_error(backup, "the kept files do not match the plan");
     return {};
 }
@@ -63,7 +63,7 @@ Error files_ahead_of_log_error(const BackupReader& backup) {
         Errc::conflict,
         fmt::format("{}: the files lack records that were removed as of entry {}, which the restored log would "
                     "not include",
-                    backup.path(), backup.snapshot().cleaning.as_of),
+                    backup.path(), backup.snapshot().cleaning.readable_at),
         "choose a later point, or use the data directory of another member or a backup");
 }
 

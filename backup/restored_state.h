@@ -13,7 +13,7 @@ Result<state::State> load_saved_state(const BackupReader& backup);
 Result<Lsn> read_gapless_lsn(const BackupReader& backup);
 /// Returns true if `state` has the plan that has shaped the files of `manifest`, or a later one.
 bool explains_files(const state::State& state, const snapshot::SnapshotManifest& manifest);
-/// Returns the error for a restore that would end without the entry CleaningProgress::as_of.
+/// Returns the error for a restore that would end without the entry CleaningProgress::readable_at.
 Error files_ahead_of_log_error(const BackupReader& backup);
 
 /// The state at which a restore ends within the archives, or at their end.

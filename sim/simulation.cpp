@@ -201,8 +201,8 @@ void Simulation::set_up_rules() {
     rule_operator_->on_erasure = std::bind_front(&ErasureWaiter::start, &*erasure_waiter_);
     pattern_reader_.emplace(context_, *cluster_, *oracle_, 179, knobs_.load.expects_corruption);
 
-    if (knobs_.crashes_at_as_of)
-        file_checker_->on_as_of_raised = std::bind_front(&FaultInjector::on_as_of_raised, faults_.get());
+    if (knobs_.crashes_with_later_files)
+        file_checker_->on_readable_at_raised = std::bind_front(&FaultInjector::on_readable_at_raised, faults_.get());
     if (!knobs_.loses_kept_files) return;
     faults_->on_disk_lost = std::bind_front(&MembershipChurn::replace, churn_.get());
     if (knobs_.loses_all_copies)

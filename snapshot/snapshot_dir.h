@@ -35,8 +35,8 @@ struct CleaningProgress {
     uint64_t started = 0;   // the newest round that has written or removed a file; never lower than `finished`
     /// If not 0, this entry follows S, and the files may lack any record that was dead or superseded there. They must
     /// not be read, cleaned or restored with an earlier state. A later snapshot that includes the entry resets the
-    /// field.
-    Index as_of{};
+    /// field. The manifest and the event `adopted` have it under the key "as_of".
+    Index readable_at{};
     bool operator==(const CleaningProgress&) const = default;
 };
 

@@ -76,7 +76,7 @@ Json encode_json(const CleaningProgress& progress) {
     return {{"finished", progress.finished},
             {"digest", to_hex(progress.digest)},
             {"started", progress.started},
-            {"as_of", raw(progress.as_of)}};
+            {"as_of", raw(progress.readable_at)}};
 }
 
 CleaningProgress progress_from_json(const Json& json) {
@@ -120,7 +120,7 @@ std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) 
     if (auto reason = find_kept_inconsistency(manifest)) return reason;
     if (manifest.cleaning.started < manifest.cleaning.finished)
         return "a round of cleaning has finished but not started";
-    if (manifest.cleaning.as_of != Index{} && manifest.cleaning.as_of <= manifest.at.index)
+    if (manifest.cleaning.readable_at != Index{} && manifest.cleaning.readable_at <= manifest.at.index)
         return "the entry as of which the files were cleaned does not follow the snapshot";
 
     if (manifest.configs.empty() || manifest.configs.back().index > manifest.at.index)

@@ -62,7 +62,7 @@ std::string find_contradiction(const snapshot::SnapshotManifest& manifest, const
         return fmt::format("counts {} archives, but {} counts {}", manifest.archive_count, manifest.state.name,
                            archive_count);
 
-    if (manifest.cleaning.as_of != Index{}) return "";  // a later state has shaped the files
+    if (manifest.cleaning.readable_at != Index{}) return "";  // a later state has shaped the files
     const state::SharedPlan& plan = state.cleaning().plan();
     if (!plan) return manifest.kept.empty() ? "" : "lists kept files, but the cluster has never cleaned its log";
     if (manifest.cleaning.started > plan->round)

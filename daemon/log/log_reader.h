@@ -69,8 +69,9 @@ public:
     uint64_t archive_bytes() const { return files_->archive_bytes; }  // total file size
     /// Returns the kept files in log order. They contain every live record up to base(), and no later entry.
     const std::vector<snapshot::ArchiveInfo>& kept_files() const { return files_->kept; }
-    /// Returns the entry that must be applied before the kept files may be read. See snapshot::CleaningProgress::as_of.
-    Index kept_as_of() const { return files_->cleaning.as_of; }
+    /// Returns the entry that must be applied before the kept files may be read. See
+    /// snapshot::CleaningProgress::readable_at.
+    Index kept_readable_at() const { return files_->cleaning.readable_at; }
     /// Returns the last round of cleaning that the files have passed completely.
     uint64_t finished_round() const { return files_->cleaning.finished; }
     uint64_t kept_file_bytes() const { return files_->kept_file_bytes; }

@@ -215,11 +215,11 @@ std::optional<Error> BackupRequests::find_obstacle(const pb::BeginBackup& params
                      fmt::format("this member has not finished round {} of cleaning, so it may have erased records",
                                  params.finished_min()),
                      "try another member, or try again later");
-    // The entry `as_of` ends an archive, so a snapshot that includes it will follow.
-    const bool can_save_log = params.accepts_pruned() && state_.applied() >= cleaning.as_of;
-    if (cleaning.as_of != Index{} && !can_save_log)
-        return error(Errc::unavailable, fmt::format("this member has no snapshot at entry {} yet", cleaning.as_of),
-                     progress);
+    // The entry `readable_at` ends an archive, so a snapshot that includes it will follow.
+    const bool can_save_log = params.accepts_pruned() && state_.applied() >= cleaning.readable_at;
+    if (cleaning.readable_at != Index{} && !can_save_log)
+        return error(Errc::unavailable,
+                     fmt::format("this member has no snapshot at entry {} yet", cleaning.readable_at), progress);
     if (files_.is_pruned() && !params.accepts_pruned())
         return error(Errc::conflict, "the log has been trimmed since the snapshot was taken",
                      "run raftctl snapshot save again");
@@ -241,7 +241,7 @@ void BackupRequests::begin(const Requester& from, const pb::BeginBackup& params)
     backup.slot = std::move(slot);
     backup.pin = std::move(*pin);
     backup.snapshot = files_.current();
-    if (files_.is_pruned() || backup.snapshot->cleaning.as_of != Index{}) backup.complete_at = state_.point();
+    if (files_.is_pruned() || backup.snapshot->cleaning.readable_at != Index{}) backup.complete_at = state_.point();
     ++clients_.find(from.conn)->backups;
     backup.repair_count = files_.repair_count();
     backup.reading = true;

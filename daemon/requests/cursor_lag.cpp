@@ -127,7 +127,7 @@ const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Position at)
 }
 
 bool CursorLag::needs_sample(TopicId topic, const state::Cursor& cursor) const {
-    if (lag_of(topic, cursor) == 0 || state_.applied() < reader_.kept_as_of()) return false;
+    if (lag_of(topic, cursor) == 0 || state_.applied() < reader_.kept_readable_at()) return false;
     if (topic != kNoTopic) return cursor.position >= start_of(topic).first_min;
     const Lsn lsn = as_lsn(cursor.position);
     const bool is_in_files = state_.has_plan() || lsn >= reader_.base().lsn_next;

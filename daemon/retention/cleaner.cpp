@@ -18,8 +18,8 @@ constexpr uint64_t kRevisionBytes = 1u << 30;  // of sources; bounds the work th
 constexpr uint64_t kCleaningLead = 2;
 constexpr size_t kHintedTopicBytes = 200;  // keeps a hint within an event; later attempts name the other topics
 
-/// Returns the entry that a snapshot must include before `plan` can be finished without CleaningProgress::as_of. The
-/// last archive is never cleaned, so that archive must follow `upto`.
+/// Returns the entry that a snapshot must include before `plan` can be finished without CleaningProgress::readable_at.
+/// The last archive is never cleaned, so that archive must follow `upto`.
 Index snapshot_needed_by(const state::CleaningPlan& plan) { return std::max(plan.index, plan.upto.first); }
 
 /// Explains how to get past the unreadable `file`. It is dropped unread once every floor has passed it, including the
@@ -171,7 +171,7 @@ bool Cleaner::is_disk_tight() const {
 /// Returns true if `plan`, which may be null, is unfinished, and no later plan or state has shaped the files.
 bool Cleaner::can_run(const state::SharedPlan& plan) const {
     const snapshot::CleaningProgress progress = files_.cleaning();
-    if (!plan || state_.applied() < progress.as_of) return false;
+    if (!plan || state_.applied() < progress.readable_at) return false;
     return plan->round > progress.finished && plan->round >= progress.started;
 }
 
@@ -179,11 +179,13 @@ Cleaner::Attempt Cleaner::attempt_of(const state::CleaningPlan& plan) const {
     return {plan.round, files_.current()->at.index, files_.foreign_change_count()};
 }
 
-/// Asks for an archive boundary if no snapshot is coming that would let the round finish, or that would reset `as_of`.
+/// Asks for an archive boundary if no snapshot is coming that would let the round finish, or that would reset
+/// `readable_at`.
 void Cleaner::request_snapshot() {
     const state::SharedPlan& plan = state_.cleaning().plan();
     Index needed = can_run(plan) ? snapshot_needed_by(*plan) : Index{};
-    if (const Index as_of = files_.cleaning().as_of; as_of <= state_.applied()) needed = std::max(needed, as_of);
+    if (const Index readable_at = files_.cleaning().readable_at; readable_at <= state_.applied())
+        needed = std::max(needed, readable_at);
     const Index snapshot_at = files_.current() ? files_.current()->at.index : Index{};
     const Index boundary = state_.archives().open_first() - 1;
     const bool is_coming = needed <= boundary && !applier_.missed_boundary();

@@ -21,7 +21,8 @@ namespace raftd::daemon {
 /// Decides when a round starts, pauses and publishes.
 ///
 /// A round normally waits until the snapshot has passed its plan. If the disk is tight or snapshots fail, the round
-/// starts at once and sets CleaningProgress::as_of. A round that fails is *blocked*, and is repeated after a delay.
+/// starts at once and sets CleaningProgress::readable_at. A round that fails is *blocked*, and is repeated after a
+/// delay.
 ///
 /// Invariants, which check_invariants() verifies after each turn:
 /// - A round runs only a plan that this member has applied, and requires a snapshot.

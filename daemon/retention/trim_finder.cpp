@@ -73,7 +73,7 @@ void TrimFinder::advance(Search& search) {
     const std::optional<state::NamedTopic> topic = state_.topics().describe(search.topic);
     const bool is_beyond_end = topic && search.cut.before > topic->record.next_position;
     if (!topic || is_beyond_end) search.error = error(Errc::not_found, "the topic does not have the position");
-    if (context_.stopping || state_.applied() < reader_.kept_as_of())
+    if (context_.stopping || state_.applied() < reader_.kept_readable_at())
         search.error = error(Errc::unavailable, context_.dir.identity.name + " cannot read its log at the moment");
     if (search.error) {
         search.phase = Phase::done;

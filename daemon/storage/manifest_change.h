@@ -44,11 +44,12 @@ struct ManifestChange {
         return change;
     }
 
-    /// Records that the files may lack what `round` removes, and what was dead or superseded at the entry `as_of`.
-    void note_cleaning(uint64_t round, Index as_of) {
+    /// Records that the files may lack what `round` removes, and what was dead or superseded at the entry
+    /// `readable_at`.
+    void note_cleaning(uint64_t round, Index readable_at) {
         next.cleaning.started = std::max(next.cleaning.started, round);
-        if (as_of <= next.at.index) return;
-        next.cleaning.as_of = std::max(next.cleaning.as_of, as_of);
+        if (readable_at <= next.at.index) return;
+        next.cleaning.readable_at = std::max(next.cleaning.readable_at, readable_at);
         next.is_pruned = true;
     }
 

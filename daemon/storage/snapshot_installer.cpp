@@ -346,7 +346,7 @@ std::optional<std::string_view> SnapshotInstaller::find_rescue_obstacle() const 
     // The log may no longer have the entries that follow an older snapshot.
     if (files_.current() && at < files_.current()->at.index) return "the source's snapshot is older than the local one";
     if (std::holds_alternative<std::string>(rescue_->loss)) {
-        if (std::max(at, manifest_->cleaning.as_of) <= applied) return std::nullopt;
+        if (std::max(at, manifest_->cleaning.readable_at) <= applied) return std::nullopt;
         return "the source's snapshot is ahead of this member";
     }
     const raft::Core& core = replica_.core();
@@ -473,7 +473,7 @@ void SnapshotInstaller::count_adoption() {
     before_adoption_.reset();
     if (has_failed) return;
     ++context_.counters.adoptions;
-    context_.log(LogLevel::info, "adopted")("as_of", raw(current->cleaning.as_of))("kept", current->kept.size());
+    context_.log(LogLevel::info, "adopted")("as_of", raw(current->cleaning.readable_at))("kept", current->kept.size());
 }
 
 /// Starts verifying the fetched file while the next file is downloaded.

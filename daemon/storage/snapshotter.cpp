@@ -247,7 +247,7 @@ void Snapshotter::commit() {
     drop_trimmed(change, std::max(target_->point.first_index, progress_.skipped_upto.index + 1));
     // A later trim or plan may have removed archives that this state refers to.
     change.next.is_pruned =
-        change.first_archived() > target_->point.gapless_index || change.next.cleaning.as_of != Index{};
+        change.first_archived() > target_->point.gapless_index || change.next.cleaning.readable_at != Index{};
     publish(Activity::committing, std::move(change));
 }
 
@@ -256,7 +256,7 @@ bool Snapshotter::can_back_up() const {
     if (!files_.is_pruned()) return true;
     const state::State& state = applier_.state();
     const bool has_applied_trims = files_.current()->log_start().index < state.gapless_index();
-    return backoff_.failures() == 0 && files_.cleaning().as_of <= state.applied() && has_applied_trims;
+    return backoff_.failures() == 0 && files_.cleaning().readable_at <= state.applied() && has_applied_trims;
 }
 
 /// Makes the next manifest omit the archives that end before `first_index`. Always keeps the last archive, because a
@@ -318,7 +318,7 @@ bool Snapshotter::adopt_kept_files(const snapshot::SnapshotManifest& offered, si
     change.adopted = std::move(kept);
     const auto is_removed = [&](const snapshot::ArchiveInfo& file) { return change.removes(file); };
     if (change.trimmed_count == 0 && std::ranges::none_of(current.kept, is_removed)) return false;
-    change.note_cleaning(offered.cleaning.started, std::max(offered.at.index, offered.cleaning.as_of));
+    change.note_cleaning(offered.cleaning.started, std::max(offered.at.index, offered.cleaning.readable_at));
     publish(Activity::adopting, std::move(change));
     return true;
 }
@@ -338,7 +338,7 @@ snapshot::SnapshotManifest Snapshotter::build_manifest() const {
     result.state = *target_->file;
     result.archive_count = target_->point.archive_count;
     result.cleaning = files_.cleaning();
-    if (result.cleaning.as_of <= result.at.index) result.cleaning.as_of = {};
+    if (result.cleaning.readable_at <= result.at.index) result.cleaning.readable_at = {};
     return result;
 }
 

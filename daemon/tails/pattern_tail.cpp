@@ -63,8 +63,8 @@ bool PatternTail::serve(uint64_t& budget) {
 /// Brings extent_ up to date. Visits the topics only if a floor may have changed.
 void PatternTail::update_extent(uint64_t& budget) {
     const std::pair now(shared_.floors_changed(), shared_.trim_point());
-    if (extent_as_of_ == now) return;
-    extent_as_of_ = now;
+    if (extent_version_ == now) return;
+    extent_version_ = now;
     extent_ = find_extent(state_, pattern_, shared_.trim_point());
     budget -= std::min(budget, extent_.work * kBudgetPerWork);
 }

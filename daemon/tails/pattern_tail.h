@@ -65,7 +65,7 @@ private:
     Index as_of_;                // Deletions up to this entry are not losses.
     Index deletions_checked_{};  // No deletion up to this entry has overtaken the tail.
     PatternExtent extent_{};
-    std::pair<Index, Lsn> extent_as_of_{};  // extent_ is valid for this floors_changed() and trim_point().
+    std::pair<Index, Lsn> extent_version_{};  // extent_ is valid for this floors_changed() and trim_point().
 
     Lsn reported_lsn_{};          // The latest frame had this value of next_lsn_.
     bool was_caught_up_ = false;  // The latest frame had this status.

@@ -24,7 +24,7 @@ struct TailContext {
     Lsn gapless_lsn() const { return std::max(trim_point(), state.gapless_lsn()); }
     /// Returns true if the files may omit records that the applied state considers live, as after a restart.
     bool has_later_files() const {
-        if (state.applied() < reader.kept_as_of()) return true;
+        if (state.applied() < reader.kept_readable_at()) return true;
         return state.has_plan() && reader.base().index >= state.gapless_index();
     }
     /// Returns true if the files may have values whose tombstones other members have already removed.

@@ -737,7 +737,7 @@ void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
     if (!state) fail_run("cannot read the snapshot of n{}: {}", number, state.error().message);
 
     const snapshot::SnapshotManifest& manifest = reader->snapshot();
-    if (manifest.cleaning.as_of != Index{}) return;  // FileChecker knows the later state
+    if (manifest.cleaning.readable_at != Index{}) return;  // FileChecker knows the later state
     const bool lacks_archives = manifest.log_start().index >= state->gapless_index();
     if (lacks_archives != manifest.is_pruned)
         fail_run("I5: {} of n{} has is_pruned={}, but its archives begin at entry {} and its state needs entry {}",

@@ -342,7 +342,7 @@ void FaultInjector::on_file_kept(const snapshot::ArchiveInfo& file) {
     kernel_.schedule_in(random_below(random_, seconds(1)), actor_, rot_all_copies, doomed_files_.size() - 1);
 }
 
-void FaultInjector::on_as_of_raised(uint32_t member) {
+void FaultInjector::on_readable_at_raised(uint32_t member) {
     if (is_stopped_ || !random_.chance(0.4)) return;
     kernel_.schedule_in(random_below(random_, milliseconds(20)), actor_, crash_member, member);
 }

@@ -30,7 +30,7 @@ public:
     /// Schedules the corruption of all copies of the new kept file `file`, unless a file has already been lost.
     void on_file_kept(const snapshot::ArchiveInfo& file);
     /// Sometimes schedules a crash of `member`, whose files have just got ahead of its snapshot.
-    void on_as_of_raised(uint32_t member);
+    void on_readable_at_raised(uint32_t member);
     /// If set, is called after a member has lost its disk.
     std::function<void(uint32_t member)> on_disk_lost;
     /// Stops injecting faults, heals and connects a random majority, and leaves every other member broken.

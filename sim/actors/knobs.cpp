@@ -269,7 +269,7 @@ void randomize_cleaning(Knobs& knobs, Profile profile, uint64_t seed) {
     if (profile != Profile::kept) return;
     knobs.loses_all_copies = knobs.loses_kept_files && random.chance(0.16);
     if (knobs.loses_kept_files) slow_down_members(random, knobs);
-    knobs.crashes_at_as_of = random.chance(0.7);
+    knobs.crashes_with_later_files = random.chance(0.7);
 
     if (random.chance(0.25)) return limit_disks(random, knobs);
     if (random.chance(0.35) && knobs.cluster.members > 2) return strand_members(random, knobs);
@@ -445,7 +445,7 @@ void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
         number("slow_cleaner_s", static_cast<double>(knobs.slow_cleaner.ns) / 1e9);
         number("disk_room_bytes", static_cast<double>(knobs.disk_room_bytes));
         number("strands_members", knobs.strands_members);
-        number("crashes_at_as_of", knobs.crashes_at_as_of);
+        number("crashes_with_later_files", knobs.crashes_with_later_files);
         number("uneven_sizes", knobs.load.has_uneven_sizes);
         number("loses_all_copies", knobs.loses_all_copies);
         if (knobs.load.has_keys) number("compacted_keys_max", static_cast<double>(limits.compacted_keys_max));

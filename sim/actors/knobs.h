@@ -41,8 +41,8 @@ struct Knobs {
     bool loses_kept_files = false;  // a member may lose its disk, or a source that others have replaced
     bool loses_all_copies = false;  // one kept file is corrupted on all members; requires `loses_kept_files`
     bool strands_members = false;   // members miss several rounds, and return with almost full disks
-    bool crashes_at_as_of = false;  // a member may crash when its files get ahead of its snapshot
-    uint32_t operators = 1;         // the number of operators that change the membership
+    bool crashes_with_later_files = false;  // a member may crash when its files get ahead of its snapshot
+    uint32_t operators = 1;                 // the number of operators that change the membership
     /// Each operator starts a change at intervals of one to three times this duration.
     Duration change_every_min = milliseconds(1700);
     double change_crash_chance = 0.15;    // probability of a crash after each step of a change

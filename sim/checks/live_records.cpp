@@ -29,9 +29,9 @@ FileContent FileContent::of(const std::string& entries) {
 }
 
 std::string describe_manifest(const snapshot::SnapshotManifest& manifest) {
-    std::string text = fmt::format("{} (finished={} started={} as_of={} is_pruned={} archives_from={} kept=[",
+    std::string text = fmt::format("{} (finished={} started={} readable_at={} is_pruned={} archives_from={} kept=[",
                                    manifest.name(), manifest.cleaning.finished, manifest.cleaning.started,
-                                   manifest.cleaning.as_of, manifest.is_pruned, manifest.log_start().index + 1);
+                                   manifest.cleaning.readable_at, manifest.is_pruned, manifest.log_start().index + 1);
     for (const snapshot::ArchiveInfo& file : manifest.kept) text += " " + file.name();
     return text + " ])";
 }
@@ -66,7 +66,7 @@ void check_manifest(const RetentionChecker& model, const snapshot::SnapshotManif
     };
 
     // Files are judged by the newest entry that has shaped them, which may follow the snapshot's own entry.
-    const Index at = std::max(manifest.at.index, manifest.cleaning.as_of);
+    const Index at = std::max(manifest.at.index, manifest.cleaning.readable_at);
     if (at > model.committed()) fail(fmt::format("entry {} is not committed; the last is {}", at, model.committed()));
     // The archives must reach back to the gapless point. A pruned manifest does not say which later entry has trimmed
     // its archives, so it is judged by the last committed entry.

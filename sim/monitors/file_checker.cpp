@@ -73,7 +73,7 @@ void FileChecker::on_starting(uint32_t member) {
     check_durable(member, "at its start");
 
     const std::optional<Manifest>& manifest = members_[member].published;
-    coverage_.hit(CoveragePoint::started_with_as_of, manifest && manifest->cleaning.as_of != Index{});
+    coverage_.hit(CoveragePoint::started_with_later_files, manifest && manifest->cleaning.readable_at != Index{});
 }
 
 void FileChecker::on_name_changed(uint32_t member, std::string_view from, std::string_view to) {
@@ -140,9 +140,9 @@ void FileChecker::count_sweep(const Manifest& manifest, const std::vector<Lsn>& 
 void FileChecker::on_revised(uint32_t member, const Manifest& before, const Manifest& after) {
     if (after.cleaning.started == 0) return;
     coverage_.hit(CoveragePoint::round_skipped, after.cleaning.finished > before.cleaning.finished + 1);
-    if (after.cleaning.as_of > before.cleaning.as_of) {
-        coverage_.hit(CoveragePoint::as_of_set);
-        if (on_as_of_raised) on_as_of_raised(member);
+    if (after.cleaning.readable_at > before.cleaning.readable_at) {
+        coverage_.hit(CoveragePoint::readable_at_set);
+        if (on_readable_at_raised) on_readable_at_raised(member);
     }
 
     for (const ArchiveInfo& file : after.kept) {
@@ -314,8 +314,8 @@ std::string FileChecker::find_unfinished(uint32_t member) const {
     const uint64_t round = committed.has_plan() ? committed.cleaning().plan()->round : 0;
     if (manifest == nullptr) return round == 0 ? "" : fmt::format("has no snapshot, expected round {}", round);
 
-    if (manifest->cleaning.finished != round || manifest->cleaning.as_of != Index{})
-        return fmt::format("has {}, expected finished={} as_of=0", describe_manifest(*manifest), round);
+    if (manifest->cleaning.finished != round || manifest->cleaning.readable_at != Index{})
+        return fmt::format("has {}, expected finished={} readable_at=0", describe_manifest(*manifest), round);
 
     const Index needed = round != 0 ? committed.cleaning().plan()->upto.first : committed.first_needed_index();
     if (manifest->archives.size() > 1 && manifest->archives.front().last() < needed)

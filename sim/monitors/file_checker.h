@@ -25,8 +25,8 @@ public:
     std::function<void(uint32_t member, const snapshot::ArchiveInfo& source)> on_replaced;
     /// If set, is called during a disk call of `member`, when its cleaner has published the kept file `file`.
     std::function<void(uint32_t member, const snapshot::ArchiveInfo& file)> on_kept;
-    /// If set, is called during a disk call of `member`, when it has published a manifest with a higher `as_of`.
-    std::function<void(uint32_t member)> on_as_of_raised;
+    /// If set, is called during a disk call of `member`, when it has published a manifest with a higher `readable_at`.
+    std::function<void(uint32_t member)> on_readable_at_raised;
 
     /// Describes a record on the member's disk that is erasable as of the entry `at`, or returns an empty string if
     /// no such record exists. Searches all files, and the decompressed content of archives and kept files.

@@ -227,7 +227,7 @@ private:
             fail_run("a member that was restored to entry {} serves {} records", end.index, log.size());
         const std::optional<RetentionChecker>& model = cluster.checker().retention;
         if (!model) return;
-        const Index as_of = source.truncation ? source.backup->snapshot().at.index : end.index;
+        const Index state_index = source.truncation ? source.backup->snapshot().at.index : end.index;
         const state::TopicLosses losses =
             backup::load_restored_state(*source.backup, source.truncation, [] { return true; }).value().losses;
         const std::set<Lsn> served = member.read("*", &oracle);
@@ -235,13 +235,13 @@ private:
             const CompactionChecker::Record& record = model->compaction().at(lsn);
             const bool may_be_compacted =
                 lsn < gapless && (record.expired_after_ms != 0 || (record.is_superseded && record.next < end.lsn_next));
-            if (model->is_live(lsn, as_of) ? !served.contains(lsn) && !may_be_compacted : served.contains(lsn))
+            if (model->is_live(lsn, state_index) ? !served.contains(lsn) && !may_be_compacted : served.contains(lsn))
                 fail_run("a member that was restored to entry {} wrongly serves or omits LSN {}", end.index, lsn);
-            reached["compacted record"] += model->is_live(lsn, as_of) && !served.contains(lsn);
+            reached["compacted record"] += model->is_live(lsn, state_index) && !served.contains(lsn);
             reached["kept record"] += lsn < member.state().trim_point() && served.contains(lsn);
-            if (!model->is_live(lsn, end.index) || model->is_live(lsn, as_of)) continue;
+            if (!model->is_live(lsn, end.index) || model->is_live(lsn, state_index)) continue;
             const TopicChecker::Topic& topic = model->topics().at(model->topics().locate(lsn).topic);
-            if (std::ranges::count(topic.exists_at(as_of) ? losses.incomplete : losses.deleted, topic.name) == 0)
+            if (std::ranges::count(topic.exists_at(state_index) ? losses.incomplete : losses.deleted, topic.name) == 0)
                 fail_run("a restore to entry {} loses LSN {} without naming topic {}", end.index, lsn, topic.name);
         }
     }

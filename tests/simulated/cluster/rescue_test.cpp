@@ -178,12 +178,12 @@ TEST_F(SimLogRescue, MemberWithoutRoomForBothSnapshotsAdoptsFiles) {
     } while (cluster.storage(absent).free_bytes() > free_bytes);
     isolate(absent, false);
     run_until([&] { return counts(absent).adoptions != 0; });
-    EXPECT_GT(manifest(absent).cleaning.as_of, manifest(absent).at.index);
+    EXPECT_GT(manifest(absent).cleaning.readable_at, manifest(absent).at.index);
     cluster.cut_power(absent, CrashPolicy::lose_all());
     cluster.check_recovery(absent);
     cluster.start(absent);
     expect_same_files();
-    EXPECT_EQ(manifest(absent).cleaning.as_of, Index{});
+    EXPECT_EQ(manifest(absent).cleaning.readable_at, Index{});
 }
 
 ClusterOptions large_reserve() {
@@ -220,7 +220,7 @@ TEST_F(SimFullFollower, UsesItsReserveToAdoptFiles) {
     ASSERT_TRUE(manifest(full).kept.empty());
     isolate(full, false);
     run_until([&] { return !manifest(full).kept.empty(); });
-    EXPECT_NE(manifest(full).cleaning.as_of, Index{});
+    EXPECT_NE(manifest(full).cleaning.readable_at, Index{});
 
     cluster.storage(full).set_free_bytes(1u << 30);
     expect_same_files();

@@ -336,7 +336,7 @@ struct SimTopicRetentionCatchUp : SimTopicRetention {
             run_for(seconds(1));
         } while (storage.free_bytes() > bytes);
     }
-    bool has_later_files() { return manifest(absent).cleaning.as_of != Index{}; }
+    bool has_later_files() { return manifest(absent).cleaning.readable_at != Index{}; }
     void await_adoption_and_crash() {
         isolate(absent, false);
         run_until([&] { return coverage[CoveragePoint::files_adopted] != 0 && has_later_files(); });
@@ -366,7 +366,7 @@ TEST_F(SimTopicRetentionCatchUp, MemberCatchesUpFromAnotherLogAfterDeletingItsAr
     cluster.kill(source);
     cluster.reset_disk(absent);
     cluster.start(absent);
-    const Index adopted_at = manifest(absent).cleaning.as_of;
+    const Index adopted_at = manifest(absent).cleaning.readable_at;
     run_until([&] { return !has_later_files(); });
     EXPECT_GE(manifest(absent).at.index, adopted_at);
     cluster.start(source);

@@ -354,7 +354,7 @@ TEST_F(KeptRestore, RejectsManifestThatTheStateDoesNotExplain) {
     EXPECT_EQ(code_of(miscounted), Errc::damaged);
     ++later_round.cleaning.started;
     EXPECT_EQ(code_of(later_round), Errc::damaged);
-    later_entry.cleaning.as_of = later_entry.at.index + 1;
+    later_entry.cleaning.readable_at = later_entry.at.index + 1;
     EXPECT_EQ(code_of(later_entry), Errc::conflict);
 }
 

@@ -97,7 +97,7 @@ TEST(SnapshotManifest, ValidatesKeptFilesAndCleaning) {
     cleaned.kept[0].block = {0, 2};
     cleaned.kept[1].block = {6, 1};
     cleaned.kept[1].weight = 900;
-    cleaned.cleaning = {.finished = 3, .digest = UINT64_MAX, .started = 4, .as_of = Index{34}};
+    cleaned.cleaning = {.finished = 3, .digest = UINT64_MAX, .started = 4, .readable_at = Index{34}};
     cleaned.is_pruned = true;
     const SnapshotManifest parsed = parse_snapshot_manifest(encode_snapshot_manifest(cleaned)).value();
     EXPECT_EQ(parsed.cleaning, cleaned.cleaning);
@@ -123,7 +123,7 @@ TEST(SnapshotManifest, ValidatesKeptFilesAndCleaning) {
             m.kept[0].block = {0, 64};
         },
         [](auto& m) { m.cleaning.started = 2; },
-        [](auto& m) { m.cleaning.as_of = m.at.index; },
+        [](auto& m) { m.cleaning.readable_at = m.at.index; },
     };
     for (const auto& change : changes) {
         SnapshotManifest changed = cleaned;

@@ -60,7 +60,7 @@ TEST_F(Cleaning, ReplacesItsSourcesAndComesToRest) {
     EXPECT_EQ(count_strays(), 0u);
     EXPECT_EQ(read(audit, {}), through(1, 10));
     EXPECT_EQ(status().finished_round(), state().cleaning().plan()->round);
-    EXPECT_EQ(manifest().cleaning.as_of, Index{});
+    EXPECT_EQ(manifest().cleaning.readable_at, Index{});
 
     harness.run_for(seconds(30));  // includes the purge
     const std::string name = manifest().name();
@@ -166,11 +166,11 @@ TEST_F(Cleaning, CleansWithoutASnapshotIfSnapshotsFail) {
     rpc(deletion_of(debug));
     ASSERT_TRUE(harness.run_until([&] { return !exists(source); }));
     harness.run_for(milliseconds(100));
-    EXPECT_GT(manifest().cleaning.as_of, manifest().at.index);
+    EXPECT_GT(manifest().cleaning.readable_at, manifest().at.index);
     EXPECT_TRUE(manifest().is_pruned);
     EXPECT_EQ(read(audit, {}), through(1, 11));
     harness.storage.fault_hook = nullptr;
-    EXPECT_TRUE(harness.run_until([&] { return manifest().cleaning.as_of == Index{} && !manifest().is_pruned; }));
+    EXPECT_TRUE(harness.run_until([&] { return manifest().cleaning.readable_at == Index{} && !manifest().is_pruned; }));
 }
 
 TEST_F(Cleaning, PinnedSourceDelaysErasure) {

@@ -130,7 +130,7 @@ TEST(SnapshotInstall, KeepsCleaningProgressOfSource) {
     FakeSources sources;
     begin_install(sources);
     snapshot::SnapshotManifest& offered = sources.source_snapshot.manifest;
-    offered.cleaning = {.finished = 2, .digest = 9, .started = 3, .as_of = sources.reference.end(5)};
+    offered.cleaning = {.finished = 2, .digest = 9, .started = 3, .readable_at = sources.reference.end(5)};
     expect_installed(sources);
     sources.start();
     EXPECT_EQ(sources.node().snapshot()->cleaning, offered.cleaning);

@@ -68,11 +68,11 @@ TEST_F(KeptTails, MemberWhoseFilesAreAheadOfItsStateReportsLag) {
     fill();
     snapshot::SnapshotManifest manifest = *harness.node().snapshot();
     ++manifest.revision;
-    manifest.cleaning.as_of = last();
+    manifest.cleaning.readable_at = last();
     SimFiles files(harness.storage);
     ASSERT_TRUE(snapshot::publish(files, "/data/snapshot", manifest));
     harness.start();
-    ASSERT_LT(harness.node().state().applied(), manifest.cleaning.as_of);
+    ASSERT_LT(harness.node().state().applied(), manifest.cleaning.readable_at);
     const uint32_t topic = open_tail(a, {}), pattern = open_pattern("audit/*", {Start::lsn, 1});
     EXPECT_EQ(collect(topic, milliseconds(10)), (TailResult{{}, Code::lagging, 0}));
     EXPECT_EQ(collect_lsns(pattern, milliseconds(10)), (TailResult{{}, Code::lagging, 0}));
