@@ -600,7 +600,7 @@ void Simulation::check_erasure(const std::set<uint32_t>& all) {
     coverage_.hit(CoveragePoint::erasure_checked, cluster_->checker().retention->is_erasable(Lsn{1}, at));
 }
 
-/// Requires that a round of erasure removes the superseded records from every disk, and that tombstones expire.
+/// Requires that a purge removes the superseded records from every disk, and that tombstones expire.
 void Simulation::check_compaction(const std::set<uint32_t>& all) {
     const RetentionChecker& model = *cluster_->checker().retention;
     // Tombstones expire only if the clocks agree and every member runs, because a tombstone waits for all members.

@@ -1,5 +1,5 @@
 // The part of the replicated state that gets dead records off the disks: the current plan, how far the log may have
-// records to remove, and the rounds of erasure (docs/internals/cleaning.md). Performs no I/O. Not thread-safe.
+// records to remove, and the purges (docs/internals/cleaning.md). Performs no I/O. Not thread-safe.
 //
 // Nothing here makes a record dead; only state/topic_retention.h and trims do. A cluster has no plan until a topic gets
 // a policy of its own, or is trimmed or deleted. Until then, trims remove whole archives, and no file is rewritten.
@@ -80,7 +80,7 @@ public:
     void start(Index at, const Boundary& upto, Index gapless_index);
     /// Replaces the plan with a result of make_next_plan().
     void set_plan(CleaningPlan next);
-    /// Starts a round of erasure for the records before `upto`.
+    /// Starts a purge of the records before `upto`.
     void purge(Index at, const Boundary& upto);
     /// Records that the purge at the entry `purged_at` needs no further archive boundary.
     void end_purge(Index purged_at);

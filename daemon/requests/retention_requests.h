@@ -66,7 +66,7 @@ public:
     /// Changes the settings of a topic and of its partitions. Responds with Reason::no_topic if the topic is unknown,
     /// and with Reason::policy_violation if the settings contradict a rule.
     void handle_change_settings(const Requester& from, const pb::Request& request);
-    /// Requests a round of erasure, and responds with its state and a ticket without waiting for the round. A request
+    /// Requests a purge, and responds with the state of erasure and a ticket without waiting for the purge. A request
     /// with a ticket asks for the state again. Responds with Reason::wrong_cluster to another cluster's ticket.
     void handle_erase(const Requester& from, const pb::Request& request);
     /// Responds with the requested cursor, or with a page of the cursors of the cluster or of a topic if the request

@@ -85,7 +85,7 @@ void AutoTrimmer::end_archive_on_request() {
     const bool has_effect = state_.point().term == core.term() && (open.changes != 0 || is_forced);
     if (requests == 0 || !has_effect) return;
     if (context_.stopping || !core.accepts_proposals() || proposed_.is_in_flight()) return;
-    // A round of erasure has already passed the rate limit with its first boundary, and each member forces at most one.
+    // A purge has already passed the rate limit with its first boundary, and each member forces at most one.
     const bool is_early = !is_forced && !state_.limits().archive.can_fill_log(open.bytes, open.entries);
     if (is_early && ages_.boundary_wait_ms() != 0) return;
     pb::Command command;

@@ -39,7 +39,7 @@ Eraser::Erased Eraser::Erased::read(io::Files& files, const std::string& dir) {
     return text == erased.encode() ? erased : Erased{};
 }
 
-/// Removes the copies of stale segments that a repair or recycling failed to remove, and then records the round.
+/// Removes the copies of stale segments that a repair or recycling failed to remove, and then records the purge.
 struct Eraser::FinishJob {
     std::string dir;
     uint64_t first_clean_id;
@@ -76,7 +76,7 @@ Eraser::Eraser(Context& context, const Replica& replica, const Applier& applier,
       catching_up_since_(context.now) {}
 
 void Eraser::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
-    if (effects.topic_retention && state_.cleaning().erasure().purged_at == Index{header.index}) begin_round(true);
+    if (effects.topic_retention && state_.cleaning().erasure().purged_at == Index{header.index}) begin_purge(true);
 }
 
 void Eraser::begin_turn() {
@@ -84,51 +84,52 @@ void Eraser::begin_turn() {
         end_ = replica_.buffer().end();
         end_seen_at_ = context_.now;
     }
-    // The file `erased` need not change, because it names its round, and a restart detects an unfinished installation.
+    // The file `erased` need not change, because it names its round of cleaning, and a restart detects an unfinished
+    // installation.
     if (may_have_older_files(erased_)) erased_ = {};
-    if (round_ && may_have_older_files({round_->record.purged_at, round_->record.purged_round}))
-        round_->is_snapshot_dir_clean = false;
+    if (purge_ && may_have_older_files({purge_->record.purged_at, purge_->record.purged_round}))
+        purge_->is_snapshot_dir_clean = false;
     context_.erased_index = erased_.purged_at;
     context_.erasure_progress = context_.counters.kept_bytes_written;
     if (files_.current()) context_.erasure_progress += files_.current()->kept.size();
 
-    // A round that comes with a loaded or installed state may stand for earlier rounds, whose time has run out.
-    begin_round(false);
+    // A purge that comes with a loaded or installed state may stand for earlier purges, whose time has run out.
+    begin_purge(false);
     if (state_.cleaning().erasure().death_ms != LogTime{})
         death_seen_at_ = std::min(death_seen_at_, context_.now);
-    else if (!round_)
+    else if (!purge_)
         death_seen_at_ = kNever;
-    if (!round_) return;
+    if (!purge_) return;
     wal_limiter_.request_boundary(BoundaryUser::eraser, std::nullopt);
     // During a divergence, an operator may need the records to find the cause.
     if (!context_.stopping && context_.divergent_member().empty()) advance();
 }
 
 Instant Eraser::deadline() const {
-    if (!round_) return kNever;
-    return context_.now + (round_->is_snapshot_dir_clean && !is_forced() ? kEraseWaitInterval : kErasePollInterval);
+    if (!purge_) return kNever;
+    return context_.now + (purge_->is_snapshot_dir_clean && !is_forced() ? kEraseWaitInterval : kErasePollInterval);
 }
 
-/// Begins the state's last round, unless that round is finished or another round is in progress.
-void Eraser::begin_round(bool can_wait) {
+/// Begins the state's last purge, unless that purge is finished or another one is in progress.
+void Eraser::begin_purge(bool can_wait) {
     const state::ErasureRecord& record = state_.cleaning().erasure();
-    if (round_ || record.purged_at <= erased_.purged_at) return;
+    if (purge_ || record.purged_at <= erased_.purged_at) return;
     const uint64_t delay_ms = erase_delay_ms();
-    round_ = {record, can_wait ? record.purged_death_ms + delay_ms + delay_ms / 2 : LogTime{}, context_.now,
+    purge_ = {record, can_wait ? record.purged_death_ms + delay_ms + delay_ms / 2 : LogTime{}, context_.now,
               death_seen_at_};
     death_seen_at_ = kNever;
     if (!can_wait) catching_up_since_ = context_.now;
 }
 
 void Eraser::advance() {
-    if (!round_->has_stale_marks) {
+    if (!purge_->has_stale_marks) {
         wal_.mark_files_stale();
-        round_->has_stale_marks = true;
+        purge_->has_stale_marks = true;
     }
     if (is_job_running_ || context_.now < retry_at_) return;
     // The order of the steps ensures that a member that is stuck and restarts does not keep requesting snapshots.
-    if (!round_->is_snapshot_dir_clean) return list_snapshot_dir();
-    if (!wal_.has_stale_files()) return finish_round();
+    if (!purge_->is_snapshot_dir_clean) return list_snapshot_dir();
+    if (!wal_.has_stale_files()) return finish_purge();
     if (is_forced()) force_log();
 }
 
@@ -139,17 +140,17 @@ bool Eraser::may_have_older_files(const Erased& purge) const {
 }
 
 /// Returns true while files arrive from other members. Such files may be needed before they are staged, and a
-/// transfer that began before the round could create an old file again.
+/// transfer that began before the purge could create an old file again.
 bool Eraser::is_fetching() const {
     return installer_.progress() || context_.dir.was_installing || repair_.is_fetching_file();
 }
 
 void Eraser::list_snapshot_dir() {
     const auto& current = files_.current();
-    if (!current || current->at.index < round_->record.purged_at)
+    if (!current || current->at.index < purge_->record.purged_at)
         return wal_limiter_.request_boundary(BoundaryUser::eraser, applier_.missed_boundary());
-    if (!has_cleaned(round_->record.purged_round) || is_fetching()) return;
-    if (current->archives.front().last() < round_->record.purged_upto.first) return;
+    if (!has_cleaned(purge_->record.purged_round) || is_fetching()) return;
+    if (current->archives.front().last() < purge_->record.purged_upto.first) return;
     is_job_running_ = true;
     files_.find_strays([this](const Result<SnapshotFiles::Strays>& strays) { on_list_done(strays); });
 }
@@ -157,9 +158,9 @@ void Eraser::list_snapshot_dir() {
 void Eraser::on_list_done(const Result<SnapshotFiles::Strays>& strays) {
     is_job_running_ = false;
     if (!strays) return retry_later(strays.error().message);
-    if (is_fetching() || !has_cleaned(round_->record.purged_round)) return;
+    if (is_fetching() || !has_cleaned(purge_->record.purged_round)) return;
     const std::string remaining = files_.delete_strays(*strays);
-    round_->is_snapshot_dir_clean = remaining.empty();
+    purge_->is_snapshot_dir_clean = remaining.empty();
     if (remaining.empty()) return;
     retry_later("snapshot/" + remaining + " is in use by a backup or a transfer, or cannot be removed");
 }
@@ -167,7 +168,7 @@ void Eraser::on_list_done(const Result<SnapshotFiles::Strays>& strays) {
 /// Requests at most one archive boundary. The leader ignores the request once another archive has ended, and that
 /// archive covers the stale segments, because this member has applied their entries.
 void Eraser::force_log() {
-    CHECK(round_->is_snapshot_dir_clean);
+    CHECK(purge_->is_snapshot_dir_clean);
     wal_.leave_stale_files();
     const std::optional<Index> end = wal_.stale_end();
     if (!end || *end <= wal_.base().index) return;
@@ -178,32 +179,32 @@ void Eraser::force_log() {
         wal_limiter_.request_boundary(BoundaryUser::eraser, boundary);
 }
 
-void Eraser::finish_round() {
-    CHECK(round_->has_stale_marks && round_->is_snapshot_dir_clean);
+void Eraser::finish_purge() {
+    CHECK(purge_->has_stale_marks && purge_->is_snapshot_dir_clean);
     CHECK(!wal_.has_stale_files());
     is_job_running_ = true;
-    const Erased erased{round_->record.purged_at, round_->record.purged_round};
+    const Erased erased{purge_->record.purged_at, purge_->record.purged_round};
     auto job = std::make_unique<FinishJob>(FinishJob{context_.dir.path, wal_.first_clean_id(), erased});
     context_.world.worker.submit(io::WorkQueue::snapshot, std::move(job), [this](std::unique_ptr<FinishJob> done) {
         is_job_running_ = false;
         if (!done->result) return retry_later(done->result.error().message);
         erased_ = done->erased;
         context_.log(LogLevel::info, "erased")("index", raw(erased_.purged_at))(
-            "first_index", raw(round_->record.purged_upto.first))("ms", (context_.now - round_->started_at).ms());
-        round_.reset();
-        begin_round(false);
+            "first_index", raw(purge_->record.purged_upto.first))("ms", (context_.now - purge_->started_at).ms());
+        purge_.reset();
+        begin_purge(false);
     });
 }
 
 void Eraser::retry_later(std::string_view reason) {
-    retry_at_ = context_.now + round_->backoff.fail(kEraseBackoff);
-    if (round_->backoff.failures() == kEraseFailuresBeforeWarning)
+    retry_at_ = context_.now + purge_->backoff.fail(kEraseBackoff);
+    if (purge_->backoff.failures() == kEraseFailuresBeforeWarning)
         context_.log(LogLevel::warn, "erasure_delayed")("message", reason)("hint", "erasure will be retried");
 }
 
 bool Eraser::is_forced() const {
     const uint64_t wait_ms = erase_delay_ms() / 2;  // applies if log time stands still
-    const bool is_due = log_time_ms() >= round_->force_at_ms || has_elapsed(round_->started_at, wait_ms);
+    const bool is_due = log_time_ms() >= purge_->force_at_ms || has_elapsed(purge_->started_at, wait_ms);
     return state_.cleaning().erasure().erase_requested > erased_.purged_at || is_due;
 }
 
@@ -229,17 +230,17 @@ void Eraser::add_alarms(std::vector<std::string>& alarms) const {
     if (context_.now < catching_up_since_ + milliseconds(static_cast<int64_t>(std::min(delay_ms, kCatchUpMsMax))))
         return;
     const bool is_start_overdue = is_overdue(record.death_ms) || has_elapsed(death_seen_at_, 2 * delay_ms);
-    const bool is_round_overdue =
-        round_ && (is_overdue(round_->record.purged_death_ms) || is_overdue(record.purged_death_ms) ||
-                   has_elapsed(round_->death_seen_at, 2 * delay_ms));
-    if (is_start_overdue || is_round_overdue) alarms.push_back(format_alarm(AlarmKind::erasure_overdue));
+    const bool is_purge_overdue =
+        purge_ && (is_overdue(purge_->record.purged_death_ms) || is_overdue(record.purged_death_ms) ||
+                   has_elapsed(purge_->death_seen_at, 2 * delay_ms));
+    if (is_start_overdue || is_purge_overdue) alarms.push_back(format_alarm(AlarmKind::erasure_overdue));
 }
 
 bool Eraser::check_invariants() const {
-    CHECK_IMPLIES(is_job_running_, round_.has_value());
-    if (!round_) return true;
-    CHECK_LT(erased_.purged_at, round_->record.purged_at);
-    CHECK_IMPLIES(round_->is_snapshot_dir_clean, round_->has_stale_marks && files_.current() != nullptr);
+    CHECK_IMPLIES(is_job_running_, purge_.has_value());
+    if (!purge_) return true;
+    CHECK_LT(erased_.purged_at, purge_->record.purged_at);
+    CHECK_IMPLIES(purge_->is_snapshot_dir_clean, purge_->has_stale_marks && files_.current() != nullptr);
     return true;
 }
 

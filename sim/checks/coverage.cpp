@@ -181,7 +181,7 @@ constexpr PointInfo kPoints[] = {
     {"kept_disk_lost", kKept},
     {"kept_rotted", kKept},
     {"all_copies_rotted", kKept},
-    {"erasure_round", kRules},
+    {"purge_started", kRules},
     {"erasure_checked", kKept},
     {"erasure_done", kKept},
     {"first_phase_read", kRules},

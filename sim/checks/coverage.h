@@ -181,7 +181,7 @@ enum class CoveragePoint : uint8_t {
     kept_disk_lost,            // a member lost its disk during a round
     kept_rotted,               // a source that another member had replaced was corrupted
     all_copies_rotted,         // a kept file was corrupted on every member
-    erasure_round,             // a leader started a purge
+    purge_started,             // a leader started a purge
     erasure_checked,           // the disks were searched for erased records at the end of a run
     erasure_done,              // a leader reported an erasure as done
     first_phase_read,          // a read of the log returned a record before the gapless LSN

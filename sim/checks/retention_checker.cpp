@@ -75,7 +75,7 @@ void RetentionChecker::on_committed(uint64_t chain) {
     }
     if (request.keep().clean().is_purge()) {
         purges_[committed()] = replayed_.cleaning().erasure().purged_upto.lsn;
-        coverage_.hit(CoveragePoint::erasure_round);
+        coverage_.hit(CoveragePoint::purge_started);
     }
 
     if (!request.keep().has_clean() || !replayed_.has_plan()) return;

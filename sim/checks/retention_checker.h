@@ -88,7 +88,7 @@ public:
     /// Returns true if erasure must remove the record because it is dead as of the entry `at`. Without a plan, only
     /// whole archives are erased.
     bool is_erasable(Lsn lsn, Index at) const;
-    /// Returns true if a round of erasure that is requested after the last committed entry must remove the record,
+    /// Returns true if a purge that is requested after the last committed entry must remove the record,
     /// because it is superseded. If `trusts_time` is true, also considers topics with a lag.
     bool is_overwritten(Lsn lsn, bool trusts_time) const;
     /// Returns true if the record is a tombstone that must be removed once a tombstone time of at most `tombstone_ms`

@@ -1,4 +1,4 @@
-// Tests each member's part of erasure (P14): its deadline, its alarm, and that faults can neither lose a round nor make
+// Tests each member's part of erasure (P14): its deadline, its alarm, and that faults can neither lose a purge nor make
 // a member request snapshots forever. These clusters have no plan; topic_retention_test.cpp erases single records.
 // tests/e2e/storage/erasure_test.py searches the files of real members.
 #include <gtest/gtest.h>
@@ -109,7 +109,7 @@ struct SimEraser : SimFixture, testing::Test {
 TEST_F(SimEraser, IdleClusterMeetsDeadlineAndRemembersIt) {
     stop_appending();
     trim();
-    run_for(kEraseDelay + seconds(3));  // the round has begun, but the log may still move on by itself
+    run_for(kEraseDelay + seconds(3));  // the purge has begun, but the log may still move on by itself
     for (uint32_t member : cluster.machines()) EXPECT_TRUE(has_secret(member) && !is_overdue(member));
     expect_erased(kEraseDelay - seconds(3));
 
