@@ -137,7 +137,7 @@ Lsn CleaningState::find_erasure_end(Lsn before) const {
 void CleaningState::request_erasure(Index at, Lsn before) {
     ErasureRecord& erasure = record_.erasure;
     erasure.erase_requested = at;
-    erasure.erase_before = std::max(erasure.erase_before, find_erasure_end(before));
+    erasure.requested_before = std::max(erasure.requested_before, find_erasure_end(before));
 }
 
 void CleaningState::start(Index at, const Boundary& upto, Index gapless_index) {
@@ -162,7 +162,7 @@ void CleaningState::purge(Index at, const Boundary& upto) {
     erasure.purged_death_ms = erasure.death_ms;
     erasure.is_purge_open = plan_ != nullptr;
     erasure.death_ms = {};
-    erasure.erase_before = {};
+    erasure.requested_before = {};
 }
 
 void CleaningState::end_purge(Index purged_at) {
@@ -185,7 +185,7 @@ void CleaningState::cut_off(const LogPoint& at) {
 
 bool CleaningState::check_invariants() const {
     CHECK((plan_ != nullptr) == (record_.origin != Index{}));
-    CHECK_LE(record_.erasure.erase_before, record_.dirty_end);
+    CHECK_LE(record_.erasure.requested_before, record_.dirty_end);
     CHECK_LE(record_.erasure.purged_round, plan_ ? plan_->round : 0);
     return true;
 }
@@ -226,7 +226,7 @@ bool CleaningState::is_consistent(const LogPoint& applied) const {
     const ErasureRecord& erasure = record_.erasure;
     if (std::max({erasure.last_death, erasure.erase_requested, erasure.purged_at}) > applied.index) return false;
     if (std::max(record_.dirty_end, record_.untopical_end) > applied.lsn_next) return false;
-    if (erasure.erase_before > record_.dirty_end || erasure.purged_upto.first > erasure.purged_at) return false;
+    if (erasure.requested_before > record_.dirty_end || erasure.purged_upto.first > erasure.purged_at) return false;
     if (!plan_) return erasure.purged_round == 0;
     return plan_->is_consistent(applied) && erasure.purged_round <= plan_->round && record_.origin <= plan_->index + 1;
 }

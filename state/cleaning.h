@@ -25,7 +25,7 @@ struct ErasureRecord {
     Index last_death{};       // the last entry that made records due for erasure
     LogTime death_ms{};       // the log time of the first such entry after `purged_at`, if any; otherwise 0
     Index erase_requested{};  // the last request for immediate erasure
-    Lsn erase_before{};       // the requests after `purged_at` concern only the records before this LSN
+    Lsn requested_before{};   // the requests after `purged_at` concern only the records before this LSN
     /// The last purge. It covers the records before `purged_upto` that were dead at this entry. Each member must finish
     /// the round `purged_round`, and then remove the entries before `purged_upto` from all files but its kept files.
     Index purged_at{};

@@ -110,7 +110,7 @@ Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection&
     if (!erasure.obstacles().empty() && erasure.obstacles(0).kind() == proto::kObstacleHold)
         outcome.failure->hint = format_hold_hint(erasure.obstacles(0).subject(), context.timeout);
     if (info.erasable_before() != 0 && info.erasable_before() <= info.last_lsn() + 1)
-        outcome.erasable_before = Lsn{info.erasable_before()};
+        outcome.trim_needed_before = Lsn{info.erasable_before()};
     return outcome;
 }
 

@@ -44,7 +44,7 @@ struct ErasureOutcome {
     Json obstacles = Json::array();
     std::optional<Error> failure{};  // set unless the erasure is done
     /// Set only in a cluster that erases whole archives: some records stay until the log is trimmed before this LSN.
-    std::optional<Lsn> erasable_before{};
+    std::optional<Lsn> trim_needed_before{};
 };
 /// Makes the members erase the records in `scope`, and waits as client::await_erasure() does. Fails only if a request
 /// fails.

@@ -101,7 +101,7 @@ Result<Report> report_erasure(Client& client, const Result<ErasureOutcome>& eras
                               Json json, const std::string& prefix) {
     if (!erasure) return explain_failure(erasure.error(), prefix);
 
-    Report report(json.add("erasable_before_lsn", erasure->erasable_before)
+    Report report(json.add("erasable_before_lsn", erasure->trim_needed_before)
                       .add("erased", !erasure->failure)
                       .add("obstacles", erasure->obstacles));
     if (erasure->failure) return report.fail(explain_failure(*erasure->failure, prefix), Formats::all);

@@ -141,7 +141,7 @@ ErasureJudge::Verdict ErasureJudge::judge(const pb::ErasureTicket& ticket, Detai
 
         const state::ErasureRecord& record = state_.cleaning().erasure();
         const Lsn end = state_.cleaning().find_erasure_end(Lsn{ticket.before()});
-        const bool is_requested = record.is_erase_pending() && record.erase_before >= end;
+        const bool is_requested = record.is_erase_pending() && record.requested_before >= end;
         verdict.needs_request = erasure.obstacles().empty() && !is_requested && context_.divergent_member().empty();
     }
 

@@ -204,8 +204,8 @@ std::optional<pb::Command> Planner::advance() {
     const Lsn removable_end = find_removable_end();
     Index first{};
     if (removable_end > complete_from) first = std::min(find_boundary_after(removable_end), find_old_boundary());
-    if (erasure().is_erase_pending() && erasure().erase_before > complete_from)
-        first = std::max(first, find_boundary_after(erasure().erase_before));
+    if (erasure().is_erase_pending() && erasure().requested_before > complete_from)
+        first = std::max(first, find_boundary_after(erasure().requested_before));
     findings_.held_alarm = does_pause_delay_erasure() ? format_held_alarm("rules", "paused") : "";
     if (first <= state_.gapless_index()) return std::nullopt;
     const state::RetentionState& retention = state_.retention();
@@ -226,7 +226,7 @@ std::optional<pb::Command> Planner::end_dirty_archive() {
     const state::ArchiveMark& open = state_.archives().marks().back();
     if (record.dirty_end <= open.lsn_first) return std::nullopt;
     // A stream of requests for erasure must not keep the purge from starting, so each purge gets one boundary.
-    const bool is_erasing = erasure().is_erase_pending() && erasure().erase_before > open.lsn_first;
+    const bool is_erasing = erasure().is_erase_pending() && erasure().requested_before > open.lsn_first;
     const bool is_urgent = is_erasing && !findings_.has_ended_archive && can_start_round();
     const bool is_old = is_older_than(record.dirty_ms, dirty_at_, delay(&CleaningDelays::open_archive));
     if (!is_urgent && (!is_old || find_removable_end() <= open.lsn_first)) return std::nullopt;

@@ -434,7 +434,7 @@ uint64_t RetentionChecker::Topic::bytes_from(Position first) const {
     return bytes;
 }
 
-Lsn RetentionChecker::purged_before(Index at) const {
+Lsn RetentionChecker::purge_end(Index at) const {
     const auto purge = purges_.find(at);
     return purge != purges_.end() ? purge->second : Lsn{};
 }

@@ -57,7 +57,7 @@ public:
     /// Returns the log's trim point as of the entry `at`.
     Lsn first_lsn(Index at) const { return points(at).trim_point; }
     /// Returns the LSN before which the purge `at` erases dead records, or 0 if that entry is not a purge.
-    Lsn purged_before(Index at) const;
+    Lsn purge_end(Index at) const;
 
     /// Returns the first live position of the topic as of the entry `at`, or as of its deletion if that came earlier.
     Position first_position(TopicId id, Index at) const;

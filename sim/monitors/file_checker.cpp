@@ -265,7 +265,7 @@ void FileChecker::check_erased(uint32_t member) {
     if (purge == members_[member].audited_purge || node.snapshot() == nullptr) return;
     members_[member].audited_purge = purge;
 
-    const Lsn before = model_.purged_before(purge);
+    const Lsn before = model_.purge_end(purge);
     const auto check = [&](const std::vector<Lsn>& lsns, const std::string& file) {
         for (const Lsn lsn : lsns)
             if (lsn < before && model_.is_dead(lsn, purge))

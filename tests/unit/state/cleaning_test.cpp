@@ -159,7 +159,7 @@ TEST_F(CleaningState, RecordsThatAPurgeMissesAreDueAgain) {
     trim_topic("t", "before: 15 lsn: 15");
     apply("erase {}");
     EXPECT_TRUE(erasure().is_erase_pending());
-    EXPECT_EQ(erasure().erase_before, Lsn{15});
+    EXPECT_EQ(erasure().requested_before, Lsn{15});
     apply(log.clean(0, true));
     EXPECT_FALSE(erasure().is_erase_pending());
     EXPECT_EQ(std::pair(erasure().purged_upto.lsn, erasure().death_ms), std::pair(Lsn{1}, LogTime{}));
