@@ -501,8 +501,10 @@ private:
         // Suggest the same command with another producer name.
         Context renamed = context_;
         std::vector<std::string>& words = renamed.arguments;
-        for (size_t i = 1; i < words.size(); ++i)
-            if (words[i - 1] == "--producer" || words[i].starts_with("--producer=")) words[i] += "-2";
+        for (size_t i = 1; i < words.size() && words[i] != "--"; ++i) {  // the words after `--` are records
+            const bool is_name = words[i - 1] == "--producer" && words[i] == options_.producer;
+            if (is_name || words[i] == "--producer=" + options_.producer) words[i] += "-2";
+        }
         failure.hint = command_line(renamed);
         failure_ = std::move(failure);
     }

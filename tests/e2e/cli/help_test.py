@@ -235,6 +235,9 @@ class Hints(unittest.TestCase):
             (cluster.dir / "a --producer job").write_text("other\n")
             done = cluster.run("append", "--file", "a --producer job", "--producer", "job", "--resume", check=2)
             self.assertIn("hint: raftctl append --file 'a --producer job' --producer job-2 --resume\n", done.stderr)
+            others = "--resume --key --producer=k -- --producer=job --producer job"
+            done = cluster.run("append", "--producer=job", *others.split(), check=2)
+            self.assertIn(f"hint: raftctl append --producer=job-2 {others}\n", done.stderr)
             cluster.run("cursor", "set", "a -- b", 1, "--hold")
             cluster.run("retention", "set", "--records", 1, "--yes")
             self.assertIn("cursor delete 'a -- b' --yes", cluster.run("cursor", "delete", "a -- b", check=2).stderr)
