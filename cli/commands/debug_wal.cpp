@@ -51,6 +51,7 @@ Result<ExitCode> debug_wal(const Context& context, const DebugWalOptions& option
     for (const std::string& path : paths) {
         TRY(dumped, wal::dump_segment(files, path, form));
         write_stdout(dumped.text);
+        if (is_interrupted()) return ExitCode::interrupted;
         corruptions += dumped.corruption_count;
     }
 

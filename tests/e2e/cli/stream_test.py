@@ -44,6 +44,7 @@ STREAMS = (
     Stream("events -n 2", rb"([^\n]+\n){2}"),
     Stream("logs -n 2", rb"([^\n]+\n){2}"),
     Stream("bench tail", rb"\d+ records[^\n]+\n"),
+    Stream("debug wal n1", rb"segment at=0 .*\n"),
     Stream("tail -f -n 1 --topic small"),
     Stream("events -f -n 1"),
     Stream("logs -f -n 1"),
@@ -262,6 +263,15 @@ class Streams(unittest.TestCase):
                     self.assertEqual(json.loads(output)["error"]["code"], "interrupted")
                 else:
                     self.assertEqual(len(output) % len(LINE), 0)
+
+    def test_a_signal_between_two_segments_ends_debug_wal(self):
+        reader, output = stalled_pipe(0)
+        self.addCleanup(os.close, reader)
+        process = self.start("debug wal n1", output)
+        until(lambda: is_blocked_in_write(process), "debug wal blocks")
+        process.send_signal(signal.SIGINT)
+        read_to_end(reader)  # so the write succeeds, and only the command's loop can notice the signal
+        self.assertEqual(process.wait(TIMEOUT), -signal.SIGINT)
 
     def test_ctrl_c_and_a_hangup_end_a_command_on_a_terminal(self):
         """A shell aborts its loop only if the command dies from the signal."""
