@@ -36,9 +36,14 @@ inline Result<Position> resolve_location(const Context& context, Client& client,
 /// Returns `context` with `position` in place of the location `text` in its command line. A hint that repeats the
 /// command then affects exactly the records that the user was shown, even if `text` has moved on.
 inline Context with_resolved_location(Context context, const std::string& text, Position position) {
-    for (const std::string flag : {"--before=", ""}) {
-        const auto word = std::find(context.arguments.rbegin(), context.arguments.rend(), flag + text);
-        if (word != context.arguments.rend()) *word = fmt::format("{}{}", flag, position);
+    std::vector<std::string>& words = context.arguments;
+    for (size_t i = words.size(); i-- > 1;) {
+        // A topic can have the name of a location, such as `end`.
+        if (words[i - 1] == "--topic") continue;
+        if (words[i] != text && words[i] != "--before=" + text) continue;
+
+        words[i] = fmt::format("{}{}", words[i] == text ? "" : "--before=", position);
+        break;
     }
     return context;
 }

@@ -238,6 +238,9 @@ class Hints(unittest.TestCase):
             others = "--resume --key --producer=k -- --producer=job --producer job"
             done = cluster.run("append", "--producer=job", *others.split(), check=2)
             self.assertIn(f"hint: raftctl append --producer=job-2 {others}\n", done.stderr)
+            cluster.run("append", "--topic", "end", "one")
+            done = cluster.run("trim", "--before", "end", "--topic", "end", check=2)
+            self.assertIn("hint: raftctl trim --before 2 --topic end --yes\n", done.stderr)
             cluster.run("cursor", "set", "a -- b", 1, "--hold")
             cluster.run("retention", "set", "--records", 1, "--yes")
             self.assertIn("cursor delete 'a -- b' --yes", cluster.run("cursor", "delete", "a -- b", check=2).stderr)
