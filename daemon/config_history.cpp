@@ -24,6 +24,7 @@ void ConfigHistory::push(ClusterConfig config) {
 
 void ConfigHistory::insert(ClusterConfig config) {
     const auto position = std::ranges::lower_bound(configs_, config.index, {}, &ClusterConfig::index);
+    // The first element is the committed configuration, which supersedes any older one.
     if (position == configs_.begin() || (position != configs_.end() && position->index == config.index)) return;
     configs_.insert(position, std::move(config));
     ++version_;
@@ -72,6 +73,7 @@ MemberInfos ConfigHistory::infos_for(const Configuration& membership) const {
         }
         snapshot::copy_roles(*voter_set, infos);
     }
+
     CHECK(snapshot::has_matching_infos(membership, infos));
     return infos;
 }

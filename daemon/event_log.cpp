@@ -53,6 +53,8 @@ static_assert(std::is_sorted(std::begin(kEventKinds), std::end(kEventKinds)));
 std::string truncate_line(std::string_view line) {
     constexpr std::string_view kEllipsis = "...";
     if (line.size() <= EventLog::kLineBytesMax) return std::string(line);
+
+    // A UTF-8 character has at most three continuation bytes. Invalid text may have more, and is cut anywhere.
     size_t end = EventLog::kLineBytesMax - kEllipsis.size();
     auto is_continuation_byte = [&](size_t at) { return (static_cast<uint8_t>(line[at]) & 0xc0) == 0x80; };
     for (int steps = 0; steps < 3 && is_continuation_byte(end); ++steps) --end;

@@ -33,6 +33,7 @@ bool HealthMonitor::has_successor() const {
 
 void HealthMonitor::update() {
     disk_.check_stall();
+
     const Duration stall_max = context_.options.settings.raft.election_timeout;
     // A member that is shutting down must not become leader. One that already leads runs its own leadership
     // transfer (daemon/shutdown.h).
@@ -40,23 +41,29 @@ void HealthMonitor::update() {
     // A member that cannot read the entries to apply must not lead either, because a leader accepts no
     // producer batches until its producer table is complete.
     bool is_stuck = applier_.stuck_for() > stall_max;
+
     // A member with a full disk must not lead, because it cannot accept appends (H19). It may lead if there is no
     // successor: reads and requests that free space need a leader, and a member with free space may lack entries that
     // only the full members have.
     const bool has_capacity = disk_.capacity() != 0;
     bool may_lead = !disk_.is_stalled() && !is_stuck && !is_leaving && (has_capacity || !has_successor());
+
     // Without space for the next segment, neither votes nor entries can become durable. An explicit rejection
     // is more useful to the sender than a missing response.
     const bool may_ack = wal_.can_accept_entries() && !snapshotter_.needs_remaining_space();
+
     raft::Health health{.can_vote = !wal_.is_write_blocked(), .can_lead = may_lead, .can_ack = may_ack};
     health.can_accept_appends = has_capacity && !disk_.is_removed();
     set_hole_limits(health, wal_.holes());
+
+    // The core remembers the last report, so only a change needs an event.
     if (health == reported_) return;
     reported_ = health;
     replica_.step(context_.now, health);
 }
 
 proto::Trailer HealthMonitor::trailer() const {
+    // The flags tell the leader what this member's disk and background work can still accept.
     uint32_t flags = disk_.unfit_flags();
     for (const proto::DiskUse use : {proto::DiskUse::progress, proto::DiskUse::cleanup})
         if (disk_.is_short_of(use)) flags |= shortage_flag_of(use);
@@ -64,12 +71,16 @@ proto::Trailer HealthMonitor::trailer() const {
     if (snapshotter_.write_budget() == 0) flags |= proto::kTrailerPauseAppends;
     const CleanerReport cleaning = cleaner_.report();
     if (cleaning.is_blocked) flags |= proto::kTrailerCleaningBlocked;
+
     proto::Trailer trailer{raw(context_.wall_time()), context_.dir.boots.own.number, 0, 0, disk_.capacity(), flags, 0};
     trailer.finished_round = cleaning.finished;
     trailer.kept_digest = cleaning.digest;
     trailer.erased_index = raw(context_.erased_index);
     trailer.erasure_progress = context_.erasure_progress;
     divergence_.fill_trailer(trailer, context_.committed);
+
+    // Only the leader can end the open archive. A member asks for that if it needs a snapshot, or if the archive takes
+    // too much of its log files. The request names the last boundary, so that it expires with the next one.
     const std::optional<Index> requested = wal_limiter_.requested_after();
     if (const std::optional<Index> boundary = requested ? requested : wal_limiter_.oversized_after()) {
         trailer.flags |= proto::kTrailerEndArchive | (requested ? proto::kTrailerForceEnd : 0);

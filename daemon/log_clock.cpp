@@ -27,8 +27,10 @@ void LogClock::set_members(const Configuration& members) {
 }
 
 void LogClock::record_reading(NodeId from, WallTime wall, Instant now) {
+    // A peer can send any value. The conversion clamps it, so that the arithmetic on offsets cannot overflow.
     Reading reading{from, unix_ms(wall_time_at(unix_ms(wall))), now};
     is_compared_ = false;
+
     for (Reading& existing : readings_)
         if (existing.from == from) {
             existing = reading;
@@ -60,6 +62,9 @@ bool LogClock::has_recent_majority(const std::vector<Member>& voter_set) const {
 
 void LogClock::compare_clocks() {
     is_compared_ = true;
+
+    // Collect the offset of each voter that has a recent reading. In a joint configuration, a voter can be in both
+    // sets.
     offsets_.assign(1, {self_, 0});  // included even as a non-voter, since it supplies the timestamps
     for (const auto* voter_set : {&members_.current, &members_.incoming})
         for (const Member& member : *voter_set) {
@@ -68,11 +73,14 @@ void LogClock::compare_clocks() {
             auto ms = offset_of(member.id);
             if (ms && !seen) offsets_.push_back({member.id, *ms});
         }
+
     auto [low, high] = std::ranges::minmax_element(offsets_, {}, &ClockOffset::ms);
     lowest_offset_ms_ = low->ms;
     highest_offset_ms_ = high->ms;
     has_majority_ =
         has_recent_majority(members_.current) && (!members_.is_joint() || has_recent_majority(members_.incoming));
+
+    // Two readings are enough to prove skew, but agreement requires a majority.
     if (high->ms - low->ms > skew_max_.ms())
         agreement_ = Agreement::skewed;
     else
@@ -81,6 +89,7 @@ void LogClock::compare_clocks() {
 
 void LogClock::advance(Instant now, WallTime wall, const LogPoint& end, Term led_term) {
     const bool is_first_call = now_ == kDistantPast;
+
     // This leader's own entries are accounted for by stamp(). Any other change of the log, by an append or a
     // truncation, sets the time from which log time continues.
     const bool ends_with_own_entry = led_term_ != Term{} && end.term == led_term_;
@@ -91,6 +100,8 @@ void LogClock::advance(Instant now, WallTime wall, const LogPoint& end, Term led
     }
     end_ = end.id();
     newest_ = end.timestamp_ms;
+
+    // This function runs for every entry, so the clocks are compared again only if an input has changed.
     if (is_compared_ && std::tie(now, wall, led_term) == std::tie(now_, wall_, led_term_)) return;
     now_ = now;
     wall_ = wall;
@@ -108,6 +119,8 @@ void LogClock::begin_term(Term led_term) {
     after_note_ = {};
     phase_ = Phase::following;
     if (led_term == Term{}) return;
+
+    // A new leader whose clock does not continue the log must record that in a note before log time may advance.
     phase_ = can_continue_log() ? Phase::steady : Phase::note_due;
     accepted_lead_ms_ = lead_ms();
     calm_since_ = now_;
@@ -139,13 +152,18 @@ void LogClock::update_alarm() {
 /// Makes a note due if a clock has jumped or is wrong, and restarts the periods of calm and of even log time.
 void LogClock::watch_clocks() {
     update_alarm();
+
+    // A jump shows as a change in the difference between the wall clock and the monotonic clock.
     const bool has_jumped = std::abs(lead_ms() - accepted_lead_ms_) > kJumpMsMin;
     if (has_jumped) accepted_lead_ms_ = lead_ms();
     if (has_jumped || !clocks_agree()) calm_since_ = now_;
+
     // Skew is certain once it has raised the alarm. A fast clock is certain at once, because a delayed response can
     // only look like a slow clock.
     const bool is_skew_certain = alarm_ || highest_offset_ms_ > skew_max_.ms();
     if (phase_ == Phase::steady && (has_jumped || is_skew_certain)) phase_ = Phase::note_due;
+
+    // measured_before() relies only on the period in which log time has kept pace with the monotonic clock.
     const int64_t drift_ms = signed_difference(time(), even_since_.extrapolate(now_));
     if (std::abs(drift_ms) > kJumpMsMin) even_since_ = {time(), now_};
 }
@@ -159,6 +177,7 @@ LogTime LogClock::time() const {
     // because its clock has not jumped since it last agreed with the others.
     const bool follows_clock = phase_ == Phase::steady || (phase_ != Phase::following && clocks_agree());
     if (follows_clock) return std::max({newest_, after_note_, log_time_if_in_sync(wall_)});
+
     // Otherwise log time advances with the monotonic clock. A leader also catches up to a majority's earliest clock.
     const bool may_catch_up = phase_ != Phase::following && has_majority_;
     const LogTime earliest = may_catch_up ? log_time_if_in_sync(earliest_clock()) : LogTime{};
@@ -166,7 +185,9 @@ LogTime LogClock::time() const {
 }
 
 LogTime LogClock::stamp() {
+    // No entry may carry a later time before the note is in the log.
     if (is_note_due()) return newest_;
+
     newest_ = time();
     if (newest_ != anchor_.extrapolate(now_)) anchor_ = {newest_, now_};
     last_entry_at_ = now_;
@@ -177,11 +198,15 @@ LogTime LogClock::stamp() {
 // the timestamps. All later entries get a later time, so that the earlier ones can expire.
 LogClock::Note LogClock::open(Index index) {
     CHECK(is_note_due());
+
+    // The note's time continues the log by the monotonic clock, but not past the local clock. It also catches up to the
+    // time that a majority confirms.
     const WallTime steady = has_majority_ ? std::min(steady_clock(), earliest_clock()) : WallTime{};
     const LogTime continued = std::min(anchor_.extrapolate(now_), log_time_if_in_sync(wall_));
     newest_ = std::max({newest_, continued, log_time_if_in_sync(steady)});
     after_note_ = newest_ + (newest_ != kEndOfTime ? 1 : 0);
     const Note note{newest_, steady, static_cast<uint64_t>((now_ - last_entry_at_).ms())};
+
     phase_ = Phase::open;
     opened_by_ = index;
     opened_at_ = calm_since_ = last_entry_at_ = now_;
@@ -220,6 +245,7 @@ ClockSkew LogClock::outlier() const {
             if (other.member != offset.member) others.push_back(other.ms);
         std::sort(others.begin(), others.end());
         int64_t low = others[(others.size() - 1) / 2], high = others[others.size() / 2];
+
         int64_t distance = offset.ms - std::clamp(offset.ms, low, high);
         bool tie = std::abs(distance) == std::abs(worst.difference_ms) && worst.member == self_;
         if (std::abs(distance) > std::abs(worst.difference_ms) || tie) worst = {offset.member, distance};

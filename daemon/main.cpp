@@ -81,8 +81,10 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
                       "client address to listen on until the member joins the cluster");
     parser.add_flag("--accept-joins", arguments.accepts_joins,
                     "let members with blank volumes join or replace others (`raftctl run`)");
+
     TRY(should_run, parser.parse(argc, argv));
     if (!should_run) return false;
+
     if (arguments.config.empty())
         return error(Errc::bad_input, "--config FILE is required", "raftd --config MEMBER/raftd.toml");
     if (!arguments.log_format.empty() && arguments.log_format != "text" && arguments.log_format != "json")
@@ -132,6 +134,7 @@ void notify_status(std::string_view status) {
 int report_failure(LogSink& log, std::string_view event, const Error& err) {
     ExitCode code = exit_code_of(err.code);
     std::string hint = err.hint.empty() ? member_remedy(err.error_number) : err.hint;
+    // Hints say NAME where the member's name belongs.
     hint = substitute_member_name(hint.empty() ? default_hint(code) : hint, crash_context.name);
     LogLine(log, LogLevel::error, event)("message", err.message)("hint", hint)("exit", static_cast<int>(code));
     notify_status(err.message);
@@ -141,9 +144,12 @@ int report_failure(LogSink& log, std::string_view event, const Error& err) {
 /// Handles a failed check by writing the black box to the member's directory for `raftsim --replay`.
 void write_black_box(std::string_view message) {
     if (crash_context.log != nullptr) LogLine(*crash_context.log, LogLevel::error, "check_failed")("message", message);
+
     // Redirect standard error if its reader has stalled, because the next write would block.
     if (!io::asio::is_writable(STDERR_FILENO))
         if (const int null_fd = ::open("/dev/null", O_WRONLY | O_CLOEXEC); null_fd >= 0) ::dup2(null_fd, STDERR_FILENO);
+
+    // There is nothing to record before the node has been opened.
     if (crash_context.node == nullptr) return;
     std::vector<std::byte> recording = crash_context.node->black_box();
     std::string path = fmt::format("{}/blackbox-{}.bin", crash_context.member_dir->path(), ::time(nullptr));
@@ -160,6 +166,7 @@ void write_black_box(std::string_view message) {
                                                                                                static_cast<int>(code));
     else
         print_error(format_fatal(reason, given_hint.empty() ? given_hint : hint), {}, code);
+
     notify_status(format_fatal(reason, given_hint.empty() ? given_hint : hint));
     ::_exit(static_cast<int>(code));
 }
@@ -176,9 +183,11 @@ io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::Log
     io::asio::LogFileOptions options;
     options.member_dir = crash_context.member_dir;
     std::string default_path = layout::join(options.member_dir->path(), layout::kDaemonLogFile);
+
     // When raftctl starts the member, standard error is already the log file and only needs rotation.
     options.redirect_stderr = arguments.log_file.empty() && io::asio::is_stderr_file(default_path);
     options.path = options.redirect_stderr ? default_path : arguments.log_file;
+
     options.json = (arguments.log_format.empty() ? settings.format : arguments.log_format) == "json";
     options.bytes_max = settings.file_bytes_max;
     io::asio::parse_log_level(settings.level, options.level);
@@ -221,6 +230,8 @@ struct Credentials {
 Result<Credentials> load_credentials(const conf::NodeSettings& settings) {
     if (settings.tls.dir.empty()) return Credentials{nullptr, io::asio::FileReloader({})};
     TRY_VOID(io::asio::measure_tls_memory());
+
+    // The reloader is created before the keys are loaded, so that it notices a change in between.
     std::vector<std::string> paths = io::asio::member_tls_files(settings.tls.dir).paths();
     for (const std::string& path : io::asio::gateway_tls_files(settings.tls.dir).paths()) paths.push_back(path);
     io::asio::FileReloader files(std::move(paths));
@@ -264,6 +275,8 @@ public:
     }
     void end_turn(Instant now) override {
         node_.end_turn(now);
+
+        // A log that has dropped lines reports their number even if no further line is written.
         if (now < log_check_at_) return;
         log_check_at_ = now + seconds(1);
         log_.flush_dropped_count();
@@ -271,6 +284,7 @@ public:
     /// Reloads the certificates if their files have changed. Returns when to call this function again.
     Instant poll_certificates(Instant now) {
         if (credentials_.keys == nullptr) return kNever;
+
         std::vector<std::string> applied;
         if (const auto failure = credentials_.files.poll(now, [&] { return reload_certificates(applied); }))
             set_error(certificate_error_, *failure);
@@ -283,11 +297,15 @@ private:
     void reload() {
         watch_.check();
         log_.reopen();
+
         const auto new_settings = conf::load_node_settings(arguments_.config);
         set_error(settings_error_, new_settings ? Error() : new_settings.error());
         conf::ReloadResult reloaded = new_settings ? node_.reload(*new_settings) : conf::ReloadResult();
+
         const auto renewed = credentials_.files.load_now([&] { return reload_certificates(reloaded.applied); });
         if (!renewed) set_error(certificate_error_, renewed.error());
+
+        // If the settings are invalid and the certificate is unchanged, nothing was reloaded.
         if (!new_settings && reloaded.applied.empty()) return;
         auto options = log_options(arguments_, node_.settings().logging);
         log_.configure(options.level, options.json, options.bytes_max);
@@ -301,12 +319,16 @@ private:
         watch_.check();
         TRY(keys, daemon::load_member_keys(node_.settings(), true));
         if (keys == nullptr) return {};
+
+        // The node checks the identity in the new certificate before any connection uses it.
         const Result<io::asio::Validity> gateway = load_gateway_validity(node_.settings());
         const io::asio::Validity validity = earliest_validity(*keys, gateway);
         TRY_VOID(node_.set_certificate(keys->principal(), validity.expiry_s, validity.warning_s));
         if (!keys->has_same_certificate(*credentials_.keys) || !keys->has_same_trust(*credentials_.keys))
             applied.emplace_back("certificate");
         loop_.set_tls_keys(credentials_.keys = keys);
+
+        // A bad certificate of the gateway is reported, but does not hold back the member's own.
         if (!gateway) return gateway.error();
         set_error(certificate_error_, {});
         return {};
@@ -361,6 +383,7 @@ void record_addresses(const daemon::MemberInfo& self, bool is_needed) {
 
 int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
                       io::asio::DirectoryWatch& watch, Credentials credentials, bool records_addresses) {
+    // The member's host name may not resolve to this machine yet. A request to stop ends the wait.
     const auto addresses = node.listen_addresses();
     if (!addresses) return report_failure(log, "start_failed", addresses.error());
     auto early_events = io::asio::wait_for_listen_addresses(loop, *addresses);
@@ -368,16 +391,20 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
         LogLine(log, LogLevel::info, "stopped")("turns", 0);
         return 0;
     }
+
     if (auto started = node.start(); !started) return report_failure(log, "start_failed", started.error());
     record_addresses(node.self(), records_addresses);
 
     const bool supervised = io::asio::notify_service_manager(fmt::format("READY=1\nMAINPID={}", ::getpid()));
     Process process(arguments, loop, node, log, watch, std::move(credentials));
+
+    // Deliver the events that arrived during the wait for the addresses.
     for (io::Event& event : *early_events) process.handle(event);
     if (!early_events->empty()) {
         process.end_turn(loop.world().clock.now());
         loop.turn(process, Instant{});  // sends the queued messages before the first wait
     }
+
     // The loop thread notifies the watchdog between turns. A hung disk deliberately does not trigger the
     // watchdog: a restarted process would hang too, and the other members continue without this member.
     Instant report_at = supervised ? Instant{} : kNever;
@@ -388,6 +415,7 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
         io::asio::notify_service_manager("WATCHDOG=1\nSTATUS=" + status_line(node));
         report_at = now + seconds(1);
     }
+
     io::asio::LoopCounters stats = loop.counters();
     LogLine(log, LogLevel::info, "stopped")("turns", stats.turns)("events", stats.events)(
         "recv_calls", stats.recv_calls)("send_calls", stats.send_calls)("write_calls", stats.write_calls)(
@@ -402,6 +430,9 @@ bool is_being_moved(LogSink& log) {
     int ignored = 0;
     const int descriptor = io::asio::posix::open_file(file, O_RDONLY | O_NONBLOCK, ignored);
     if (descriptor < 0) return false;
+
+    // raftctl holds an exclusive lock on the file while it runs, so a shared lock succeeds only if that process is
+    // gone.
     const bool is_abandoned = ::flock(descriptor, LOCK_SH | LOCK_NB) == 0;
     ::close(descriptor);
     if (!is_abandoned) return true;
@@ -420,6 +451,7 @@ Result<void> read_cluster_file(const Arguments& arguments, LogSink& log, daemon:
         (std::filesystem::path(arguments.config).parent_path() / options.settings.cluster).string();
     options.peer = arguments.peer;
     options.client = arguments.client;
+
     if (!std::filesystem::exists(file, ignored)) return {};
     std::vector<conf::Problem> warnings;
     TRY(spec, conf::load_cluster_spec(file, &warnings));
@@ -455,12 +487,14 @@ snapshot::LevelDbFactory make_store_factory(const io::asio::Directory& data_dir)
 }
 
 int run_member(const Arguments& arguments, const conf::NodeSettings& settings, io::asio::LogFile& log) {
+    // Claim the data directory before anything in it is read or written.
     const io::asio::Directory& member_dir = *crash_context.member_dir;
     const auto data_dir = open_data_dir(settings.data_dir);
     if (!data_dir) return report_failure(log, "start_failed", data_dir.error());
     const auto lock = io::asio::DirectoryLock::acquire(*data_dir);
     if (!lock) return report_failure(log, "start_failed", lock.error());
     io::asio::DirectoryWatch watch({crash_context.member_dir, *data_dir}, exit_without_directory);
+
     // `raftctl init` or a restore may have been killed before it synced the names of these directories.
     for (const std::string& directory : {settings.data_dir, member_dir.path()}) io::asio::sync_path_to(directory);
     io::asio::PidFile pid_file(locate_member_file(layout::kDaemonPidFile));
@@ -469,11 +503,13 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     options.data_dir = *data_dir;
     options.connections_max = settings.limits.connections_max + kOverflowConnections;
     options.signals = options.trims_heap = true;
+
     auto credentials = load_credentials(settings);
     if (!credentials) return report_failure(log, "start_failed", credentials.error());
     options.tls = credentials->keys;
     if (options.tls) options.replaced_tls = load_replaced_keys(settings.tls.dir, options.tls->principal().cluster, log);
     options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
+
     snapshot::LevelDbFactory store = make_store_factory(**data_dir);  // must outlive the loop's workers
     io::asio::Loop loop(options, log);
 
@@ -481,6 +517,9 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     node_options.settings = settings;
     if (auto read = read_cluster_file(arguments, log, node_options); !read)
         return report_failure(log, "start_failed", read.error());
+
+    // A cluster.toml without `config_index` may be outdated. The member then records its actual addresses for the
+    // gateway and raftctl, and only layout::kMoveFile can move it.
     const bool lacks_base = node_options.cluster_spec && !conf::has_config_index(*node_options.cluster_spec);
     if (is_being_moved(log)) {
         auto moved = conf::load_cluster_spec(locate_member_file(layout::kMoveFile).path);
@@ -494,8 +533,10 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     node_options.version = RAFTD_VERSION;
     node_options.store_factory = &store;
     if (options.tls) describe_certificate(*options.tls, node_options);
+
     auto node = daemon::Node::open(loop.world(), node_options);
     if (!node) return report_failure(log, "start_failed", node.error());
+
     crash_context.node = node->get();
     log_setting_warnings(settings, log);
     int code = run_until_stopped(arguments, loop, **node, log, watch, std::move(*credentials), lacks_base);
@@ -510,6 +551,7 @@ int run(const Arguments& arguments) {
     const auto settings = conf::load_node_settings(arguments.config);
     if (!settings) return print_error(settings.error().message, settings.error().hint, ExitCode::usage);
     if (!member_dir) return print_error(member_dir.error().message, {}, ExitCode::usage);
+
     crash_context.name = settings->name.empty() ? "NAME" : settings->name;
     crash_context.member_dir = *member_dir;
 
@@ -518,9 +560,12 @@ int run(const Arguments& arguments) {
         return print_error(
             fmt::format("cannot open the log file {}: {}", arguments.log_file, std::generic_category().message(err)),
             std::string(errno_remedy(err)), ExitCode::usage);
+
+    // From here on, failures go to the log.
     crash_context.log = &log;
     set_check_hook(write_black_box);
     set_fatal_hook(exit_on_fatal);
+
     if (auto files = io::asio::raise_descriptor_limit(); !files)
         return report_failure(log, "start_failed", files.error());
     return run_member(arguments, *settings, log);
@@ -534,6 +579,7 @@ int main(int argc, char** argv) {
         raftd::exit_on_fatal(raftd::ExitCode::no_resources, refused.message,
                              refused.hint + ", then run raftctl start NAME");
     });
+
     raftd::Arguments arguments;
     const auto should_run = raftd::parse_arguments(argc, argv, arguments);
     if (!should_run) {
@@ -542,6 +588,7 @@ int main(int argc, char** argv) {
         return raftd::print_error(failure.message, failure.hint,
                                   is_write_error ? raftd::ExitCode::no_resources : raftd::ExitCode::usage);
     }
+
     const int code = *should_run ? raftd::run(arguments) : 0;
     raftd::crash_context.log = nullptr;
     return code;

@@ -15,10 +15,13 @@ Node::Node(std::unique_ptr<Impl> impl) : impl_(std::move(impl)) {}
 Node::~Node() = default;
 
 Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& options) {
+    // Check that this data directory is ours to use, before the log is opened.
     Random random(world.seed);
     TRY(dir, snapshot::prepare_startup(world.files, options.settings.data_dir, random.next()));
     TRY_VOID(snapshot::check_not_replaced(world.files, dir.path));
     TRY_VOID(check_owner(dir, options));
+
+    // Recover the log, and the configurations that it contains.
     wal::Options wal_options{.dir = dir.path + "/wal",
                              .cluster_id = dir.identity.cluster_id,
                              .incarnation = dir.identity.incarnation,
@@ -33,16 +36,22 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
                              .was_installing = snapshot::is_installing(world.files, dir.path)};
     TRY(recovered, wal::open(world, wal_options));
     TRY(configs, recover_configs(dir.current, recovered));
+    // This check needs the latest configuration, which a hole could hide.
     if (recovered.holes.empty())
         TRY_VOID(snapshot::check_not_overwritten(world.files, dir.path, dir.current, dir.identity.id, configs.back(),
                                                  recovered.last.index));
     snapshot::AddressHints addresses = address_hints_of(options.cluster_spec, configs.back());
     const std::vector<ConfigEntry> core_configs = to_core_configs(configs);
+
+    // The state is loaded before the core is created, because only the state remembers all member IDs that were ever
+    // used.
     TRY(state,
         load_state({world.log, world.files, options, dir, world.disk.free_bytes()}, *recovered.wal, recovered.last));
     const Index commit = recover_commit_index(dir, recovered, state.committed);
     dir.boots.durable_end = recovered.wal->durable_end();  // start() writes this before any write to the log
     dir.boots.durable_end->commit = commit;
+
+    // A member with a hole in its log must not campaign or acknowledge entries, not even in its first turn (H3).
     const std::set<NodeId>& used_ids = state.state.used_ids();
     raft::Health health;
     set_hole_limits(health, recovered.holes);
@@ -58,11 +67,14 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
     raft::Core core(core_options(options.settings, dir.genesis), dir.identity.id, initial_state, random.next(),
                     world.clock.now());
     if (options.simulated) core.set_invariant_checks(true);
+
+    // `recovered` is moved into the node, so the values for the log line are copied first.
     const auto last = recovered.last;
     const auto report = recovered.stats;
     std::unique_ptr<Node> node(
         new Node(std::make_unique<Impl>(world, options, std::move(dir), std::move(recovered), std::move(addresses),
                                         ConfigHistory(std::move(configs)), std::move(core), std::move(state))));
+
     Context& context = node->impl_->context;
     context.log(LogLevel::info, "recovered")("member", context.dir.identity.name)(
         "cluster", to_hex(context.dir.identity.cluster_id))("term", raw(initial_state.hard.term))(
@@ -87,6 +99,8 @@ Result<void> Node::start() {
     TRY(addresses, listen_addresses());
     context.self_info = resolve_self(context).value();
     context.now = std::max(context.now, context.world.clock.now());
+
+    // Listen first, so that an address that is in use fails the startup before the boot is recorded.
     auto listen = [&](io::ConnClass kind, const std::string& address) -> Result<void> {
         int err = context.world.network.listen(kind, address);
         if (err == 0) return {};
@@ -95,13 +109,18 @@ Result<void> Node::start() {
     };
     TRY_VOID(listen(io::ConnClass::peer_control, addresses[0]));
     TRY_VOID(listen(io::ConnClass::client, addresses[1]));
+    // The member can run without its admin socket.
     if (!impl_->options.simulated)
         if (auto admin = listen(io::ConnClass::admin, "unix:" + layout::admin_socket(context.dir.path)); !admin)
             context.log(LogLevel::warn, "admin_socket_failed")("message", admin.error().message);
+
+    // The new boot number must be durable before any peer hears of it (H6).
     TRY_VOID(snapshot::commit_startup(context.world.files, context.dir));
     context.dir.current.snapshot.reset();  // SnapshotFiles::current() takes over, and the manifest may be large
     for (const std::string& note : context.dir.warnings)
         context.log(LogLevel::warn, "snapshot_leftovers")("message", note);
+
+    // The first turn starts the timers, because no event may arrive by itself.
     impl_->peers.start();
     end_turn(context.world.clock.now());
     return {};
@@ -135,18 +154,25 @@ void Node::end_turn(Instant now) {
     if (impl.stopped) return;
     impl.context.now = std::max(impl.context.now, now);
     ++impl.context.counters.turns;
+
+    // Give the core the rest of this turn's input: timers, changed links, and completed writes and reads.
     impl.tick();
     impl.drain_link_changes();
     impl.drain_log();
     impl.drain_transfer_events();
     for (Component* component : impl.context.components) component->begin_turn();
+
+    // Write, send, commit and apply, in the order that daemon/pump.cpp describes.
     impl.pump.turn();
+
+    // Let the components act on the result. Responses to appends go out after that, in one frame per connection.
     impl.update_membership();
     impl.update_leader();
     impl.update_alarms();
     for (Component* component : impl.context.components) component->end_turn();
     impl.appends.flush(impl.replica.core().leader());
     impl.advance_shutdown();
+
     DCHECK(check_invariants());
     if (!impl.stopped) impl.context.world.clock.wake_at(impl.deadline());
 }
@@ -170,6 +196,7 @@ Node::MemoryUsage Node::memory_usage() const {
                       .not_durable = 0,
                       .run_max = chunk_bytes_for(impl_->options.settings),
                       .in_flight = 0};
+
     Index from = std::max(view.durable + 1, buffer.first());
     if (from <= buffer.last()) usage.not_durable = buffer.bytes_of(from, buffer.last());
     for (const auto& follower : view.followers) usage.in_flight = std::max(usage.in_flight, follower.in_flight_bytes);

@@ -11,19 +11,25 @@ void Node::Impl::on(io::Frame& frame) {
     if (clients.owns(frame.conn)) return dispatcher.on_frame(frame);
     if (!peers.owns(frame.conn)) return;  // closed earlier in this turn
     if (auto peer = peers.bulk_peer(frame.conn)) return on_bulk_frame(*peer, frame);
+
     std::optional<Peers::Incoming> incoming;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::join_request)
         joins.on_frame(frame);
     else
         incoming = peers.on_frame(frame);
+
+    // The frame may have completed a handshake or closed a link. The core learns of that before it gets the message.
     drain_link_changes();
     if (incoming) deliver(*incoming);
 }
 
 void Node::Impl::on_bulk_frame(NodeId peer, const io::Frame& frame) {
+    // An injected partition also stops the transfer of files.
     if (peers.faults().is_active() && peers.faults().is_partitioned(peer, context.now)) return;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_request)
         return file_server.on_frame(frame.conn, frame);
+
+    // Any other frame is a response. Each of the two components ignores the connections that are not its own.
     ++context.counters.transfer_steps;
     installer.on_frame(frame.conn, frame);
     repair.on_frame(frame.conn, frame);
@@ -33,6 +39,8 @@ void Node::Impl::on(io::Receiving& receiving) {
     if (ClientConn* conn = clients.find(receiving.conn)) return progress_reporter.on_receiving(*conn);
     const std::optional<NodeId> peer = peers.sender_of(receiving.conn);
     if (!peer) return;
+
+    // A large frame can take longer than a timeout to arrive, so its bytes already count as a sign of life.
     ++context.counters.transfer_steps;
     if (peers.bulk_peer(receiving.conn)) {
         installer.on_receiving(receiving.conn);
@@ -44,6 +52,7 @@ void Node::Impl::on(io::Receiving& receiving) {
 
 void Node::Impl::deliver(Peers::Incoming& incoming) {
     const bool logs_match = !incoming.message.trailer || process_trailer(incoming.from, incoming.message);
+    // An acknowledgment from a member whose log differs must not count toward a commit (H15).
     if (const auto* ack = std::get_if<raft::msg::AppendAck>(&incoming.message.message)) {
         if (!logs_match) return;
         const Duration held = microseconds(incoming.message.trailer->sync_wait_us);
@@ -51,6 +60,9 @@ void Node::Impl::deliver(Peers::Incoming& incoming) {
         send_windows.on_acknowledged(incoming.from, ack->match);
         if (ack->is_advancing) progress_reporter.on_follower_advancing(incoming.from);
     }
+
+    // Entries must be verified and stored, so they take the way through the pump. The core handles all other messages
+    // alone.
     if (std::holds_alternative<raft::msg::AppendEntries>(incoming.message.message))
         pump.on_append_entries(incoming.from, std::move(incoming.message));
     else
@@ -61,12 +73,15 @@ void Node::Impl::deliver(Peers::Incoming& incoming) {
 bool Node::Impl::process_trailer(NodeId from, const PeerMessage& message) {
     const proto::Trailer& trailer = *message.trailer;
     context.log_clock.record_reading(from, WallTime{trailer.wall_ms}, context.now);
+
+    // The core assumes that a peer can lead until it is told otherwise.
     bool may_lead = (trailer.flags & proto::kTrailerCannotLead) == 0;
     auto [it, added] = peer_may_lead.emplace(from, true);
     if (it->second != may_lead) {
         it->second = may_lead;
         replica.step(context.now, raft::ev::PeerHealth{from, may_lead});
     }
+
     Term term = std::visit([](const auto& what) { return what.term; }, message.message);
     return divergence.check_trailer(from, term, trailer, context.committed);
 }
@@ -128,12 +143,15 @@ void Node::Impl::drain_transfer_events() {
 void Node::Impl::update_membership() {
     ConfigHistory& members = replica.config_history();
     members.set_proposed({});  // discard a proposal that was not appended in this turn
+
     bool was_member = members.committed().infos.contains(dir.identity.id);
     members.commit_to(context.committed.index);
     if (was_member && !members.committed().infos.contains(dir.identity.id))
         context.log(LogLevel::warn, "removed")("index", raw(members.committed().index))(
             "hint", "this member is no longer part of the cluster and should be stopped");
+
     if (members.version() != config_version) activate_config();
+
     if (committed_config_index == members.committed().index) return;
     committed_config_index = members.committed().index;
     peers.set_committed_members(members.committed().infos);
@@ -146,6 +164,7 @@ void Node::Impl::activate_config() {
     context.configured_members = context.members = config.infos;
     apply_address_hints(context.members, context.address_hints);
     context.config_index = config.index;
+
     peers.update_members();
     follower_latencies.retain_only(context.members);
     clients.broadcast_cluster_info(replica.core().leader());
@@ -164,8 +183,10 @@ void Node::Impl::update_leader() {
 }
 
 void Node::Impl::update_alarms() {
+    // Collecting the alarms formats text in every component, which is too slow for each turn.
     if (context.now < alarm_check_at) return;
     alarm_check_at = context.now + milliseconds(100);
+
     std::vector<std::string> current = context.alarms();
     for (const std::string& alarm : current)
         if (std::ranges::count(alarms, alarm) == 0) context.log(LogLevel::warn, "alarm_raised")("alarm", alarm);
@@ -184,8 +205,10 @@ void Node::Impl::tick() {
 
 Instant Node::Impl::deadline() {
     if (pump.has_more_work()) return context.now;
+
     Instant at = std::min({wal->deadline(), replica.core().deadline(), shutdown.deadline()});
     for (const Component* component : context.components) at = std::min(at, component->deadline());
+
     // Schedule a turn to detect a stalled write, because no other event may arrive.
     if (auto since = wal->waiting_since()) {
         Instant stall_at = *since + options.settings.raft.election_timeout + milliseconds(1);
@@ -195,6 +218,7 @@ Instant Node::Impl::deadline() {
 }
 
 void Node::Impl::on(io::Stop&) {
+    // A second request to stop ends the member at once.
     if (shutdown.has_begun())
         stopped = true;
     else
@@ -203,17 +227,23 @@ void Node::Impl::on(io::Stop&) {
 
 void Node::Impl::advance_shutdown() {
     if (stopped || !shutdown.has_begun()) return;
+
+    // The connections stay open until leadership has been transferred and the pending appends are answered.
     if (!closing) {
         if (!shutdown.advance()) return;
         applier.request_flush();
         closing = true;
     }
+
+    // The rest runs in every turn until the files are complete. The end of the log is recorded only once the log is
+    // closed. A disk that hangs must not keep the process alive beyond the deadline.
     clients.close_all();
     peers.close_all();
     drain_link_changes();
     wal->begin_close();
     const bool is_flushed = wal->is_closed() && end_recorder.flush() && applier.is_flushed();
     if (!is_flushed && context.now < shutdown.stop_deadline()) return;
+
     stopped = true;
     context.log(LogLevel::info, "stopped")("last", raw(replica.core().last()));
 }

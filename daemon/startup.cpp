@@ -35,6 +35,8 @@ Result<std::vector<ClusterConfig>> recover_configs(const snapshot::CurrentManife
         configs.push_back(std::move(*decoded));
     }
     if (!current.snapshot) return configs;
+
+    // Add the committed configurations that the snapshot has but the log lacks, because their entries are corrupt.
     const Index commit = snapshot_commit_index(current, recovered.last.index);
     for (const snapshot::SnapshotConfig& saved : current.snapshot->configs) {
         const auto position = std::ranges::lower_bound(configs, saved.index, {}, &ClusterConfig::index);
@@ -93,8 +95,12 @@ Result<MemberInfo> resolve_self(const Context& context) {
     const snapshot::Identity& self = context.dir.identity;
     const NodeOptions& options = context.options;
     if (auto it = context.members.find(self.id); it != context.members.end()) return it->second;
+
+    // A member that is not in its own configuration, such as one that is about to join, takes its addresses from
+    // elsewhere.
     MemberInfo info{.id = self.id, .name = self.name, .peer = {}, .client = {}, .incarnation = self.incarnation};
-    // A member started with explicit addresses is replacing the member of that name in cluster.toml.
+    // cluster.toml counts only without explicit addresses. A member that is started with them is replacing the member
+    // of that name in the file.
     const conf::MemberSpec* listed =
         options.cluster_spec && options.peer.empty() ? conf::find_member(*options.cluster_spec, self.name) : nullptr;
     const bool id_differs = listed != nullptr && listed->id != NodeId{} && listed->id != self.id;
@@ -105,6 +111,7 @@ Result<MemberInfo> resolve_self(const Context& context) {
         info.client = listed->client;
     }
     if (!info.peer.empty() || !options.settings.listen_peer.empty()) return info;
+
     const std::string listing = id_differs ? fmt::format("cluster.toml lists {} with id {}", self.name, listed->id)
                                            : "cluster.toml does not list the member";
     return error(Errc::conflict,
