@@ -50,6 +50,9 @@ LogTime AgeClock::expired_before(uint64_t age_ms) const {
 state::IdleLimit AgeClock::idle_limit(uint64_t age_ms) const {
     state::IdleLimit idle{std::max(expired_before(age_ms), replica_.read_clock(context_).measured_before(age_ms))};
     if (!can_judge() || history().status() != HistoryStatus::ahead) return idle;
+
+    // While log time is ahead of the clocks, it stands still, and timestamps do not show ages. The recorded progress
+    // does.
     const auto is_old = [&](const Progress& progress) { return elapsed_ms_since(progress.at) >= age_ms; };
     const auto recent = std::ranges::partition_point(progress_, is_old);
     if (recent != progress_.begin()) idle.upto = std::prev(recent)->index;
@@ -62,6 +65,8 @@ uint64_t AgeClock::elapsed_ms_since(Instant at) const { return static_cast<uint6
 /// Followers also record the progress, so that an election does not restart the wait.
 void AgeClock::record_progress() {
     if (history().status() == HistoryStatus::in_sync) return progress_.clear();
+
+    // Keep one sample per interval, back to the newest one that is older than kIdleAgeMax.
     if (!progress_.empty() && context_.now < progress_.back().at + kClockCheckInterval) return;
     progress_.push_back({context_.now, state_.applied()});
     while (progress_.size() > 1 && context_.now - progress_[1].at >= kIdleAgeMax) progress_.pop_front();
@@ -81,6 +86,8 @@ Result<void> AgeClock::check_reliable_at(WallTime time) const {
     const LogClock& clock = replica_.read_clock(context_);
     if (clock.alarm()) return error(Errc::conflict, "cannot rely on a time while the members' clocks disagree", kHint);
     if (!can_judge()) return error(Errc::unavailable, "the leader has not compared the members' clocks yet");
+
+    // The tolerated error grows with the distance of `time` from the present.
     const WallTime now = clock.own_clock(), at = std::min(time, now);
     const uint64_t error_ms = history().error_ms_at(at);
     if (error_ms <= std::max(clock.skew_max_ms(), (now - at) / kTrimErrorDivisor)) return {};
@@ -116,10 +123,12 @@ void AgeClock::begin_turn() {
 void AgeClock::end_turn() {
     next_check_at_ = context_.now + kClockCheckInterval;
     record_progress();
+    // settle() measures the length of an open period from the moment at which this member saw it begin.
     if (history().opened_at() != opened_at_) {
         opened_at_ = history().opened_at();
         opened_seen_at_ = context_.now;
     }
+
     const raft::Core& core = replica_.core();
     if (!core.accepts_proposals()) return;
     const LogClock& clock = replica_.read_clock(context_);
@@ -151,11 +160,13 @@ void AgeClock::settle() {
     const int64_t expected_ms = unix_ms(history().clock_reached(state_.point().timestamp_ms)) + elapsed_ms;
     const int64_t jump_ms = unix_ms(clock.own_clock()) - expected_ms;
     const bool has_jumped = std::abs(jump_ms) > LogClock::kJumpMsMin;
+
     pb::ClockNote::Settle note;
     note.set_wall_ms(raw(clock.own_clock()));
     note.set_jump_ms(jump_ms);
     note.set_is_ahead(clock.ahead_ms() > LogClock::kJumpMsMin);
     note.set_was_accurate(!has_jumped && clock.was_even_since_note());
+
     pb::Command command;
     *command.mutable_request()->mutable_note_clock()->mutable_settle() = note;
     settling_note_.record(replica_.propose_at(context_.now, command, context_.log_clock.settle()));

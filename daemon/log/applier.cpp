@@ -63,14 +63,18 @@ struct Applier::StoreJob {
             error = result.error();
             store.reset();
         }
+
+        // The state file is written even if the store has failed, because a snapshot does not depend on the store.
         if (snapshot_point) {
             auto file = snapshot::write_state_file(files, dir, snapshot_point->at, state::ContentView(content));
             saved = SavedState{std::move(*snapshot_point), std::move(file)};
         }
+
         // Free the content here, because that takes too long for the event loop. A failed save keeps it for the retry.
         if (!saved || saved->file) content.keys.clear();
     }
     Result<void> write() {
+        // A store that has failed or was rejected at startup is recreated. Each write has the entire content.
         if (!store) {
             TRY_VOID(factory->remove());
             TRY(opened, factory->open());
@@ -91,9 +95,12 @@ Applier::Applier(Context& context, LogReader& reader, state::StoreFactory* facto
       store_(std::move(loaded.store)),
       stored_index_(loaded.stored_index) {
     if (store_factory_ != nullptr && !store_) write_retry_at_ = context_.now;
+
     // Every archive boundary after the snapshot needs a saved state. If the process exited before it published the
     // snapshot at this boundary, startup has removed that snapshot's files.
     if (state_.applied() > context_.dir.base.index && state_.archives().open().entries == 0) encoding_.emplace();
+
+    // A state can be saved only while it is exactly at a boundary, so a boundary that it has already passed is lost.
     const Index boundary = state_.archives().open_first() - 1;
     if (context_.dir.base.index < boundary && boundary < state_.applied()) missed_boundary_ = boundary;
 }
@@ -110,10 +117,14 @@ std::optional<uint64_t> Applier::state_digest() const {
 bool Applier::turn(Index upto) {
     if (state_.applied() == target_) last_progress_at_ = context_.now;
     target_ = std::max(target_, upto);
+
+    // An unfinished encoding blocks all entries, so it goes first. Entries that were read from files precede those in
+    // memory.
     continue_encoding();
     apply_from_files();
     if (read_entries_.empty() && can_read()) apply_from_memory();
     turn_work_ = 0;
+
     if (!caught_up_ && upto > context_.dir.base.index && state_.applied() >= upto) mark_caught_up();
     write_if_due();
     return encoding_ || store_encoding_ || !read_entries_.empty() || can_read();
@@ -135,6 +146,7 @@ void Applier::apply_from_memory() {
 void Applier::apply_from_files() {
     // Read ahead while the last range is applied.
     if (read_entries_.size() == 1 && can_read() && is_waiting_on_disk(read_upto_ + 1)) read(read_upto_ + 1);
+
     while (!read_entries_.empty() && can_apply()) {
         Slice& entries = read_entries_.front();
         entries = entries.suffix(static_cast<uint32_t>(apply(entries.view())));
@@ -149,10 +161,13 @@ uint64_t Applier::apply(ByteView entries) {
     while (can_apply()) {
         const EntryHeader* header = cursor.next();
         if (header == nullptr) return entries.size();
+
+        // Exit instead of applying an entry that would make this state differ from those of the other members.
         CHECK_LE(header->index, raw(target_));  // an uncommitted entry must never be applied
         check_continues(state_.point(), *header);
         if (header->kind != EntryKind::batch) exit_if_unsupported(cursor.entry());
         if (context_.options.simulated && header->kind == EntryKind::command) check_evictions(*header, cursor.body());
+
         state::ApplyResult effects = state_.apply(*header, cursor.body());
         turn_work_ += effects.work;
         if (effects.producer == state::ApplyResult::ProducerChange::unknown && header->kind == EntryKind::batch) {
@@ -166,6 +181,7 @@ uint64_t Applier::apply(ByteView entries) {
             context_.log(LogLevel::error, "topic_order")("index", header->index)("topic", header->topic)(
                 "position", header->position);
         }
+
         if (effects.ends_archive) on_archive_end(*header, cursor.body());
         for (LogListener* listener : context_.listeners) listener->on_applied(*header, effects);
     }
@@ -174,10 +190,12 @@ uint64_t Applier::apply(ByteView entries) {
 
 /// Schedules a save of the current state.
 void Applier::on_archive_end(const EntryHeader& header, ByteView body) {
-    // The installation for which a save is skipped can fail.
+    // Even a boundary whose save is skipped for an installation counts as missed, because that installation can fail.
     missed_boundary_ = state_.applied() == skipped_save_ ? std::optional(skipped_save_) : std::nullopt;
     const bool after_snapshot = state_.applied() > context_.dir.base.index;
     if (state_.applied() == skipped_save_ || store_factory_ == nullptr || !after_snapshot) return;
+
+    // A save starts at once if somebody waits for it. Otherwise the members save one after another.
     if (state::is_awaited_boundary(header, body)) {
         awaited_boundary_ = state_.applied();
         save_due_at_ = context_.now;
@@ -194,6 +212,9 @@ void Applier::continue_encoding() {
     last_progress_at_ = context_.now;
     while (!encoding_->is_complete() && has_budget()) turn_work_ += state_.encode_step(*encoding_);
     if (!encoding_->is_complete()) return;
+
+    // The next to last mark is the start of the archive that has just ended, and the last mark is that of the open
+    // archive.
     const auto& marks = state_.archives().marks();
     CHECK_GE(marks.size(), 2u);
     queue_save(
@@ -208,6 +229,8 @@ void Applier::continue_encoding() {
 void Applier::queue_save(PendingSave save) {
     if (!pending_saves_.empty()) {
         const uint64_t archives = pending_saves_.back().archives + 1;
+        // The saves are combined regardless of space if they are failing or too many, because each one holds a state in
+        // memory.
         if (save_backoff_.failures() != 0 || pending_saves_.size() >= kPendingSavesMax ||
             can_combine_archives(context_.options, context_.world.disk.free_bytes(), archives)) {
             save.archives = archives;
@@ -254,11 +277,13 @@ void Applier::read(Index first) {
 
 void Applier::on_read_done(const wal::ReadResult& result) {
     reading_ = false;
+    // A read is useless if it failed, or if an installed snapshot has replaced the state in the meantime.
     if (result.code != wal::ReadCode::ok ||
         result.first != (read_entries_.empty() ? state_.applied() : read_upto_) + 1) {
         read_retry_at_ = context_.now + kReadRetryDelay;
         return;
     }
+
     read_entries_.push_back(result.entries);
     read_upto_ = result.last;
     apply_from_files();
@@ -287,14 +312,19 @@ Instant Applier::next_write_at() const {
 }
 
 void Applier::write_if_due() {
-    // The encoding is abandoned unless its write is still due.
+    // A partial encoding for the store is abandoned unless its write is still due.
     std::optional<state::StateEncoding> encoding = std::exchange(store_encoding_, std::nullopt);
     if (store_factory_ == nullptr || job_in_flight_ || context_.now < next_write_at()) return;
+
+    // A retry must not use up the reserve of a full disk (H19).
     const bool is_retry = write_retry_at_ != kNever && (pending_saves_.empty() || save_backoff_.failures() != 0);
     if (is_retry && context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve) {
         write_retry_at_ = context_.now + kWriteRetryDelay;
         return;
     }
+
+    // A pending save writes both the store and a state file. Otherwise only the store is written, from the current
+    // state.
     auto job = std::make_unique<StoreJob>();
     if (!pending_saves_.empty()) {
         job->content = std::move(pending_saves_.front().content);
@@ -303,6 +333,7 @@ void Applier::write_if_due() {
         pending_saves_.pop_front();
     } else {
         if (encoding_ && !stopping_) return;  // the coming save writes the store too
+        // A large state is encoded over several turns, except during shutdown.
         if (!encoding) encoding.emplace();
         const uint64_t work_max = stopping_ ? UINT64_MAX : context_.options.turn_work_max;
         for (uint64_t work = 0; !encoding->is_complete() && work < work_max;) work += state_.encode_step(*encoding);
@@ -314,6 +345,7 @@ void Applier::write_if_due() {
         job->content = with_identity(std::move(encoding->content));
         job->flush = stopping_;
     }
+
     job->factory = store_factory_;
     job->store = std::move(store_);
     job_in_flight_ = true;
@@ -324,6 +356,8 @@ void Applier::write_if_due() {
 void Applier::replace(state::State state) {
     CHECK_GE(state.applied(), state_.applied());
     state_ = std::move(state);
+
+    // Everything that was read or encoded belongs to the old state.
     read_entries_.clear();
     encoding_.reset();
     store_encoding_.reset();
@@ -337,11 +371,14 @@ void Applier::on_write_done(StoreJob& job) {
     job_in_flight_ = false;
     store_ = std::move(job.store);
     const Index written = job.content.marker.applied.index;
-    // Snapshotter receives the failure through take_saved_state() and raises the alarm.
+
+    // A failed save is queued again, unless a newer save or an installation replaces it. Snapshotter receives the
+    // failure through take_saved_state() and raises the alarm.
     const bool save_failed = job.saved && !job.saved->file && !stopping_;
     if (save_failed && pending_saves_.empty() && job.saved->point.at.index != skipped_save_)
         pending_saves_.push_back({job.saved->point, std::move(job.content)});
     if (job.saved) saved_ = std::move(job.saved);
+
     if (job.error) {
         write_retry_at_ = context_.now + store_backoff_.fail(kWriteBackoff);
         store_errno_ = job.error->error_number;
@@ -356,6 +393,8 @@ void Applier::on_write_done(StoreJob& job) {
         store_backoff_.reset();
         write_retry_at_ = kNever;
     }
+
+    // This comes last, because a successful write of the store has just canceled the retry.
     if (save_failed)
         write_retry_at_ = context_.now + save_backoff_.fail(kWriteBackoff);
     else

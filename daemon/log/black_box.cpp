@@ -49,6 +49,8 @@ void BlackBox::record_collect(const raft::Core& core) {
 
 std::vector<std::byte> BlackBox::bytes() const {
     if (!enabled_ || newer_.state.empty()) return {};
+
+    // A replay needs only the oldest state of the core, from which all later events follow.
     const Buffer& first = older_.state.empty() ? newer_ : older_;
     ByteWriter writer;
     writer.put(raft::Recording::kMagic);
@@ -66,9 +68,11 @@ Result<uint64_t> replay(ByteView recording, const std::function<void(const std::
     if (!core)
         return error(Errc::bad_input, "the black box is corrupt or was written by a different build of raftd",
                      "use the raftsim from the same build as the raftd that wrote the file");
+
     core->set_invariant_checks(true);
     raft::Output output;
     for (const ByteView step : run->steps) {
+        // An empty step stands for a call of collect_output().
         if (step.empty()) {
             core->collect_output(output);
             continue;

@@ -64,11 +64,14 @@ void GrowthTrend::add(Instant now, double bytes) {
 
 double GrowthTrend::bytes_per_second() const {
     if (periods_.size() <= kTrendSteps) return 0;
+
     std::array<double, kTrendSteps> rates{};
     for (size_t i = 0; i < kTrendSteps; ++i) {
         const Period &from = periods_[i], &to = periods_[i + 1];
         rates[i] = (to.bytes_min - from.bytes_min) / in_seconds(to.start - from.start);
     }
+
+    // rates[1] is the second lowest of the four, so three periods have reached it.
     std::ranges::sort(rates);
     return rates[0] < 0 ? 0 : rates[1];
 }
@@ -85,6 +88,7 @@ void DiskForecast::add(Instant now, const DiskSample& sample) {
     if (has_reached_limit(last_, sample))
         for (Scale& scale : scales_) scale.records.clear();
     last_ = sample;
+
     // Other files occupy the space that is neither free nor used by records. Only differences matter, so the
     // size of the disk is omitted.
     const double other_bytes = -static_cast<double>(sample.free_bytes + sample.wal_bytes + sample.snapshot_bytes);
@@ -107,6 +111,7 @@ double DiskForecast::seconds_until_full(const Scale& scale) const {
         (stops_at_limit(last_, record_rate) ? 0 : record_rate) + scale.exempt_files.bytes_per_second();
     const double other_rate = scale.other_files.bytes_per_second();
     const double at_current_rate = seconds_to_use(available, own_rate + other_rate);
+
     const double beyond_limits = available - last_.limits.missing_bytes * ratio;
     if (last_.limits.sum_bytes == 0 || beyond_limits <= 0) return at_current_rate;
     // Even if all partitions reach their limits, only new partitions, other records and holds can use the rest.

@@ -64,6 +64,7 @@ void DiskMonitor::on_write_submitted(WriteId id) {
 
 void DiskMonitor::on_durable(WriteId upto) {
     mark_started();
+
     Duration slowest{}, group_time{};
     while (!writes_.empty() && writes_.front().id <= upto) {
         const Write& write = writes_.front();
@@ -78,7 +79,9 @@ void DiskMonitor::on_durable(WriteId upto) {
         --started_count_;
     }
     context_.sync_time = context_.sync_time + group_time;
-    // Warn above a quarter of the election timeout, which is not yet a stall but already slows elections.
+
+    // Warn if a write took more than a quarter of the election timeout, which already slows elections. A write that
+    // took more than the whole timeout is a stall, which check_stall() reports.
     const Duration timeout = context_.options.settings.raft.election_timeout;
     if (stalled_ || slowest * 4 <= timeout || slowest > timeout) return;
     if (slow_logged_at_ != Instant{} && context_.now - slow_logged_at_ < kSlowLogInterval) {
@@ -94,6 +97,7 @@ void DiskMonitor::check_stall() {
     const bool stalled = wal_.is_write_blocked() || waited > context_.options.settings.raft.election_timeout;
     if (stalled == stalled_) return;
     stalled_ = stalled;
+
     if (stalled) {
         stalled_since_ = context_.now;
         longest_stall_ = oldest_unsynced_age();
@@ -109,6 +113,7 @@ void DiskMonitor::check_reads() {
     const io::Worker& worker = context_.world.worker;
     const uint64_t finished = worker.finished_jobs(io::WorkQueue::read);
     const bool is_reading = finished < worker.submitted_jobs(io::WorkQueue::read);
+    // The queue runs one job at a time, so the number of finished jobs identifies the running one.
     if (running_read_ != finished) read_started_at_ = context_.now;
     running_read_ = is_reading ? std::optional(finished) : std::nullopt;
     const Duration limit = std::max(kReadStallMin, context_.options.settings.raft.election_timeout);
@@ -117,6 +122,7 @@ void DiskMonitor::check_reads() {
 
 void DiskMonitor::end_turn() {
     check_reads();
+
     const Duration interval = context_.options.disk_check_interval;
     if (interval == Duration{} || context_.stopping || context_.now < check_at_) return;
     check_at_ = kNever;

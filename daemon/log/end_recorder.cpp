@@ -38,9 +38,11 @@ bool EndRecorder::is_outdated() const { return current() != recorded_ && !wal_.i
 
 void EndRecorder::end_turn() {
     if (due_at_ == kNever && !is_writing_ && is_outdated()) due_at_ = context_.now + kDelay;
+
     // A revocation is recorded at once, so that it is enforced after a crash even if there is no leader.
     const Index tokens_changed{state_.gateways().contents(context_.dir.identity.cluster_id).tokens().version()};
     if (due_at_ != kNever && !failure_ && recorded_.commit < tokens_changed) due_at_ = context_.now;
+
     if (is_writing_ || context_.now < due_at_) return;
     due_at_ = kNever;
     if (is_outdated()) write();
@@ -48,6 +50,7 @@ void EndRecorder::end_turn() {
 
 bool EndRecorder::flush() {
     if (is_writing_) return false;
+    // A shutdown makes one attempt of its own, and does not retry it.
     if (!is_outdated() || (is_flushing_ && failure_)) return true;
     is_flushing_ = true;
     write();

@@ -79,11 +79,14 @@ state::State load_base_state(const StartupContext& startup) {
 bool has_missed_snapshot(const StartupContext& startup, const state::State& state, const LogPoint& log_end) {
     const state::OpenArchive& open = state.archives().open();
     const bool quiet = open.changes == 0 && log_end.index < state.applied() + kQuietEntries;
+
     const auto& marks = state.archives().marks();
     const auto ended = std::ranges::count_if(
         marks, [&](const state::ArchiveMark& mark) { return mark.first > startup.dir.base.index + 1; });
     const uint64_t next_archives = static_cast<uint64_t>(ended) + (open.entries != 0);
+    // If the next snapshot would need more space than the disk has, only a replay can take smaller ones.
     if (!can_combine_archives(startup.options, startup.free_bytes, next_archives)) return true;
+    // A state that is exactly at a boundary can still be saved.
     if (open.entries == 0) return false;
     return ended > 0 && (ended <= kReplayArchivesMax || quiet);
 }
@@ -93,6 +96,9 @@ bool has_missed_snapshot(const StartupContext& startup, const state::State& stat
 Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, const LogPoint& log_end) {
     state::StoreFactory* factory = startup.options.store_factory;
     if (factory == nullptr) return LoadedState{load_base_state(startup), nullptr};
+
+    // Check that the log has the entry that the store applied last. A store that is unreadable, foreign or outdated is
+    // only discarded, but one that contradicts the log proves that the log has lost entries.
     auto store = factory->open();
     const Result<LogPoint> applied = store ? store_applied_point(startup, **store) : store.error();
     if (applied && applied->index > log_end.index)
@@ -100,6 +106,8 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
     const Result<LogPoint> logged = applied ? log_at(wal, log_end, applied->index) : applied;
     if (logged && *logged != *applied)
         return lost_entries_error(startup, *applied, "the log has a different entry at that index");
+
+    // That entry is known to be committed, even if the rest of the store turns out to be unusable.
     const Index committed = logged ? logged->index : Index{};
     Result<state::State> loaded = logged ? state::State::load(startup.options.state_limits, **store) : logged.error();
     if (loaded && loaded->feature_level() > feature_level_max())
@@ -108,17 +116,23 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
                           "{}; nothing was changed",
                           loaded->feature_level(), feature_level_max()),
               "install the version that the other members run, then restart this member");
+
+    // Prefer the snapshot's state if a missed snapshot has to be taken. If that state is unreadable, the store still
+    // serves.
     if (loaded && has_missed_snapshot(startup, *loaded, log_end))
         if (Result<state::State> snapshot_state = load_snapshot_state(startup)) {
             startup.log(LogLevel::info, "state_rebuilt")("message", "a completed archive has no snapshot")(
                 "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
             return LoadedState{std::move(*snapshot_state), nullptr, Index{}, committed};
         }
+
     if (loaded) {
         startup.log(LogLevel::info, "state_loaded")("applied", raw(loaded->applied()))(
             "producers", loaded->producer_count())("log_end", raw(log_end.index));
         return LoadedState{std::move(*loaded), std::move(*store), committed, committed};
     }
+
+    // Rebuild the state from the snapshot and the log. An empty store can be reused, and any other one is recreated.
     startup.log(LogLevel::info, "state_rebuilt")("message", loaded.error().message)(
         "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
     const bool empty = store && loaded.error().code == Errc::not_found;

@@ -24,6 +24,8 @@ std::byte* LogBuffer::reserve(uint32_t bytes) {
     }
     Slice space = open_chunk_.subslice(chunk_used_, bytes);
     chunk_used_ += bytes;
+
+    // Adjacent entries share a run, so that they can be written and sent as one slice.
     if (open_is_last_run_ && !runs_.empty() && runs_.back().bytes.try_extend(space)) return space.data();
     add_run(space);
     open_is_last_run_ = true;
@@ -47,6 +49,7 @@ void LogBuffer::add_location(uint32_t bytes) {
 EntryHeader LogBuffer::append(EntryHeader draft, ByteView body, Term term, LogTime now_ms) {
     CHECK_EQ(draft.body_bytes, body.size());
     finalize_header(draft, end_, term, now_ms);
+
     auto bytes = static_cast<uint32_t>(encoded_bytes(draft));
     std::byte* at = reserve(bytes);
     std::memcpy(at, &draft, sizeof draft);
@@ -73,6 +76,7 @@ void LogBuffer::adopt(const Slice& entries) {
     } else if (!entries.empty()) {
         std::memcpy(reserve(entries.size()), bytes.data(), bytes.size());
     }
+
     EntryCursor cursor(bytes);
     while (const EntryHeader* header = cursor.next()) {
         CHECK_EQ(header->index, raw(end_.index) + 1);
@@ -85,11 +89,13 @@ void LogBuffer::adopt(const Slice& entries) {
 void LogBuffer::truncate_after(Index index) {
     CHECK_GE(index + 1, first_);
     if (index >= last()) return;
+
     end_ = *point_at(index);
     while (last() > index) {
         bytes_ -= entries_.back().bytes;
         entries_.pop_back();
     }
+
     // Shrink the last run to the remaining entries. The bytes after them are never reused.
     while (!runs_.empty() && runs_.back().first > index) runs_.pop_back();
     if (!runs_.empty()) {
@@ -112,8 +118,10 @@ void LogBuffer::reset(const LogPoint& end) {
 
 void LogBuffer::release(Index upto, uint64_t bytes_max) {
     while (bytes_ > bytes_max && !runs_.empty()) {
+        // Memory is freed by whole runs, so a run stays if any of its entries must.
         Index run_end = runs_.size() > 1 ? runs_[1].first : last() + 1;
         if (run_end > upto + 1) return;
+
         base_ = *point_at(run_end - 1);
         while (first_ < run_end) {
             bytes_ -= entries_.front().bytes;
@@ -150,7 +158,9 @@ std::optional<std::pair<Index, EntryError>> LogBuffer::find_corrupt(Index first,
         const EntryHeader entry_header = header(index);
         EntryError fault = check_continuity(before, entry_header);
         if (fault == EntryError::none) fault = check_body(entry_header, entry.subspan(kEntryHeaderBytes));
+
         before = point_after(entry_header);
+        // No successor vouches for the last entry, so it is compared with the recorded end of the log.
         if (fault == EntryError::none && index == end_.index && before != end_) fault = EntryError::chain_mismatch;
         if (fault != EntryError::none) return std::pair(index, fault);
     }

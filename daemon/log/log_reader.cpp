@@ -91,6 +91,7 @@ void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, 
     if (from == ReadFrom::any_file && !archives().empty() && is_below(request, base()))
         return read_before_base(std::move(pending));
     if (archive != nullptr) return read_archive(*archive, std::move(pending), 0);
+
     if (in_flight_.empty()) last_progress_at_ = context_.now;
     in_flight_.emplace(++last_cookie_, std::move(pending));
     wal_.read(request, last_cookie_);
@@ -111,9 +112,11 @@ void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead p
     if (pending.sharing == Sharing::shared) job->cache = cache_;
     job->seek = {static_cast<snapshot::ArchiveReadRequest::By>(request.by), request.value, request.last_index,
                  request.bytes_max, request.last_lsn};
+
     const uint64_t read_bytes = std::min(request.bytes_max, archive.content_bytes);
     job->buffer = Chunk::allocate(
         std::max(buffer_bytes, static_cast<uint32_t>(std::clamp(read_bytes, kArchiveBufferMin, kArchiveBufferMax))));
+
     context_.world.worker.submit(io::WorkQueue::read, std::move(job),
                                  [this, waits = std::move(pending)](std::unique_ptr<ArchiveJob> done) mutable {
                                      on_archive_read(*done, std::move(waits));
@@ -124,6 +127,7 @@ void LogReader::on_archive_read(const ArchiveJob& job, PendingRead pending) {
     wal::ReadResult result;
     if (!job.result) {
         result.code = read_code_of(job.result.error());
+        // A missing file is normal after a trim. If the snapshot still lists the file, it is lost and needs a repair.
         if (result.code == wal::ReadCode::discarded && is_live_file(job.archive.name()))
             result.code = wal::ReadCode::corrupt;
         if (result.code == wal::ReadCode::corrupt) corrupt_files_.insert(job.archive.name());
@@ -150,9 +154,12 @@ void LogReader::collect_segment_reads() {
         auto found = in_flight_.extract(result->cookie);
         CHECK(!found.empty());
         PendingRead& pending = found.mapped();
+
+        // Corrupt entries are noted for a repair, and each is logged only once.
         if (result->code == wal::ReadCode::corrupt && corrupt_entries_.size() < kCorruptEntriesMax &&
             corrupt_entries_.insert(result->first).second)
             context_.log(LogLevel::error, "log_corrupt")("message", result->message);
+
         // If the segment was deleted or is unreadable, fall back to an archive with the same entries.
         const bool try_archive = result->code != wal::ReadCode::ok && result->code != wal::ReadCode::past_end &&
                                  pending.from != ReadFrom::segments;
@@ -167,6 +174,8 @@ void LogReader::deliver_results() {
     const uint64_t finished_jobs = context_.world.worker.finished_jobs(io::WorkQueue::read);
     if (finished_jobs != finished_jobs_) last_progress_at_ = context_.now;
     finished_jobs_ = finished_jobs;
+
+    // A callback may start a read that completes at once, so results are collected again after each one.
     for (collect_segment_reads(); !results_.empty(); collect_segment_reads()) {
         CompletedRead next = std::move(results_.front());
         results_.pop_front();

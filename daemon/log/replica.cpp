@@ -64,6 +64,7 @@ EntryHeader Replica::propose_at(Instant now, const pb::Command& command, LogTime
     const std::string body = command.SerializeAsString();
     // Every member would exit at such an entry, and again after each restart.
     CHECK(state::is_supported(state::decode_command(as_bytes(body))));
+
     EntryHeader draft = make_batch_header(0, as_bytes(body));
     draft.kind = EntryKind::command;
     return propose(now, draft, as_bytes(body), time);
@@ -80,9 +81,11 @@ EntryHeader Replica::propose_in_place(Instant now, const Slice& header_and_body,
 EntryHeader Replica::propose_membership(Instant now, const Configuration& membership, LogTime time) {
     flush_proposals();  // the proposal will point to `membership`, so it cannot be batched
     const std::vector<std::byte> body = encode_cluster_config(membership, config_history_.infos_for(membership));
+
     // The leader uses the configuration as its followers and its own restart will decode it.
     std::optional<ClusterConfig> config = decode_cluster_config(buffer_.last() + 1, body);
     CHECK(config.has_value());
+
     EntryHeader draft = make_batch_header(0, body);
     draft.kind = EntryKind::membership;
     EntryHeader header = propose(now, draft, body, time);
@@ -104,12 +107,16 @@ void Replica::flush_proposals() {
 Replica::AcceptResult Replica::accept_append(Instant now, NodeId from, const PeerMessage& message) {
     flush_proposals();
     const auto& append = std::get<raft::msg::AppendEntries>(message.message);
+
+    // Verify the entries that the core would accept before it sees them, because the core cannot take an acceptance
+    // back.
     std::optional<Index> keep = core_.preview_append(append, message.entries);
     uint64_t offset = 0;
     if (keep && *keep < append.last) {
         AcceptResult checked = validate_new_entries(*keep, message, offset);
         if (checked != AcceptResult::accepted) return checked;
     }
+
     auto result = step_core({now, raft::ev::Message{from, message.message, message.entries}});
     if (result.last > result.keep_upto) {
         CHECK(keep.has_value());
@@ -126,6 +133,8 @@ Replica::AcceptResult Replica::validate_new_entries(Index keep, const PeerMessag
         needed_point_ = keep;
         return AcceptResult::needs_point;
     }
+
+    // Entries up to `keep` are in the log already. `offset` ends up at the first new one.
     EntryCursor cursor(message.entry_bytes.view());
     offset = 0;
     while (const EntryHeader* header = cursor.next()) {
@@ -147,6 +156,8 @@ void Replica::store_entries(const raft::Core::AppendResult& result, const PeerMe
         buffer_.truncate_after(result.keep_upto);
     provided_point_.reset();
     buffer_.adopt(message.entry_bytes.suffix(static_cast<uint32_t>(offset)));
+
+    // A configuration takes effect when it is appended, and is undone when its entry is truncated (thesis 4.1).
     config_history_.truncate_after(result.keep_upto);
     for (const ClusterConfig& config : message.configurations)
         if (config.index > result.keep_upto) config_history_.push(config);
@@ -155,13 +166,19 @@ void Replica::store_entries(const raft::Core::AppendResult& result, const PeerMe
 
 bool Replica::install(Instant now, const LogPoint& at, ClusterConfig config, NodeId ids_used_upto) {
     flush_proposals();
+
+    // The core does not say whether it keeps the log, so the same conditions are evaluated before the event changes
+    // them.
     const bool is_obsolete = at.index <= core_.commit();  // the core's criterion; CURRENT is already renamed
     const Index last = core_.last();
     const bool in_log = at.index <= last && core_.term_at(at.index) == at.term;
     step_core({now, raft::ev::SnapshotInstalled{at.id(), config.membership, ids_used_upto}});
-    // The local membership entry may be corrupt, and it will no longer be repaired.
+
+    // If the log is kept, take the snapshot's configuration anyway. The local membership entry may be corrupt, and it
+    // will no longer be repaired.
     if (in_log) config_history_.insert(config);
     if (is_obsolete || in_log || core_.role() == raft::Role::leader) return false;  // a leader keeps its log
+
     buffer_.reset(at);
     provided_point_.reset();
     config_history_.reset(std::move(config));

@@ -54,6 +54,8 @@ PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn
         extent.loss_end = std::max(extent.loss_end, state.topic_retention().find_start(topic, trim_point).loss_end);
         if (topic.details.has_gaps != 0)
             extent.compact_before = std::max(extent.compact_before, find_compact_before(state, topic.record.id));
+
+        // A topic without live records does not affect where a read starts or ends.
         const Lsn begin = std::max(state::floor_of(topic, trim_point).lsn, topic.details.begin_lsn);
         if (begin >= topic.details.end_lsn) return;
         extent.begin = std::min(extent.begin, begin);
@@ -78,12 +80,15 @@ struct TopicIndex::ArchiveSearch {
             found.upto = archive.last();
             if (queries.empty()) continue;
             lookups += queries.size();
+
             auto rows = read_rows(files, archive, queries);
             if (!rows) {
+                // The reader scans a file whose index cannot be read.
                 found.ranges.push_back({archive.first(), archive.last()});
                 if (rows.error().code == Errc::damaged) corrupt_archive = archive.name();
                 return;
             }
+
             std::ranges::sort(*rows, {}, &TopicRow::first);
             for (const TopicRow& row : *rows) add_range(found, row, merge_distance_of(archive));
             found.upto = archive.last();
@@ -114,8 +119,10 @@ struct TopicIndex::ArchiveSearch {
 void TopicIndex::Rows::add(const EntryHeader& header) {
     upto = Index{header.index};
     if (header.topic == kNoTopic) return;
+
     if (pages.empty() || pages.back().is_sorted) pages.emplace_back();
     pages.back().last = upto;
+
     std::vector<TopicRow>& rows = pages.back().rows;
     const bool is_adjacent = !rows.empty() && rows.back().topic == header.topic && rows.back().last() + 1 == upto;
     if (is_adjacent && rows.back().entry_count < kMergeDistance) return rows.back().extend(TopicRow::of(header));
@@ -145,6 +152,7 @@ void TopicIndex::reset_if_state_replaced() {
 }
 
 void TopicIndex::on_applied(const EntryHeader& header, const state::ApplyResult&) {
+    // A gap means that an installed snapshot has replaced the state.
     if (Index{header.index} != recent_.upto + 1) {
         recent_ = Rows(Index{header.index - 1});
         rebuilt_.reset();
@@ -154,9 +162,14 @@ void TopicIndex::on_applied(const EntryHeader& header, const state::ApplyResult&
 
 void TopicIndex::end_turn() {
     reset_if_state_replaced();
+
+    // Drop the rows that an archive has by now. At the limit on memory, give up the rebuild first and then the oldest
+    // rows.
     if (recent_.pages.size() + (rebuilt_ ? rebuilt_->pages.size() : 0) > kPagesMax) rebuilt_.reset();
     while (!recent_.pages.empty() && (recent_.pages.size() > kPagesMax || recent_.pages[0].last <= archived_upto()))
         recent_.drop_first_page();
+
+    // The rebuild is attempted only once, in the first turn.
     if (needs_rebuild_ && state_.topics().size() != 0 && context_.options.rebuild_topic_rows)
         rebuilt_.emplace(archived_upto());
     needs_rebuild_ = false;
@@ -165,13 +178,16 @@ void TopicIndex::end_turn() {
 
 /// Reads the next part of the log that was applied before startup, or finishes the rebuild.
 void TopicIndex::rebuild() {
+    // The rebuild is pointless once the archives cover its entries.
     if (archived_upto() >= recent_.after || context_.stopping) return rebuilt_.reset();
+
     if (rebuilt_->upto == recent_.after) {
         if (!rebuilt_->pages.empty()) rebuilt_->sort_last_page();
         std::move(rebuilt_->pages.rbegin(), rebuilt_->pages.rend(), std::front_inserter(recent_.pages));
         recent_.after = rebuilt_->after;
         return rebuilt_.reset();
     }
+
     is_reading_ = true;
     reader_.read_from_files({wal::ReadRequest::By::index, raw(rebuilt_->upto) + 1, kRebuildReadBytes, recent_.after},
                             ReadFrom::segments_or_archives,
@@ -187,11 +203,14 @@ void TopicIndex::on_rebuild_read(const wal::ReadResult& result) {
 }
 
 Index TopicIndex::skip_files(Index from, Lsn lsn, LogTime time_ms) const {
+    // Skip the archives whose records are all too early.
     const auto& marks = state_.archives().marks();
     const auto after = std::partition_point(marks.begin(), marks.end(), [&](const state::ArchiveMark& mark) {
         return mark.lsn_first <= lsn || mark.timestamp_ms < time_ms;
     });
     if (after != marks.begin()) from = std::max(from, std::prev(after)->first);
+
+    // Before the first archive, only the kept files have entries.
     const Index log_first = reader_.base().index + 1;
     if (from >= log_first) return from;
     const auto file = std::ranges::partition_point(reader_.kept_files(), [&](const snapshot::ArchiveInfo& each) {
@@ -214,6 +233,7 @@ void TopicIndex::find(const Queries& queries, std::function<void(TopicRanges)> c
         find_in_files(snapshot::find_overlapping(reader_.archives(), from, archived_upto()), queries,
                       std::move(callback));
     } else {
+        // Neither memory nor a file has rows for these entries, so the reader scans them all.
         ++counts.scans;
         callback({{{from, recent_.after}}, recent_.after});
     }
@@ -235,8 +255,11 @@ TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
     TopicRanges found;
     std::vector<TopicRow> rows;
     size_t lookups = 0;
+
     for (const Rows::Page& page : recent_.pages) {
         if (page.last < queries.front().from) continue;
+
+        // A full page is sorted by topic, and the last page is still in log order.
         rows.clear();
         if (page.is_sorted) {
             for (const TopicQuery& query : queries)
@@ -246,6 +269,8 @@ TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
             std::copy_if(std::ranges::partition_point(page.rows, is_before), page.rows.end(), std::back_inserter(rows),
                          [&](const TopicRow& row) { return is_selected(row, queries); });
         }
+
+        // A search ends early once it has found or looked up enough. The caller continues after `found.upto`.
         for (const TopicRow& row : rows) {
             add_range(found, row);
             if (found.ranges.size() == kRangesPerSearch) return found;
@@ -254,6 +279,7 @@ TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
         lookups += queries.size();
         if (rows.size() >= kRangesPerSearch || lookups >= kLookupsPerSearch) return found;
     }
+
     found.upto = recent_.upto;
     return found;
 }
@@ -266,6 +292,7 @@ void TopicIndex::find_in_files(std::span<const snapshot::ArchiveInfo> files, con
     job->archives.assign(searched.begin(), searched.end());
     job->queries = queries;
     job->cache = reader_.cache();
+
     auto on_done = [this, then = std::move(callback)](std::unique_ptr<ArchiveSearch> done) {
         if (done->corrupt_archive && reader_.is_live_file(*done->corrupt_archive))
             reader_.corrupt_files().insert(*done->corrupt_archive);
