@@ -48,8 +48,11 @@ public:
     }
     /// Records that a step has archived `bytes` bytes, extends the write budget and schedules the next step.
     void end_step(Instant now, uint64_t bytes, const LogStats& log) {
+        // The log may grow by a little less than was archived, so that the backlog shrinks. An overrun of the budget
+        // is paid back only up to `debt_bytes_max`.
         const uint64_t forgiven = log.written - std::min(log.written, log.debt_bytes_max);
         if (written_max_) written_max_ = std::max(*written_max_, forgiven) + bytes * 15 / 16;
+
         next_step_at_ = now + pause(log);
         yielded_ = next_step_at_ > now;
         if (yielded_) ++yields_;

@@ -17,12 +17,14 @@ std::string range_name(Index first, Index last) { return fmt::format("{}{}-{}", 
 std::optional<RequestedRange> parse_range_name(std::string_view name) {
     if (!name.starts_with(kRangeNamePrefix)) return std::nullopt;
     name.remove_prefix(kRangeNamePrefix.size());
+
     uint64_t first = 0, last = 0;
     const char* end = name.data() + name.size();
     auto parsed = std::from_chars(name.data(), end, first);
     if (parsed.ec != std::errc() || parsed.ptr == end || *parsed.ptr != '-') return std::nullopt;
     parsed = std::from_chars(parsed.ptr + 1, end, last);
     if (parsed.ec != std::errc() || parsed.ptr != end) return std::nullopt;
+
     if (first == 0 || last < first) return std::nullopt;
     return RequestedRange{Index{first}, Index{last}};
 }
@@ -34,6 +36,7 @@ bool EntryRange::append(const Slice& entries) {
         slices.push_back(entries);
         return true;
     }
+
     at = before;
     runs.resize(runs_before);
     configs.resize(configs_before);
@@ -46,11 +49,15 @@ bool EntryRange::validate_and_advance(const Slice& entries) {
         if (at.index >= to.index || check_continuity(at, *header) != EntryError::none ||
             check_body(*header, cursor.body()) != EntryError::none)
             return false;
+
+        // The core needs the terms and the configurations of these entries, which the hole may have hidden.
         at = point_after(*header);
         if (runs.empty() || runs.back().term != at.term) runs.push_back({at.term, at.index});
         if (header->kind != EntryKind::membership) continue;
         if (auto config = decode_cluster_config(at.index, cursor.body())) configs.push_back(std::move(*config));
     }
+
+    // The chain must arrive at the known end of the range. Only that proves that the entries are the right ones.
     return cursor.remaining() == 0 && (at.index != to.index || at == to);
 }
 
@@ -89,6 +96,7 @@ void EntryFetcher::send_request() {
 
 void EntryFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     if (conn != conn_ || !is_busy()) return;
+
     proto::FileChunk chunk;
     const bool valid = static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_chunk &&
                        proto::read_fixed(frame.bytes.view(), chunk) && chunk.request_id == request_id_;
@@ -98,10 +106,12 @@ void EntryFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
         case proto::FileCode::failed: return finish(true, "the source cannot read the entries");
         default: return finish(true, "the source does not have the entries");
     }
+
     // Copy the entries, because they may not be aligned within the frame.
     const Slice entries = Slice::copy_of(frame.bytes.suffix(proto::fixed_size(frame.bytes.view())).view());
     if (entries.empty() || checksum(entries.view()) != chunk.checksum)
         return finish(false, "checksum mismatch in a chunk");
+
     if (!range_->append(entries)) return finish(true, "the source's entries do not match the hash chain");
     if (range_->is_complete()) return finish(true, {});
     send_request();

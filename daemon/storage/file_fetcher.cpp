@@ -61,12 +61,16 @@ void FileFetcher::disconnect() {
 
 void FileFetcher::finish(Outcome::Kind kind, std::string text) {
     std::string path = kind == Outcome::Kind::file ? partial_path() : std::string();
-    // Repairs never resume a partial file. Using the download queue orders the deletion after this attempt's
+
+    // A failed repair removes its partial file, because repairs never resume one. Using the download queue orders the
+    // deletion after this attempt's writes and before the next attempt's writes.
     // writes and before the next attempt's writes.
     if (purpose_ == Purpose::repair && kind != Outcome::Kind::file && !name_.empty())
         context_.world.worker.submit(io::WorkQueue::download,
                                      std::make_unique<RemoveTemporaryFileJob>(RemoveTemporaryFileJob{partial_path()}),
                                      [](std::unique_ptr<RemoveTemporaryFileJob>) {});
+
+    // The connection is kept only after a success, for the next file.
     if (kind != Outcome::Kind::manifest && kind != Outcome::Kind::file) disconnect();
     manifest_requested_ = false;
     name_.clear();
@@ -120,6 +124,7 @@ void FileFetcher::fill_window() {
     const uint64_t rate = context_.options.settings.snapshot.transfer_rate;
     while (requested_upto_ < file_bytes_ && requests_.size() + writes_in_flight_ < kChunksInFlightMax) {
         if (next_request_at_ > context_.now) return;
+        // Each request delays the next one by the time that a chunk takes at the configured rate, in nanoseconds.
         const double wait = 1e9 * static_cast<double>(chunk_bytes()) / static_cast<double>(rate);
         next_request_at_ = std::max(next_request_at_, context_.now - kRateSlack) + Duration{static_cast<int64_t>(wait)};
         send_request(requested_upto_, chunk_bytes());
@@ -129,14 +134,18 @@ void FileFetcher::fill_window() {
 
 void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     if (conn != conn_) return;
+
+    // Responses arrive in the order of the requests.
     proto::FileChunk fixed;
     const bool valid = static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_chunk &&
                        proto::read_fixed(frame.bytes.view(), fixed) && !requests_.empty() &&
                        fixed.request_id == requests_.front();
     if (!valid) return finish(Outcome::Kind::failed, "unexpected response from the source");
+
     requests_.pop_front();
     last_progress_at_ = context_.now;
     source_term_ = Term{fixed.term};
+
     const Slice bytes = frame.bytes.suffix(proto::fixed_size(frame.bytes.view()));
     switch (static_cast<proto::FileCode>(fixed.code)) {
         case proto::FileCode::ok: break;
@@ -145,6 +154,7 @@ void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     }
     if (checksum(bytes.view()) != fixed.checksum && !bytes.empty())
         return finish(Outcome::Kind::failed, "checksum mismatch in a chunk");
+
     bytes_fetched_ += bytes.size();
     on_chunk(fixed, bytes);
 }
@@ -154,6 +164,7 @@ void FileFetcher::on_first_chunk(const proto::FileChunk& chunk) {
     tag_ = chunk.tag;
     file_bytes_ = chunk.file_bytes;
     auto partial = partials_.find(partial_name());
+    // A partial file that is longer than the source's file cannot be a part of it.
     if (!probing_ || partial == partials_.end() || partial->second > file_bytes_) return;
     received_upto_ = written_upto_ = requested_upto_ = partial->second;
 }
@@ -161,6 +172,9 @@ void FileFetcher::on_first_chunk(const proto::FileChunk& chunk) {
 void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
     const bool first = tag_ == 0;
     if (first) on_first_chunk(chunk);
+
+    // Nothing that the source says is trusted: the chunk must continue the same file, and the file must have a sane
+    // size.
     const bool is_probe = first && probing_;
     const bool is_same_file = chunk.tag == tag_ && chunk.file_bytes == file_bytes_;
     const bool is_in_order = is_probe || chunk.offset == received_upto_;
@@ -170,6 +184,8 @@ void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
         return finish(Outcome::Kind::failed, "received a chunk of unexpected length");
     if (!manifest_requested_ && file_bytes_ > snapshot::backup_file_bytes_max(name_))
         return finish(Outcome::Kind::failed, "the file exceeds the maximum size");
+
+    // A manifest is collected in memory, and a file is written to disk. The byte of a probe is discarded.
     if (manifest_requested_) {
         if (file_bytes_ > snapshot::kManifestBytesMax)
             return finish(Outcome::Kind::failed, "the manifest exceeds the maximum size");
@@ -188,17 +204,21 @@ void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
         context_.world.worker.submit(io::WorkQueue::download, std::move(job),
                                      [this](std::unique_ptr<WriteJob> done) { on_write_done(*done); });
     } else if (written_upto_ == file_bytes_) {
+        // An earlier attempt has fetched the entire file.
         return finish(Outcome::Kind::file);
     }
+
     fill_window();
 }
 
 void FileFetcher::on_write_done(const WriteJob& job) {
     ++jobs_done_;
+    // The write belongs to a transfer that was abandoned.
     if (job.generation != generation_) return;
     --writes_in_flight_;
     if (job.error != 0)
         return finish(Outcome::Kind::failed, fmt::format("cannot write {}: {}", job.path, std::strerror(job.error)));
+
     written_upto_ += job.bytes.size();
     if (written_upto_ == file_bytes_) return finish(Outcome::Kind::file);
     fill_window();

@@ -36,6 +36,8 @@ struct FileRepair::Job {
         TRY(complete, fetched->verify_step(files));
         finished = complete;
         if (!finished) return {};
+
+        // The corrupt file is replaced only by a copy that has been verified completely.
         int err = files.rename(path, dir + "/" + name).error;
         if (err == 0) err = files.sync_dir(dir).error;
         if (err != 0) return raftd::os_error(Errc::io, path, err);
@@ -67,6 +69,7 @@ bool FileRepair::is_needed(const std::string& name) const {
 void FileRepair::update_corrupt_files() {
     for (const std::string& name : std::exchange(reader_.corrupt_files(), {})) report_corrupt(name);
     std::erase_if(corrupt_, [this](const std::string& name) {
+        // The file that is being repaired stays in the set until that attempt has ended.
         const bool obsolete = !is_needed(name) && (stage_ == Stage::idle || name != name_);
         if (obsolete) repaired_.push_back(name);
         return obsolete;
@@ -77,6 +80,7 @@ void FileRepair::turn() {
     update_corrupt_files();
     if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
     while (auto outcome = fetcher_.take_outcome()) on_fetch_done(std::move(*outcome));
+
     if (stage_ == Stage::dialing && fetcher_.is_connected() && !fetcher_.is_busy()) {
         stage_ = Stage::fetching;
         fetcher_.fetch(name_, {});
@@ -107,6 +111,7 @@ void FileRepair::try_next_source() {
         stage_ = Stage::dialing;
         return fetcher_.dial(id);
     }
+
     // The last source is this member itself, because only the archive's index may be corrupt.
     if (snapshot::is_archive_name(name_) && is_needed(name_) && tried_.insert(self).second)
         return verify(context_.dir.path + "/snapshot/" + name_ + "." + to_hex(uint64_t{0}) + ".part");
@@ -141,21 +146,26 @@ void FileRepair::on_fetch_done(FileFetcher::Outcome&& outcome) {
 void FileRepair::verify(std::string path) {
     stage_ = Stage::checking;
     fetcher_.disconnect();
+
     auto job = std::make_unique<Job>();
     job->dir = context_.dir.path + "/snapshot";
     job->path = std::move(path);
     job->name = name_;
+
+    // A new snapshot may have dropped the file during the download.
     const auto& newest = files_.current();
     if (!is_needed(name_)) {
         stage_ = Stage::idle;
         files_.delete_if_unused({job->path.substr(job->dir.size() + 1)});
         return update_corrupt_files();  // otherwise this turn would fetch the file again
     }
+
     snapshot::FetchedFile::Expected expected{.name = name_};
     if (const snapshot::ArchiveInfo* archive = newest->find_file(name_))
         expected.archive = *archive;
     else if (newest->state.name == name_)
         expected.state = newest->state;
+
     job->needs_rebuild = source() == context_.dir.identity.id;
     job->fetched.emplace(job->path, std::move(expected));
     submit(std::move(job));
@@ -171,12 +181,15 @@ void FileRepair::on_job_done(std::unique_ptr<Job> done) {
     if (!done->finished && !done->error) return submit(std::move(done));
     const Job& job = *done;
     stage_ = Stage::idle;
+
     if (job.error) return on_source_failed(job.error->message);
+
     backoff_.reset();
     retry_at_ = context_.now;
     corrupt_.erase(job.name);
     files_.delete_if_unused({job.name});  // a snapshot may have dropped the file during the repair
     if (job.fetched->archive()) files_.on_archive_repaired(*job.fetched->archive());
+
     repaired_.push_back(job.name);
     ++context_.counters.repaired_files;
     auto from = context_.members.find(source());

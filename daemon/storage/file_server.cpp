@@ -45,18 +45,21 @@ struct FileServer::Job {
     void run(io::Files& files) noexcept { chunk.code = static_cast<uint32_t>(read(files)); }
 
     proto::FileCode read(io::Files& files) {
+        // An empty name requests the current manifest, whose name is in CURRENT.
         std::string name(requested_name(request));
         const bool manifest = name.empty();
         if (manifest && io::read_file(files, layout::current_file(dir), 256, name).error != 0)
             return proto::FileCode::failed;
         if (manifest) name.resize(std::min(name.find(' '), name.size()));  // `name hash`
         if (!is_safe_name(name)) return proto::FileCode::gone;
+
         int err = 0;
         const std::string path = dir + "/" + name;
         io::FileId file = files.open(path, io::OpenMode::read, err);
         if (file == io::kNoFile) return err == ENOENT ? proto::FileCode::gone : proto::FileCode::failed;
         const proto::FileCode code = read_open(files, file);
         files.close(file);
+
         if (code != proto::FileCode::ok || is_intact(files)) return code;
         corrupt_file = name;
         bytes = 0;
@@ -67,6 +70,7 @@ struct FileServer::Job {
         if (!checker) return true;
         auto checked = checker->verify(files, {chunk.tag, chunk.file_bytes, request.offset, request.offset + bytes,
                                                buffer.subslice(0, bytes).view()});
+        // Only proven corruption counts. If the check itself fails, the receiver still verifies the file.
         return checked || checked.error().code != Errc::damaged;
     }
 
@@ -74,12 +78,16 @@ struct FileServer::Job {
         io::FileResult size = files.size(file);
         if (size.error != 0) return proto::FileCode::failed;
         chunk.file_bytes = size.bytes;
+
+        // The tag identifies the exact bytes of the file, so that a receiver never joins parts of two different
+        // versions.
         std::byte footer[kFooterBytes];
         const uint64_t footer_bytes = std::min(size.bytes, kFooterBytes);
         io::FileResult result = files.read(file, size.bytes - footer_bytes, {footer, footer_bytes});
         if (result.error != 0 || result.bytes != footer_bytes) return proto::FileCode::failed;
         chunk.tag = checksum({footer, footer_bytes}, size.bytes);
         if (request.tag != 0 && request.tag != chunk.tag) return proto::FileCode::changed;
+
         if (request.offset >= size.bytes) return proto::FileCode::ok;  // end of file
         const uint64_t length = std::min<uint64_t>(buffer.size(), size.bytes - request.offset);
         result = files.read(file, request.offset, {buffer.data(), length});
@@ -99,6 +107,7 @@ void FileServer::on_frame(io::ConnId conn, const io::Frame& frame) {
         ++context_.counters.peer_frames_bad;
         return peers_.close_bulk(conn);
     }
+
     transfer.requests.push_back(request);
     transfer.has_files = !parse_range_name(requested_name(request));
     if (transfer.has_files) pin_.extend(context_.now);
@@ -108,6 +117,7 @@ void FileServer::on_frame(io::ConnId conn, const io::Frame& frame) {
 /// Starts the next queued read, unless a read is in flight or the connection's send buffer is full.
 void FileServer::read_next(io::ConnId conn, Transfer& transfer) {
     while (!transfer.reading && !transfer.requests.empty()) {
+        // on_writable() resumes the transfer.
         if (context_.world.network.queued_bytes(conn) > io::Network::kHighWaterBytes) return;
         const proto::FileRequest request = transfer.requests.front();
         transfer.requests.pop_front();
@@ -134,10 +144,13 @@ void FileServer::read_file(io::ConnId conn, const proto::FileRequest& request, T
     job->conn = conn;
     job->dir = dir();
     job->request = request;
+
     const std::string name(requested_name(request));
     if (!name.empty()) job->checker = checker_for(conn, name, transfer);
-    // Pin the manifest's files at once. The cleaner could otherwise replace them before the first one is requested.
+    // Pin the manifest's files as soon as the manifest is requested. The cleaner could otherwise replace them before
+    // the first one is requested.
     if (name.empty() && files_.current()) (void)files_.pin_transfer(transfer.pin, files_.current()->state.name);
+
     job->buffer = Chunk::allocate(std::clamp(request.bytes_max, 1u, kChunkBytesMax));
     context_.world.worker.submit(io::WorkQueue::transfer, std::move(job),
                                  [this](std::unique_ptr<Job> done) { on_file_read(*done); });
@@ -150,6 +163,7 @@ std::unique_ptr<snapshot::ChunkVerifier> FileServer::checker_for(io::ConnId conn
     // no transfer would ever finish.
     std::optional<snapshot::StateFileInfo> state = files_.pin_transfer(transfer.pin, name);
     if (transfer.checker && transfer.checker->is_for_file(name, state)) return std::move(transfer.checker);
+
     using Depth = snapshot::ChunkVerifier::Depth;
     const bool is_repeat = served_.contains({peers_.bulk_peer(conn).value_or(NodeId{}), name});
     return std::make_unique<snapshot::ChunkVerifier>(dir() + "/" + name, name, std::move(state),
@@ -164,15 +178,18 @@ void FileServer::record_served(const Job& job) {
 }
 
 void FileServer::on_file_read(Job& job) {
+    // A file that is missing although the snapshot lists it needs a repair, like a corrupt one.
     const std::string name(requested_name(job.request));
     const bool gone = static_cast<proto::FileCode>(job.chunk.code) == proto::FileCode::gone;
     const bool repairable = snapshot::is_archive_name(name) || snapshot::is_state_file_name(name);
     if (gone && repairable && files_.is_live_file(name)) job.corrupt_file = name;
     if (!job.corrupt_file.empty()) reader_.corrupt_files().insert(job.corrupt_file);
+
     auto found = transfers_.find(job.conn);
     if (found == transfers_.end()) return;  // the connection was closed
     found->second.reading = false;
     if (job.checker) found->second.checker = std::move(job.checker);
+
     job.chunk.request_id = job.request.request_id;
     job.chunk.offset = job.request.offset;
     if (!name.empty()) context_.counters.files_sent_bytes += job.bytes;
@@ -207,6 +224,7 @@ void FileServer::on_entries_read(io::ConnId conn, uint64_t request_id, const wal
     auto found = transfers_.find(conn);
     if (found == transfers_.end()) return;  // the connection was closed
     found->second.reading = false;
+
     proto::FileChunk chunk{};
     chunk.request_id = request_id;
     const bool ok = result.code == wal::ReadCode::ok;
@@ -214,6 +232,7 @@ void FileServer::on_entries_read(io::ConnId conn, uint64_t request_id, const wal
     const proto::FileCode failure = unreadable ? proto::FileCode::failed : proto::FileCode::gone;
     chunk.code = static_cast<uint32_t>(ok ? proto::FileCode::ok : failure);
     if (ok) chunk.checksum = checksum(result.entries.view());
+
     send_chunk(conn, chunk, ok ? result.entries : Slice());
     read_next(conn, found->second);
 }

@@ -64,14 +64,20 @@ struct ObsoleteFiles {
     std::list<std::string> take_deletable(const NeededFiles& needed, std::list<std::string> dropped) {
         for (const SharedManifest& manifest : std::exchange(replaced, {}))
             for (size_t i = 0; i < manifest->file_count(); ++i) superseded.push_back(manifest->file(i).name());
+
+        // A suspect is superseded once no upcoming snapshot can include it.
         for (std::string& name : std::exchange(suspects, {})) {
             const bool must_wait = is_planned(name, needed.current, needed.staged);
             (must_wait ? suspects : superseded).push_back(std::move(name));
         }
+
+        // A superseded file waits while it may be needed again.
         superseded.sort();
         superseded.unique();
         for (std::string& name : std::exchange(superseded, {}))
             if (!needed.is_live(name)) (needed.may_return(name) ? superseded : dropped).push_back(std::move(name));
+
+        // A pinned file waits for a later garbage collection.
         std::list<std::string> deletable;
         for (std::string& name : dropped)
             if (!needed.is_live(name)) (needed.is_pinned(name) ? superseded : deletable).push_back(std::move(name));

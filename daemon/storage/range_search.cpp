@@ -12,6 +12,8 @@ std::optional<NodeId> RangeSearch::next_source(const std::vector<NodeId>& candid
             last.tried.insert(*found);
             return *found;
         }
+
+        // No member can continue this range, so go back to the previous one.
         if (attempts_.size() == 1) return std::nullopt;
         dead_ends_.insert(position_of(last.range));
         attempts_.pop_back();

@@ -20,6 +20,7 @@ void set_hole_limits(raft::Health& health, const std::vector<wal::Hole>& holes) 
     health.hole_first = health.terms_known_from = Index{};
     if (holes.empty()) return;
     health.hole_first = holes.front().from.index + 1;
+    // The core still knows the terms in a hole that appeared after startup.
     for (const wal::Hole& hole : holes)
         if (hole.found_at_startup && !hole.has_known_terms()) health.terms_known_from = hole.to.index;
 }
@@ -39,13 +40,17 @@ Repair::Repair(Context& context, Replica& replica, wal::Wal& wal, LogReader& rea
       file_repair_(context, peers, reader, files) {}
 
 void Repair::begin_turn() {
+    // Snapshot files are repaired independently of the log. If no member has a file, a whole snapshot may replace it.
     file_repair_.turn();
     for (const std::string& name : file_repair_.take_repaired()) repaired_files_.push_back("snapshot/" + name);
     if (auto name = file_repair_.take_unavailable()) installer_.rescue(std::move(*name), [](NodeId) {});
     wal_limiter_.request_boundary(BoundaryUser::repair, installer_.too_early_snapshot());
+
     scan_corruption();
     if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
     if (auto done = wal_.take_repair_result()) on_repair_done(*done);
+
+    // Abandon a hole that has changed, for example by a truncation. A repair that is already writing must finish first.
     if (hole_ && stage_ != Stage::repairing && !is_hole_unchanged()) {  // truncated or dropped
         fetcher_.disconnect();
         (void)fetcher_.take_outcome();
@@ -53,8 +58,11 @@ void Repair::begin_turn() {
         search_.reset();
         if (stage_ == Stage::fetching) stage_ = Stage::idle;
     }
+
     if (auto outcome = fetcher_.take_outcome(); outcome && stage_ == Stage::fetching)
         on_fetch_done(std::move(*outcome));
+
+    // Continue with the current hole, or start on the next one.
     const bool is_waiting = stage_ == Stage::idle && !wal_.holes().empty();
     if (!is_waiting || context_.now < retry_at_ || context_.stopping) return;
     if (hole_) return fetch_next();
@@ -82,10 +90,12 @@ void Repair::back_off() { retry_at_ = context_.now + backoff_.fail(kRepairBackof
 void Repair::scan_corruption() {
     std::set<Index>& corrupt = reader_.corrupt_entries();
     if (context_.now < scan_at_) return;
+
     while (!corrupt.empty()) {
         const Index index = *corrupt.begin();
         const bool in_known_hole = std::ranges::any_of(
             wal_.holes(), [&](const wal::Hole& hole) { return index > hole.from.index && index <= hole.to.index; });
+        // The log runs one scan or repair at a time, so the index stays in the set for later.
         if (!in_known_hole && wal_.is_repairing()) return;
         corrupt.erase(corrupt.begin());
         if (in_known_hole) continue;
@@ -119,6 +129,7 @@ void Repair::begin(const wal::Hole& hole) {
     started_at_ = context_.now;
     source_ = {};
     range_.emplace(hole.from, hole.to);
+
     context_.log(LogLevel::warn, "repair_started")("first", raw(hole.from.index) + 1)("last", raw(hole.to.index))(
         "message", hole.message);
     try_memory();
@@ -157,16 +168,21 @@ void Repair::on_read_done(const wal::ReadResult& result) {
 /// Requests entries from the next source, or ends the round. In each round, every member is tried once from
 /// every position that has been reached.
 void Repair::fetch_next() {
+    // A round starts from the entries that the local files have supplied.
     if (!search_) {
         search_.emplace(EntryRange(hole_->from, hole_->to));
         if (range_) search_->record_partial(context_.dir.identity.id, *range_);
         round_conclusive_ = true;
     }
+
     if (auto next = search_->next_source(peers_.reachable_peers())) {
         source_ = *next;
         stage_ = Stage::fetching;
         return fetcher_.begin(*next, search_->range());
     }
+
+    // The round is over. It counts toward giving up only if every other member has definitively refused. A member that
+    // is merely unreachable may still have the entries.
     bool all_refused = round_conclusive_;
     for (const auto& [id, info] : context_.members)
         if (id != context_.dir.identity.id && !peers_.is_connected(id))
@@ -185,10 +201,14 @@ bool Repair::has_known_peers() const {
 
 void Repair::end_round() {
     retry_at_ = context_.now + round_backoff_.fail(kRepairBackoff);
+    // The hole needs no repair if its segment can be dropped.
     if (is_hole_obsolete()) return wal_limiter_.drop_covered_segments();
+
+    // The member gives up only if the entries are still needed, and no snapshot can replace them.
     const bool lost = (!has_known_peers() && failed_rounds_ != 0) || failed_rounds_ >= kFailedRoundsMax;
     if (lost && snapshotter_.discard_through(hole_->to.index)) return;
     if (lost && !may_be_rescued()) exit_with_data_loss();
+    // A member that refuses may have cleaned the entries, and its snapshot then replaces them.
     if (!refusals_.empty()) request_rescue();
 }
 
@@ -218,6 +238,7 @@ void Repair::exit_with_data_loss() {
     for (const auto& [id, reason] : refusals_) details += fmt::format("; {}: {}", context_.name_of(id), reason);
     if (furthest_.index > hole_->from.index)
         details += fmt::format("; entries up to index {} are available", furthest_.index);
+
     const std::string hint =
         refusals_.empty() && has_known_peers()
             ? "start the other members so that they can repair this member; if they are lost"
@@ -225,6 +246,7 @@ void Repair::exit_with_data_loss() {
                   "run raftctl member replace {} --local to give this member a new data directory; if no "
                   "member has the entries",
                   context_.dir.identity.name);
+
     const std::string records = furthest_.lsn_next == hole_->to.lsn_next
                                     ? "no records"
                                     : fmt::format("records {} to {}", furthest_.lsn_next, raw(hole_->to.lsn_next) - 1);
@@ -237,6 +259,8 @@ void Repair::exit_with_data_loss() {
 void Repair::on_fetch_done(EntryFetcher::Outcome&& outcome) {
     stage_ = Stage::idle;
     if (outcome.complete) return write_entries(std::move(outcome.range));
+
+    // The source may have supplied a part of the range, which another member can continue.
     context_.log(LogLevel::info, "repair_refused")("by", context_.name_of(source_))("message", outcome.reason)(
         "first", raw(hole_->from.index) + 1)("last", raw(hole_->to.index));
     if (outcome.definitive) refusals_[source_] = outcome.reason;
@@ -256,12 +280,15 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
     stage_ = Stage::idle;
     range_->slices.clear();
     const bool hole_remains = is_hole_unchanged();
+
     if (!done.error_message.empty()) {
         back_off();
         context_.log(LogLevel::warn, "repair_failed")("message", done.error_message);
         hole_.reset();
         return;
     }
+
+    // Tell the core which terms and configurations the hole has hidden.
     if (!hole_remains) {
         const std::vector<ConfigEntry> configs = to_core_configs(range_->configs);
         const Index first = hole_->from.index + 1, last = hole_->to.index;
@@ -271,6 +298,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
             for (ClusterConfig& config : range_->configs) replica_.config_history().insert(std::move(config));
         }
     }
+
     backoff_.reset();
     ++context_.counters.repaired_holes;
     context_.counters.repaired_entries += hole_->to.index - hole_->from.index;
@@ -280,6 +308,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
     context_.log(LogLevel::info, "repaired")("file", file)("first", raw(hole_->from.index) + 1)(
         "last", raw(hole_->to.index))("from", source_ == NodeId{} ? "here" : context_.name_of(source_))(
         "ms", (context_.now - started_at_).ms());
+
     hole_.reset();
     retry_at_ = context_.now;
 }

@@ -61,6 +61,8 @@ struct Scrubber::ArchiveJob {
             entries += reader.frame_end(frame).index - at.index;
             at = reader.frame_end(frame);
         }
+
+        // The hash covers the entire file, so a mismatch cannot be located and is reported at the file's start.
         complete = frame == reader.frames().size();
         if (!complete) return {};
         const Result<void> verified = verifier.finish(reader);
@@ -97,6 +99,7 @@ Scrubber::~Scrubber() = default;
 
 void Scrubber::begin_verify(uint64_t run, Lsn from, Index upto) {
     CHECK(!is_running() || background_);
+    // A read of the canceled scrub may still be in flight.
     discard_ = in_flight_;
     background_ = false;
     report_ = {};
@@ -117,6 +120,7 @@ void Scrubber::schedule_scrub() {
         discard_ = in_flight_;
         stage_ = Stage::idle;
     }
+
     if (disabled || is_running() || in_flight_) return;
     if (next_scrub_at_ == Instant{})
         next_scrub_at_ = context_.now + scrub_interval() / 60;  // the first scrub runs soon after startup
@@ -145,14 +149,18 @@ void Scrubber::start(Lsn from, Index upto) {
     repaired_files_.clear();
     report_.upto = upto;
     from_ = from;
+
     archive_job_.reset();
     manifest_ = files_.current() ? files_.current() : share_manifest({});
     files_end_ = manifest_->at.index;
     kept_ = skip_files_before(manifest_->kept, from);
     archives_ = skip_files_before(manifest_->archives, from);
+
+    // The total serves only to report progress.
     for (const auto& file : kept_) report_.entries_total += file.last() - file.before.index;
     if (!archives_.empty()) report_.entries_total += archives_.back().last() - archives_.front().before.index;
     if (upto > wal_.base().index) report_.entries_total += upto - wal_.base().index;
+
     stage_ = Stage::archives;
     state_tries_ = 0;
     next_read_at_ = throttled_at_ = context_.now;
@@ -183,6 +191,7 @@ void Scrubber::read_archive() {
         archive_job_->archive = unread_files().front();
         archive_job_->at = unread_files().front().before;
     }
+
     in_flight_ = true;
     context_.world.worker.submit(io::WorkQueue::read, std::move(archive_job_),
                                  [this](std::unique_ptr<ArchiveJob> done) {
@@ -195,11 +204,14 @@ void Scrubber::read_archive() {
 void Scrubber::on_archive_read(ArchiveJob& job) {
     report_.entries += job.entries;
     throttle(job.bytes);
+
+    // An error is no corruption if the file has left the snapshot in the meantime.
     if (job.error && !files_.current()->needs_file(job.archive.name()))
         return continue_with_replacements(job.archive.first());
     if (job.error && (!job.missing || files_.is_live_file(job.archive.name())))  // a job may be removing the file
         report_corruption(
             {"snapshot/" + job.archive.name(), job.error->message, job.at.index + 1, {}, job.at.lsn_next});
+
     if (!job.complete && !job.error) return;
     ++report_.archives;
     unread_files() = unread_files().subspan(1);
@@ -221,6 +233,7 @@ void Scrubber::begin_segments() {
     next_ = {};  // unknown, so read_segments() looks up from_ by LSN
     before_next_.reset();
     skip_entries_ = 0;
+    // Truncations before this point do not concern this run.
     (void)wal_.truncated_since(truncations_seen_);
     if (from_ > wal_.base().lsn_next) return;
     next_ = wal_.base().index + 1;
@@ -232,6 +245,7 @@ void Scrubber::read_segments() {
         stage_ = Stage::state;
         return;
     }
+
     in_flight_ = true;
     const bool by_lsn = next_ == Index{};
     reader_.read_from_files({by_lsn ? wal::ReadRequest::By::lsn : wal::ReadRequest::By::index,
@@ -245,11 +259,13 @@ void Scrubber::read_segments() {
 bool Scrubber::handle_truncation() {
     const std::optional<Index> truncated_at = wal_.truncated_since(truncations_seen_);
     if (!truncated_at) return false;
+
     auto& corruptions = report_.corruptions;
     const size_t before = corruptions.size();
     std::erase_if(corruptions, [&](const Corruption& corruption) {
         return corruption.first >= *truncated_at && !corruption.file.starts_with("snapshot/");
     });
+
     if (stage_ != Stage::segments || next_ < *truncated_at) return true;
     if (corruptions.size() != before) skip_entries_ = 0;  // the range being skipped no longer exists
     next_ = *truncated_at;
@@ -259,13 +275,17 @@ bool Scrubber::handle_truncation() {
 
 void Scrubber::on_read_done(const wal::ReadResult& result) {
     if (discard_if_stale() || !is_running()) return;
+    // After a truncation, the result may describe entries that no longer exist.
     if (handle_truncation()) return throttle(kVerifyStepBytes);
+
+    // A successful read ends any corrupt range. Otherwise it must continue the chain of the previous read.
     if (result.code == wal::ReadCode::ok) {
         if (skip_entries_ != 0) end_corruption_at(result.first - 1);
         if (before_next_ && skip_entries_ == 0 && result.before != *before_next_)
             report_corruption({context_.relative_path(wal_.path_of_entry(result.first)),
                                "the hash chain is broken between this entry and the previous one", result.first,
                                result.first, before_next_->lsn_next});
+
         skip_entries_ = 0;
         EntryCursor cursor(result.entries.view());
         while (const EntryHeader* header = cursor.next()) before_next_ = point_after(*header);
@@ -273,6 +293,8 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         next_ = result.last + 1;
         return throttle(result.file_bytes);
     }
+
+    // A failed read is charged as a full step, so that errors cannot make the scrub spin.
     throttle(kVerifyStepBytes);
     if (result.code == wal::ReadCode::discarded) {  // segments were dropped concurrently
         if (next_ > wal_.base().index) {            // or a new leader truncated the log
@@ -287,10 +309,13 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         stage_ = Stage::state;
         return;
     }
+
     if (next_ == Index{}) {  // the LSN lookup failed; read by index to locate the corruption
         next_ = std::max(result.first, wal_.base().index + 1);
         return;
     }
+
+    // Only the first failure of a corrupt range is reported. Its end is filled in when a read succeeds again.
     if (skip_entries_ == 0)
         report_corruption({context_.relative_path(wal_.path_of_entry(next_)), result.message, next_, next_,
                            before_next_ ? before_next_->lsn_next : from_});
@@ -305,6 +330,8 @@ void Scrubber::skip_corruption(Index corrupt) {
     Index low = corrupt;
     next_ = std::min(corrupt + skip_entries_, report_.upto + 1);
     before_next_.reset();
+
+    // The jump has left the segment or the range to verify, so a binary search finds the first entry after them.
     if (next_ <= report_.upto && wal_.path_of_entry(next_) == segment) return;
     while (next_ - low > 1) {
         const Index middle = low + (next_ - low) / 2;
@@ -322,8 +349,10 @@ void Scrubber::end_corruption_at(Index last) {
 
 void Scrubber::read_state() {
     const auto& newest = files_.current();
+    // New snapshots may keep replacing the file, so the number of attempts is limited.
     if (!newest || state_tries_ == kStateTriesMax) return finish();
     ++state_tries_;
+
     auto job = std::make_unique<StateJob>();
     job->dir = context_.dir.path + "/snapshot";
     job->info = newest->state;
@@ -359,10 +388,13 @@ void Scrubber::begin_turn() {
         repair_.report_corrupt_file(name);
         if (!repair_.is_repairing(name)) resolved.push_back("snapshot/" + name);  // replaced since it was read
     }
+
+    // If a file is repaired during a run, finish() must not raise its alarm again.
     for (const std::string& file : resolved) {
         std::erase(alarms_, file);
         if (is_running()) repaired_files_.push_back(file);
     }
+
     if (alarms_.empty()) return;
     const std::string first = wal_.path_of_entry(wal_.base().index + 1);  // empty if the log is empty
     const std::string oldest = context_.relative_path(first);
@@ -377,6 +409,7 @@ void Scrubber::throttle(uint64_t bytes) {
     if (background_) context_.counters.scrub_bytes += bytes;
     if (background_ && report_.entries_total != 0)
         context_.counters.scrub_percent = std::min<uint64_t>(report_.entries * 100 / report_.entries_total, 100);
+
     // Disk reads delay appends, so a background scrub slows down while the log is busy.
     const Duration elapsed = context_.now - std::exchange(throttled_at_, context_.now);
     const Duration sync_time = context_.sync_time - std::exchange(sync_time_, context_.sync_time);
@@ -389,12 +422,14 @@ void Scrubber::finish() {
     (void)handle_truncation();
     stage_ = Stage::idle;
     report_.done = true;
+
     const bool is_partial = from_ > Lsn{1};
     if (!is_partial) alarms_.clear();  // a run says nothing about the files that it has skipped
     for (const Corruption& corruption : report_.corruptions)
         if (std::ranges::count(repaired_files_, corruption.file) == 0) alarms_.push_back(corruption.file);
     std::sort(alarms_.begin(), alarms_.end());
     alarms_.erase(std::unique(alarms_.begin(), alarms_.end()), alarms_.end());
+
     if (!background_) {
         // Give the client time to fetch a requested run's report before the next scrub overwrites it.
         next_scrub_at_ = std::max(next_scrub_at_, context_.now + kReportLifetime);
@@ -402,6 +437,7 @@ void Scrubber::finish() {
         ++context_.counters.scrub_passes;
         next_scrub_at_ = context_.now + scrub_interval();
     }
+
     context_.log(LogLevel::info, background_ ? "scrub_done" : "verify_done")("entries", report_.entries)(
         "bytes", report_.bytes)("archives", report_.archives)("corruptions", report_.corruptions.size());
 }

@@ -54,6 +54,7 @@ struct FindStraysJob {
     void run(io::Files& files) noexcept { result = list(files); }
     Result<SnapshotFiles::Strays> list(io::Files& files) const {
         for (const std::string& name : temp_names) TRY_VOID(remove_temporary_file(files, dir + "/" + name));
+
         SnapshotFiles::Strays strays;
         int err = 0;
         for (std::string& name : files.list(dir, err)) {
@@ -63,6 +64,9 @@ struct FindStraysJob {
             if (strays.is_truncated) break;
             strays.names.push_back(std::move(name));
         }
+
+        // The sync makes earlier removals durable, so that a file that is absent from the list cannot return after a
+        // crash.
         if (err == 0) err = files.sync_dir(dir).error;
         if (err != 0) return wal::io_error(dir, "list", err);
         return strays;
@@ -87,6 +91,7 @@ struct SnapshotFiles::PublishJob {
     void run(io::Files& files) noexcept {
         result = publish(files);
         if (!result) return;
+
         // Durable: no manifest that can become current has the dropped files.
         needed.current = published;
         needed.maybe_live.clear();
@@ -99,6 +104,7 @@ struct SnapshotFiles::PublishJob {
             TRY_VOID(check_adopted(files));
             snapshot::update_archive_sizes(files, dir, next);  // the source's sizes may differ
         }
+
         Result<void> outcome = write(files, next);
         if (!outcome && is_disk_full) {
             // Without any free space, only dead files can make room for the manifest. If the member crashes now, it
@@ -107,6 +113,7 @@ struct SnapshotFiles::PublishJob {
                 if (!needed.is_pinned(name)) has_deleted_first |= files.remove(dir + "/" + name).error == 0;
             outcome = write(files, next);
         }
+
         if (outcome) published = share_manifest(std::move(next));
         return outcome;
     }
@@ -116,6 +123,7 @@ struct SnapshotFiles::PublishJob {
         next.archives.reserve(change->archive_count() - change->trimmed_count);
         for (size_t i = change->trimmed_count; i < change->archive_count(); ++i)
             next.archives.push_back(change->archive_at(i));
+
         if (!change->cleaned) return next;
         if (!snapshot::apply_replacements(next, change->cleaned->replacements))
             return error(Errc::conflict, "the snapshot no longer has a file that was cleaned");
@@ -128,6 +136,7 @@ struct SnapshotFiles::PublishJob {
     Result<void> write(io::Files& files, const snapshot::SnapshotManifest& next) {
         const Result<void> outcome = snapshot::publish(files, dir, next);
         if (outcome) return outcome;
+
         std::string line;
         const bool is_known = io::read_file(files, layout::current_file(dir), kCurrentBytesMax, line).error == 0;
         if (is_known && !line.starts_with(next.name() + " ")) return outcome;
@@ -214,6 +223,7 @@ void SnapshotFiles::set_current(SharedManifest manifest) {
 
 bool SnapshotFiles::is_live_file(const std::string& name) const {
     if (!current_ || !current_->needs_file(name)) return false;
+    // While a manifest is being published, its job may already have deleted the files that it omits.
     if (!change_) return true;
     if (const ArchiveInfo* file = current_->find_file(name)) return !change_->removes(*file);
     return name == change_->next.state.name;
@@ -245,6 +255,7 @@ SnapshotFiles::Pin SnapshotFiles::add_pin(Pinned pinned) {
 }
 
 std::optional<SnapshotFiles::Pin> SnapshotFiles::pin() {
+    // A backup needs a manifest that is not about to change, and whose file sizes are right.
     if (!current_ || is_replacing_manifest() || !resized_.empty()) return std::nullopt;
     return add_pin({current_});
 }
@@ -253,6 +264,9 @@ std::optional<snapshot::StateFileInfo> SnapshotFiles::pin_transfer(Pin& pin, con
     const auto has_file = [&](const snapshot::SnapshotManifest& manifest) {
         return manifest.state.name == name || (state_.has_plan() && manifest.find_file(name) != nullptr);
     };
+
+    // Move the pin to the current snapshot unless it has the file already. Without a plan, only the state file is
+    // pinned.
     if (const auto it = pinned_.find(pin.id_); it == pinned_.end() || !has_file(*it->second.manifest)) {
         if (!current_ || !has_file(*current_)) return std::nullopt;
         snapshot::SnapshotManifest state_only;
@@ -260,6 +274,7 @@ std::optional<snapshot::StateFileInfo> SnapshotFiles::pin_transfer(Pin& pin, con
         const SharedManifest files = state_.has_plan() ? current_ : share_manifest(std::move(state_only));
         pin = add_pin({.manifest = files, .is_transfer = true});
     }
+
     const snapshot::StateFileInfo& state = pinned_.at(pin.id_).manifest->state;
     return state.name == name ? std::optional(state) : std::nullopt;
 }
@@ -306,18 +321,24 @@ void SnapshotFiles::publish(ManifestChange change, std::function<void(const Resu
     // An older plan would expect records that are gone.
     CHECK_IMPLIES(change.cleaned.has_value(), change.cleaned->plan->round >= current_->cleaning.started);
 
+    // A revision needs a name that neither the current manifest nor a failed attempt has used.
     change.next.revision = std::max(next_revision_, change.is_new_snapshot() ? 0 : current_->revision + 1);
     change_ = std::make_shared<const ManifestChange>(std::move(change));
+
     auto job = std::make_unique<PublishJob>();
     job->dir = dir();
     job->change = change_;
     job->base_name = current_name_;
+    // On a full disk, the job may delete dead files before it writes the manifest, but only for a revision that drops
+    // files.
     const bool lacks_reserve = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve;
     job->is_disk_full = lacks_reserve && !change_->is_new_snapshot() && !change_->adopted;
     job->needed = needed_files();
+
     // Collect garbage as well. The exceptions are an adoption, whose files may have been reported as unused, and the
     // cleaner's revisions, which can run while an archive is being written again.
     if (!change_->adopted && !change_->cleaned) job->obsolete = take_obsolete();
+
     activity_ = Activity::publishing;
     context_.world.worker.submit(io::WorkQueue::snapshot, std::move(job),
                                  [this, notify = std::move(done)](std::unique_ptr<PublishJob> finished) {
@@ -331,6 +352,7 @@ void SnapshotFiles::on_publish_done(PublishJob& job) {
     activity_ = Activity::idle;
     change_.reset();
     obsolete_.splice(job.obsolete);
+
     if (!job.result) {
         // The manifest may have become current even though the directory sync failed, so the next attempt
         // must use another name.
@@ -340,6 +362,7 @@ void SnapshotFiles::on_publish_done(PublishJob& job) {
         has_deleted_first_ |= job.has_deleted_first;
         return;
     }
+
     if (job.change->is_new_snapshot()) staged_.clear();
     if (job.change->adopted) ++replacement_count_;
     if (!obsolete_.suspects.empty()) request_garbage_collection();
@@ -353,9 +376,12 @@ void SnapshotFiles::on_installed(SharedManifest manifest) {
         discard(current_name_);
         obsolete_.replaced.push_back(current_);
     }
+
+    // The installed snapshot replaces the staged archives up to its end.
     const auto later = std::ranges::upper_bound(staged_, manifest->at.index, {}, &ArchiveInfo::last);
     for (const ArchiveInfo& covered : std::span(staged_.begin(), later)) discard(covered.name());
     staged_.erase(staged_.begin(), later);
+
     ++replacement_count_;
     set_current(std::move(manifest));
 }
@@ -366,6 +392,8 @@ void SnapshotFiles::on_archive_repaired(const snapshot::ArchiveInfo& archive) {
     ++repair_count_;
     const snapshot::ArchiveInfo* listed = current_->find_file(archive.name());
     const bool has_same_size = listed != nullptr && listed->file_bytes == archive.file_bytes;
+    // A manifest that is being built, or an earlier note, may have another size, so the size is noted in those cases
+    // too.
     if (!has_same_size || is_replacing_manifest() || !resized_.empty()) resized_.push_back(archive);
 }
 
@@ -407,6 +435,7 @@ std::optional<SnapshotFiles::GarbageCollection> SnapshotFiles::begin_garbage_col
     GarbageCollection collection;
     collection.obsolete_ = take_obsolete();
     if (collection.obsolete_.empty()) return std::nullopt;
+
     collection.dir_ = dir();
     collection.needed_ = needed_files();
     activity_ = Activity::collecting;
@@ -441,6 +470,8 @@ std::string SnapshotFiles::delete_strays(const Strays& strays) {
         remaining = name;
         delete_if_unused({name});
     }
+
+    // Erasure waits for these files, so a transfer that makes no progress must not keep them.
     if (!remaining.empty()) revoke_idle_transfer_pins();
     return remaining;
 }

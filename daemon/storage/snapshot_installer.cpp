@@ -92,9 +92,11 @@ struct SnapshotInstaller::Job {
     Result<void> parse() {
         std::string text;
         for (const std::string& chunk : std::exchange(chunks, {})) text += chunk;
+
         auto parsed = snapshot::parse_snapshot_manifest(text);
         if (!parsed && parsed.error().code == Errc::too_new) return parsed.error();
         if (!parsed) return raftd::error(Errc::damaged, "the source has no snapshot yet");
+        // The local name of the genesis replaces the source's.
         parsed->genesis_name = genesis_name;
         manifest = share_manifest(std::move(*parsed));
         return {};
@@ -104,6 +106,8 @@ struct SnapshotInstaller::Job {
         // First free the space that earlier attempts use: the note may not fit otherwise.
         set_leftovers(snapshot::remove_stale_partial_files(files, dir, *manifest));
         TRY_VOID(snapshot::write_incoming_manifest(files, dir, *manifest));
+
+        // Find what earlier attempts have left: complete files, and partial ones that can be resumed.
         int err = 0;
         const std::vector<std::string> names = files.list(dir, err);
         if (err != 0) return raftd::os_error(Errc::io, dir, err);
@@ -115,16 +119,20 @@ struct SnapshotInstaller::Job {
             partials[filename] = files.size(file).bytes;
             files.close(file);
         }
-        // Archives from an earlier attempt may have become corrupt, and no other component checks them.
+
+        // A file that is present must also open. It may have become corrupt since an earlier attempt, and no other
+        // component checks it.
         for (size_t file = manifest->file_count(); file-- > 0;) {
             const std::string archive = manifest->file(file).name();
             if (!present.contains(archive) || !snapshot::ArchiveReader::open(files, dir + "/" + archive))
                 missing.push_back(file);
         }
+
         // Fetch the state file first, because the source's next snapshot replaces it. A corrupt file of the
         // same name is left in place for now, because this member's own snapshot may refer to it.
         if (!present.contains(manifest->state.name) || !snapshot::StateFile::open(files, dir, manifest->state))
             missing.push_back(kStateFile);
+
         for (const size_t file : missing) {
             bytes_total += file_bytes_of(*manifest, file);
             bytes_left += bytes_to_fetch(*manifest, file, partials);
@@ -159,13 +167,16 @@ struct SnapshotInstaller::Job {
         if (loaded.point() != manifest->at)
             return raftd::error(Errc::damaged, fmt::format("{}/{}: the state does not match the snapshot's last entry",
                                                            dir, manifest->state.name));
+
         snapshot::SnapshotManifest local = *manifest;
         for (size_t number = 0; number < local.file_count(); ++number) {
             snapshot::ArchiveInfo& archive = local.file(number);
             TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
             archive.file_bytes = reader.info().file_bytes;  // the local size may differ
         }
+
         choose_revision(files, local);
+        // Durable: this is the commit point of the installation (H11).
         TRY_VOID(snapshot::publish(files, dir, local));
         manifest = share_manifest(std::move(local));
         state.emplace(std::move(loaded));
@@ -196,10 +207,13 @@ SnapshotInstaller::SnapshotInstaller(Context& context, Replica& replica, const w
       fetcher_(context, peers, FileFetcher::Purpose::install) {}
 
 void SnapshotInstaller::on_snapshot_offered(const raft::Output::InstallRequest& install) {
+    // An offer takes the place of a rescue, but only between two attempts.
     if (rescue_ && stage_ != Stage::waiting) return;  // the leader repeats the offer
     offer_ = install;
     offered_at_ = context_.now;
     context_.dir.was_installing = false;
+
+    // A repeated offer only renews the installation in progress.
     if (stage_ != Stage::idle && !rescue_) return;
     rescue_.reset();  // the leader's snapshot replaces all files
     begin();
@@ -212,6 +226,7 @@ void SnapshotInstaller::rescue(Loss loss, std::function<void(NodeId)> on_useless
     // Without a plan, no member replaces an archive. A corrupt state file ends with this member's next snapshot.
     const auto* file = std::get_if<std::string>(&loss);
     if (file != nullptr && !(applier_.state().has_plan() && snapshot::is_archive_name(*file))) return;
+
     const auto peers = peers_.reachable_peers();
     rescue_ = Rescue{std::move(loss), std::move(on_useless), {peers.begin(), peers.end()}};
     begin();
@@ -227,20 +242,24 @@ void SnapshotInstaller::begin() {
 
 void SnapshotInstaller::begin_turn() {
     if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
+    // Data from the leader counts as contact, so that a long transfer does not cause an election.
     if (const std::optional<Term> term = fetcher_.take_source_term())
         replica_.step(context_.now,
                       raft::ev::SnapshotProgress{fetcher_.source(), std::max(*term, replica_.core().term())});
     while (auto outcome = fetcher_.take_outcome()) on_fetch_done(std::move(*outcome));
     count_adoption();
+
     if (replica_.core().leader() == NodeId{}) offered_at_ = context_.now;  // an offer cannot expire without a leader
     // If the leader stops offering a snapshot, it can replicate from its log after all.
     const bool offer_expired = context_.now >= offer_expires_at();
+
     switch (stage_) {
         case Stage::idle:
             if (context_.dir.was_installing && offer_expired) cancel("the leader no longer offers a snapshot");
             return;
         case Stage::waiting:
             if (!rescue_ && offer_expired) return cancel("the leader no longer offers a snapshot");
+            // The next attempt lists the directory, so the jobs of the previous one must have finished.
             if (context_.now < retry_at_ || unchecked_ != 0 || fetcher_.is_writing()) return;
             if (context_.stopping) return;  // a new connection would delay the shutdown
             return begin_attempt();
@@ -256,6 +275,7 @@ void SnapshotInstaller::begin_turn() {
 
 void SnapshotInstaller::begin_attempt() {
     if (rescue_ && (rescue_->sources.empty() || !is_still_lost())) return end_rescue();
+    // A rescue moves on to another member, but an offer waits for the link to the leader.
     if (!peers_.is_connected(source())) {
         if (rescue_) next_source();
         return;
@@ -269,6 +289,7 @@ void SnapshotInstaller::begin_attempt() {
 void SnapshotInstaller::end_turn() {
     if (stage_ != Stage::resetting) return;
     if (reset_at_ == kNever) reset_at_ = context_.world.clock.now();
+    // The reset was submitted no later than `reset_at_`, so it is durable once no write of that age is unsynced.
     if (wal_.oldest_unsynced().value_or(kNever) > reset_at_) remove_incoming_note();
 }
 
@@ -283,6 +304,7 @@ void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
     using Kind = FileFetcher::Outcome::Kind;
     // In the other stages a lost connection is harmless, because fetch_next_file() checks for it.
     if (stage_ != Stage::fetching_manifest && stage_ != Stage::fetching) return;
+
     const bool is_refusal = outcome.kind == Kind::gone || outcome.kind == Kind::failed;
     if (rescue_ && stage_ == Stage::fetching_manifest && is_refusal) ++rescue_->refusals;
     switch (outcome.kind) {
@@ -309,11 +331,15 @@ void SnapshotInstaller::on_manifest_fetched(std::vector<std::string> chunks) {
 
 void SnapshotInstaller::on_manifest_parsed(Job& job) {
     manifest_ = std::move(job.manifest);
+
+    // Nothing is fetched for a snapshot that is foreign, is no longer needed, or contradicts this member's data.
     if (manifest_->cluster_id != context_.dir.identity.cluster_id || manifest_->genesis_hash != context_.genesis)
         return reject_source("the source's snapshot belongs to another cluster");
     if (is_obsolete()) return cancel("the log has already caught up");
     if (!divergence_.check_snapshot(fetcher_.source(), *manifest_))
         return reject_source("the source's archives differ from the local archives");
+
+    // A rescue also needs a snapshot that does without the lost data, and that this member can install now.
     if (rescue_ && !replaces_loss()) return reject_source("the source's snapshot does not replace the corrupt data");
     if (rescue_ && ends_in_corrupt_segment()) rescue_->too_early = manifest_->at.index;
     if (const auto obstacle = find_rescue_obstacle()) return retry_later(*obstacle);
@@ -345,10 +371,13 @@ std::optional<std::string_view> SnapshotInstaller::find_rescue_obstacle() const 
     const Index at = manifest_->at.index, applied = applier_.state().applied();
     // The log may no longer have the entries that follow an older snapshot.
     if (files_.current() && at < files_.current()->at.index) return "the source's snapshot is older than the local one";
+
+    // To replace a file, the snapshot must leave the log and the state alone, so this member must have passed it.
     if (std::holds_alternative<std::string>(rescue_->loss)) {
         if (std::max(at, manifest_->cleaning.readable_at) <= applied) return std::nullopt;
         return "the source's snapshot is ahead of this member";
     }
+
     const raft::Core& core = replica_.core();
     if (ends_in_corrupt_segment()) return "the source's snapshot ends before the end of the corrupt segment";
     if (at <= applied) return std::nullopt;
@@ -365,6 +394,7 @@ void SnapshotInstaller::compare_with_log() {
     const Index at = manifest_->at.index;
     if (at > replica_.core().commit()) return on_compared(std::nullopt);
     if (const std::optional<LogPoint> point = replica_.point_at(at)) return on_compared(point);
+
     stage_ = Stage::comparing;
     reader_.read_from_files({wal::ReadRequest::By::index, raw(at), 1, at}, ReadFrom::segments,
                             [this](const wal::ReadResult& result) {
@@ -383,9 +413,13 @@ bool SnapshotInstaller::has_other_state() const {
 void SnapshotInstaller::on_compared(const std::optional<LogPoint>& local) {
     if (local && *local != manifest_->at) return reject_source("the source's snapshot differs from the local log");
     if (has_other_state()) return reject_source("the source's state differs from the local state");
+
+    // The snapshot is accepted, and takes the place of any installation from before a restart.
     if (rescue_) rescue_->has_note = true;
     context_.dir.was_installing = false;
+    // Without cleaning, only a trim removes archives. This member can free the space of its own copies right away.
     if (manifest_->cleaning.started == 0) snapshotter_.note_trim(manifest_->log_start().index + 1);
+
     auto list = std::make_unique<Job>();
     list->kind = Job::Kind::list;
     list->manifest = manifest_;
@@ -408,15 +442,18 @@ void SnapshotInstaller::on_list_done(Job& job) {
     partials_ = std::move(job.partials);
     missing_ = std::move(job.missing);
     state_path_.clear();
+
     // The free space is UINT64_MAX if it is unknown.
     disk_full_at_ = fetcher_.bytes_fetched() + std::min(context_.world.disk.free_bytes(), UINT64_MAX / 2);
     bytes_total_ = job.bytes_total;
     bytes_left_ = job.bytes_left;
     bytes_done_ = 0;
+
     // A rescue that gives up deletes its files, so it must not fill the disk of a working member in vain.
     const bool has_room = missing_.empty() || can_finish_within(context_.world.disk.free_bytes());
     if (rescue_ && !has_room && !can_adopt())
         return retry_later(fmt::format("not enough disk space for the {} bytes of the missing files", bytes_left_));
+
     context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_->at.index))("from", raw(fetcher_.source()))(
         "files", missing_.size())("archives", manifest_->archives.size());
     fetch_next_file();
@@ -424,13 +461,19 @@ void SnapshotInstaller::on_list_done(Job& job) {
 
 void SnapshotInstaller::fetch_next_file() {
     if (is_obsolete()) return cancel("the log has already caught up");
+    // Once all files are fetched and verified, this member's own snapshots must pause, because they also rename
+    // CURRENT.
     if (missing_.empty() && unchecked_ != 0) return;
     if (missing_.empty()) {
         stage_ = Stage::pausing_snapshots;
         snapshotter_.set_paused(true);
         return;
     }
+
     if (!fetcher_.is_connected()) return retry_later("the connection was closed");
+
+    // A file must normally leave the reserve free. It may use a part of it if that completes the installation, or if
+    // adopting the file returns the space.
     const uint64_t needed =
         bytes_to_fetch(*manifest_, missing_.back(), partials_) + context_.options.settings.log.disk_free_reserve;
     // The disk's free space is only sampled, and a fast transfer can use up the reserve between two samples.
@@ -440,6 +483,7 @@ void SnapshotInstaller::fetch_next_file() {
         return make_room(fmt::format(
             "not enough disk space: {} bytes are free, but the next file and [log] disk_free_reserve need {}", free,
             needed));
+
     stage_ = Stage::fetching;
     fetcher_.fetch(file_name_of(*manifest_, missing_.back()), partials_);
 }
@@ -448,12 +492,15 @@ void SnapshotInstaller::fetch_next_file() {
 /// resort, because the member's snapshot is then unusable for a recovery until the installation is complete.
 void SnapshotInstaller::make_room(std::string_view reason) {
     if (unchecked_ != 0) return;  // on_check_done() continues
+
+    // Kept files are numbered first and fetched in order, so those before the lowest missing number are on disk.
     const size_t stored = std::min(std::ranges::min(missing_), manifest_->kept.size());
     const SharedManifest current = files_.current();
     if (can_adopt() && snapshotter_.adopt_kept_files(*manifest_, stored)) {
         before_adoption_ = current;
         backoff_.reset();
     }
+
     retry_later(reason);
     retry_at_ = std::max(retry_at_, context_.now + kFreeSpaceDelay);
 }
@@ -468,6 +515,7 @@ bool SnapshotInstaller::can_adopt() const {
 /// Reports an adoption once its manifest has been published.
 void SnapshotInstaller::count_adoption() {
     const SharedManifest& current = files_.current();
+    // The adoption is still being published. If it ends without a new manifest, it has failed.
     if (!before_adoption_ || (before_adoption_ == current && files_.is_busy())) return;
     const bool has_failed = before_adoption_ == current;
     before_adoption_.reset();
@@ -487,6 +535,7 @@ void SnapshotInstaller::on_file_fetched(std::string path) {
     job->is_state = file == kStateFile;
     bytes_done_ += file_bytes_of(*manifest_, file);
     bytes_left_ -= bytes_to_fetch(*manifest_, file, partials_);
+
     snapshot::FetchedFile::Expected expected{.name = job->name};
     // Alternate between two queues, because hashing a file takes longer than fetching the next.
     if (missing_.size() % 2 != 0) expected.queue = io::WorkQueue::verify;
@@ -496,6 +545,7 @@ void SnapshotInstaller::on_file_fetched(std::string path) {
     else
         expected.archive = manifest_->file(file);
     job->fetched.emplace(job->path, std::move(expected));
+
     submit(std::move(job), Stage::checking);
     ++unchecked_;
     if (unchecked_ < kUncheckedMax) fetch_next_file();
@@ -506,24 +556,29 @@ void SnapshotInstaller::on_check_done(const Job& job) {
     if (stage_ != Stage::fetching && stage_ != Stage::checking) return;  // the attempt has ended
     if (job.error) return retry_later(job.error->message);
     if (job.is_state) state_path_ = job.path;
+    // A source that supplies archives is making progress, and gets a new set of attempts.
     if (rescue_ && !job.is_state) rescue_->failures = rescue_->refusals = 0;
     if (stage_ == Stage::checking) fetch_next_file();
 }
 
 void SnapshotInstaller::commit() {
+    // The log and the state have moved on during the transfer, so the conditions are checked again.
     if (is_obsolete()) return cancel("the log has already caught up");
     if (const auto obstacle = find_rescue_obstacle()) return retry_later(*obstacle);
     // A save writes the state file in place, so it must not follow the commit.
     if (applier_.may_be_saving(manifest_->at.index)) return retry_later("this member is saving the same state");
     if (has_other_state()) return reject_source("the source's state differs from the local state");
+
     auto job = std::make_unique<Job>();
     job->kind = Job::Kind::commit;
+    // A snapshot at the same entry as the current one becomes its next revision.
     if (const SharedManifest& current = files_.current(); current && current->at.index == manifest_->at.index)
         job->revision_min = current->revision + 1;
     job->manifest = manifest_;
     job->path = state_path_;
     job->name = manifest_->state.name;
     job->limits = context_.options.state_limits;
+
     applier_.skip_save_at(manifest_->at.index);
     submit(std::move(job), Stage::committing);
 }
@@ -531,14 +586,19 @@ void SnapshotInstaller::commit() {
 void SnapshotInstaller::on_job_done(std::unique_ptr<Job> done) {
     if (!done->finished && !done->error) return run(std::move(done));
     Job& job = *done;
+
     if (job.kind == Job::Kind::check) return on_check_done(job);
     files_.delete_if_unused(std::move(job.leftovers));
     if (job.kind == Job::Kind::clean_up) return;
     if (job.kind == Job::Kind::commit) applier_.skip_save_at({});
+
+    // The leader's snapshot is the only way to catch up, so a version that cannot read it must exit. A rescue has other
+    // sources.
     const bool is_too_new = job.error && job.error->code == Errc::too_new;
     if (is_too_new && !rescue_) fatal(ExitCode::too_new, job.error->message, job.error->hint);
     if (job.error && job.kind == Job::Kind::parse) return reject_source(job.error->message);
     if (job.error) return retry_later(job.error->message);
+
     if (job.kind == Job::Kind::parse) return on_manifest_parsed(job);
     if (job.kind == Job::Kind::list) return on_list_done(job);
     on_commit_done(job);
@@ -550,14 +610,17 @@ void SnapshotInstaller::on_commit_done(Job& job) {
     manifest_ = std::move(job.manifest);
     snapshotter_.on_snapshot_installed(manifest_);
     snapshotter_.set_paused(false);
+
     const bool keeps_log =
         !replica_.install(context_.now, manifest_->at, snapshot::to_cluster_config(manifest_->configs.back()),
                           highest_id(manifest_->used_ids));
     if (applier_.state().applied() < manifest_->at.index) applier_.replace(std::move(*job.state));
+
     context_.log(LogLevel::info, "snapshot_installed")("index", raw(manifest_->at.index))(
         "lsn", raw(manifest_->at.lsn_next) - 1)("from", raw(fetcher_.source()))("bytes", fetcher_.bytes_fetched())(
         "ms", (context_.now - started_at_).ms())("keeps_log", uint64_t{keeps_log});
     if (rescue_ && keeps_log) ++context_.counters.snapshots_installed_in_place;
+
     rescue_.reset();
     fetcher_.disconnect();
     backoff_.reset();
@@ -576,12 +639,17 @@ bool SnapshotInstaller::can_finish_within(uint64_t free) const {
 bool SnapshotInstaller::can_swap_within(uint64_t free) const {
     const size_t next = std::ranges::min(missing_);
     if (rescue_ || !can_adopt() || next >= manifest_->kept.size()) return false;
+
+    // Files are adopted in order, so the previous one must be part of this member's snapshot already.
     const snapshot::SnapshotManifest& current = *files_.current();
     const bool is_previous_adopted = next == 0 || current.needs_file(manifest_->kept[next - 1].name());
     if (!is_previous_adopted) return false;
+
     const snapshot::ArchiveInfo& file = manifest_->kept[next];
     const bool replaces_local_files =
         file.last() < current.archives.back().first() && file.block.end() < current.archive_count;
+
+    // The state file is fetched first, so it must fit too.
     uint64_t bytes = bytes_to_fetch(*manifest_, next, partials_);
     if (missing_.back() == kStateFile) bytes += bytes_to_fetch(*manifest_, kStateFile, partials_);
     const uint64_t margin = context_.options.settings.log.disk_free_reserve / kSwapMarginDivisor;
@@ -603,6 +671,8 @@ void SnapshotInstaller::retry_later(std::string_view reason) {
     retry_at_ = context_.now + backoff_.fail(kInstallBackoff);
     context_.log(LogLevel::warn, "snapshot_fetch_failed")("message", reason)("failures", backoff_.failures())(
         "hint", "the transfer will resume where it stopped");
+
+    // A rescue gives each source a few attempts. A source that has never supplied a manifest has no snapshot to offer.
     if (!rescue_) return;
     ++rescue_->failures;
     if (rescue_->failures < kRescueFailuresMax) return;
@@ -613,11 +683,13 @@ void SnapshotInstaller::retry_later(std::string_view reason) {
 /// Ends an attempt that cannot succeed with this source. A rescue has other sources, but an offer can only be retried.
 void SnapshotInstaller::reject_source(std::string_view reason) {
     if (!rescue_) return retry_later(reason);
+
     context_.log(LogLevel::info, "repair_refused")("by", context_.name_of(source()))("message", reason);
     last_error_ = reason;
     snapshotter_.set_paused(false);
     fetcher_.disconnect();
     stage_ = Stage::waiting;
+
     rescue_->on_useless(source());
     next_source();
 }
@@ -651,6 +723,7 @@ void SnapshotInstaller::cancel(std::string_view reason) {
 std::optional<SnapshotInstaller::Progress> SnapshotInstaller::progress() const {
     if (stage_ == Stage::idle || stage_ == Stage::resetting) return std::nullopt;
     if (rescue_ && !rescue_->has_note) return std::nullopt;  // it has only read manifests
+
     Progress progress{offer_.last_included.index, offer_.from, bytes_done_, bytes_total_, {}};
     if (rescue_ || stage_ >= Stage::listing) progress.at = manifest_->at.index;
     if (rescue_) progress.from = fetcher_.source();

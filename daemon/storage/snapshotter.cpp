@@ -45,10 +45,12 @@ void Snapshotter::end_turn() {
     poll_saved_state();
     if (lost_upto_ > archived_upto().index && is_idle()) skip_lost_entries();
     if (can_start_work()) files_.update_sizes();
+
     // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
     if (can_resume() && context_.now >= next_run_at()) resume();
     if (can_start_work()) collect_garbage();
+
     update_backpressure();
     wal_limiter_.enforce();
 }
@@ -73,6 +75,7 @@ Index Snapshotter::skippable_before() const {
 /// Finds a target that does not need the entries through `lost_upto_`.
 void Snapshotter::skip_lost_entries() {
     while (target_) {
+        // A target always needs its own last archive, even if that archive is trimmed.
         const Index first = std::min(skippable_before(), target_->point.archive_first);
         if (lost_upto_ < first) {
             needed_from_ = first;
@@ -105,19 +108,25 @@ void Snapshotter::poll_saved_state() {
     std::optional<SavedState> saved = applier_.take_saved_state();
     if (!saved) return;
     if (!saved->file) return report_error(saved->file.error());  // the applier retries
+
     context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes", saved->file->bytes);
     record_digest(saved->point.at.index, *saved->file);
+
+    // An installation has overtaken this state. Its file is deleted, unless the installed snapshot has the same one.
     if (is_outdated(*saved)) {
         if (saved->file->name != files_.current()->state.name) discard_state(*saved);
         files_.request_garbage_collection();
         if (!target_) last_error_.clear();
         return;
     }
+
     if (!target_) {
         started_at_ = context_.now;
         target_ = std::move(saved);
         return;
     }
+
+    // While snapshots fail, only the newest state is queued, because the retry may need the disk space.
     queued_.push_back(std::move(*saved));
     limit_queued_states(backoff_.failures() == 0 ? kQueuedStatesMax : 1);
 }
@@ -144,6 +153,8 @@ void Snapshotter::discard_outdated_targets() {
         backoff_.reset();
         last_error_.clear();
     }
+
+    // A partial archive is useless unless it extends beyond the current snapshot.
     if (position().index <= snapshot_end().index) {
         auto job = std::make_unique<RemoveTemporaryFileJob>(
             RemoveTemporaryFileJob{dir() + "/" + snapshot::ArchiveWriter::kTempName});
@@ -152,6 +163,7 @@ void Snapshotter::discard_outdated_targets() {
                                          [](std::unique_ptr<RemoveTemporaryFileJob>) {});
         progress_ = {};
     }
+
     files_.request_garbage_collection();
 }
 
@@ -193,6 +205,7 @@ void Snapshotter::resume() {
     // A snapshot must end with an archive, so the last archive is written even if it was trimmed.
     const Index needed = std::min(needed_from_, target_->point.archive_first);
     if (at.index < end) return read_next(std::max(at.index + 1, needed));
+
     CHECK_EQ(at.index, end);
     CHECK_EQ(archived_upto().chain, target_->point.at.chain);  // an archive ended there
     commit();
@@ -202,6 +215,9 @@ void Snapshotter::read_next(Index first) {
     std::vector<Slice> slices;
     const Index upto = target_->point.at.index;
     throttle_.begin_step(context_.now, log_stats());
+
+    // A read that skips trimmed archives must go to the files, because only its result has the log point before
+    // `first`.
     if (!would_skip(first) && reader_.read_from_memory(first, upto, throttle_.step_bytes(), slices))
         return submit_archive_job(std::move(slices), 0);
     activity_ = Activity::reading;
@@ -217,12 +233,14 @@ void Snapshotter::on_read_done(Index first, const wal::ReadResult& result) {
         return retry_later(
             error(Errc::io, result.message.empty() ? "the log is temporarily unreadable" : result.message));
     CHECK_EQ(result.first, first);
+    // The entries before `first` are trimmed, so archiving continues after them.
     if (would_skip(first)) {
         context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)("upto",
                                                                                                  raw(first) - 1);
         progress_.skipped_upto = result.before;
         progress_.builder.reset();  // the next archive overwrites the partial file
     }
+
     submit_archive_job({result.entries}, result.file_bytes);
 }
 
@@ -233,6 +251,7 @@ void Snapshotter::submit_archive_job(std::vector<Slice> entries, uint64_t log_by
     const state::ArchiveLimits& limits = context_.options.state_limits.archive;
     if (!progress_.builder) progress_.builder = std::make_unique<ArchiveBuilder>(dir(), limits, archived_upto());
     progress_.builder->level = static_cast<int>(context_.options.settings.snapshot.compression);
+
     job->builder = std::move(progress_.builder);
     job->entries = std::move(entries);
     job->collection = files_.begin_garbage_collection();
@@ -245,6 +264,7 @@ void Snapshotter::commit() {
     change.next = build_manifest();
     change.appended = files_.staged();
     drop_trimmed(change, std::max(target_->point.first_index, progress_.skipped_upto.index + 1));
+
     // A later trim or plan may have removed archives that this state refers to.
     change.next.is_pruned =
         change.first_archived() > target_->point.gapless_index || change.next.cleaning.readable_at != Index{};
@@ -296,9 +316,12 @@ void Snapshotter::prune_archives() {
 bool Snapshotter::adopt_kept_files(const snapshot::SnapshotManifest& offered, size_t stored) {
     if (!can_revise()) return false;
     const snapshot::SnapshotManifest& current = *files_.current();
+
     // Only files that have passed all of this member's rounds can replace the current ones.
     if (offered.at.index < current.at.index || offered.cleaning.finished < current.cleaning.started) return false;
-    // The adopted files have every live record before `end`. No kept file may reach the last archive.
+
+    // Adopt the stored files in order, but none that reaches this member's last archive, which must stay. The adopted
+    // files then have every live record before `end`.
     Index end = std::min(offered.log_start().index + 1, current.archives.back().first());
     std::vector<snapshot::ArchiveInfo> kept;
     for (const snapshot::ArchiveInfo& file : offered.kept) {
@@ -309,6 +332,8 @@ bool Snapshotter::adopt_kept_files(const snapshot::SnapshotManifest& offered, si
         }
         kept.push_back(file);
     }
+
+    // This member keeps its own files from `end` on.
     ManifestChange change = ManifestChange::revise(files_.current());
     drop_trimmed(change, end);
     const auto later = std::ranges::lower_bound(current.kept, end, {}, &snapshot::ArchiveInfo::last);
@@ -316,6 +341,8 @@ bool Snapshotter::adopt_kept_files(const snapshot::SnapshotManifest& offered, si
     if (!kept.empty() && kept.back().last() >= first_remaining) return false;  // a manifest's files cannot overlap
     kept.insert(kept.end(), later, current.kept.end());
     change.adopted = std::move(kept);
+
+    // An adoption is worthwhile only if it frees space.
     const auto is_removed = [&](const snapshot::ArchiveInfo& file) { return change.removes(file); };
     if (change.trimmed_count == 0 && std::ranges::none_of(current.kept, is_removed)) return false;
     change.note_cleaning(offered.cleaning.started, std::max(offered.at.index, offered.cleaning.readable_at));
@@ -337,6 +364,8 @@ snapshot::SnapshotManifest Snapshotter::build_manifest() const {
     result.used_ids = target_->point.used_ids;
     result.state = *target_->file;
     result.archive_count = target_->point.archive_count;
+
+    // The progress of cleaning carries over. `readable_at` ends with the first snapshot that includes that entry.
     result.cleaning = files_.cleaning();
     if (result.cleaning.readable_at <= result.at.index) result.cleaning.readable_at = {};
     return result;
@@ -357,15 +386,18 @@ void Snapshotter::on_job_done(Job& job) {
 }
 
 void Snapshotter::on_archive_done(Job& job) {
+    // Archives that the job has completed are staged even if it has failed later.
     for (const snapshot::ArchiveInfo& archive : job.new_archives) files_.stage(archive);
     if (job.error) return retry_later(*job.error);  // discards the builder and its partial archive
     progress_.builder = std::move(job.builder);
+
     uint64_t bytes = 0;
     for (const Slice& slice : job.entries) bytes += slice.size();
     const uint64_t yields = throttle_.yields();
     throttle_.end_step(context_.now, std::max(bytes, job.log_bytes), log_stats());
     context_.counters.archived_bytes += bytes;
     context_.counters.archive_yields += throttle_.yields() - yields;
+
     for (const auto& info : job.new_archives)
         context_.log(LogLevel::debug, "archived")("file", info.name())("records", info.record_count())("bytes",
                                                                                                        info.file_bytes);
@@ -395,12 +427,14 @@ void Snapshotter::on_published(Activity activity, size_t new_archive_count) {
     if (backoff_.failures() != 0) context_.log(LogLevel::info, "snapshot_recovered")("failures", backoff_.failures());
     backoff_.reset();
     last_error_.clear();
+
     if (activity != Activity::committing) {
         retry_at_ = context_.now;  // space has been freed
         context_.log(LogLevel::info, "archives_released")("archives", files_.current()->archives.size())(
             "first_index", raw(files_.current()->log_start().index) + 1);
         return;
     }
+
     wal_limiter_.on_new_snapshot();
     context_.log(LogLevel::info, "snapshot_taken")("index", raw(files_.current()->at.index))(
         "lsn", raw(files_.current()->at.lsn_next) - 1)("archives", files_.current()->archives.size())(
@@ -443,10 +477,12 @@ bool Snapshotter::check_invariants() const {
         case Activity::pruning:
         case Activity::adopting: CHECK(files_.current() != nullptr); break;
     }
+
     if (!target_) {
         CHECK(queued_.empty() && files_.staged().empty());
         return true;
     }
+
     Index previous = target_->point.at.index;
     CHECK_LT(snapshot_end().index, previous);
     CHECK_LE(position().index, previous);
@@ -470,6 +506,7 @@ uint64_t Snapshotter::backlog_limit() const {
 }
 
 bool Snapshotter::needs_remaining_space() const {
+    // Refusing entries helps only while archiving can make progress.
     if (!wal_limiter_.is_disk_low() || !last_error_.empty() || paused_) return false;
     return (target_ || applier_.is_busy()) && backlog_bytes() >= backlog_limit();
 }
@@ -481,6 +518,7 @@ void Snapshotter::update_backpressure() {
 }
 
 bool Snapshotter::discard_through(Index upto) {
+    // Trimmed entries that are not archived yet are skipped by a later snapshot.
     if (upto > snapshot_end().index && upto < skippable_before()) {
         lost_upto_ = std::max(lost_upto_, upto);
         return true;

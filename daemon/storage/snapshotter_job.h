@@ -27,6 +27,8 @@ struct Snapshotter::ArchiveBuilder {
             LogPoint before = std::exchange(at, point_after(*header));
             if (!writer) writer.emplace(dir, before, level);
             if (!bounds.add(*header, cursor.body(), at)) continue;
+
+            // This entry ends the archive. Only the bounds of the open archive are needed from here on.
             bounds.drop_below(bounds.open_first());
             TRY_VOID(writer->add(files, entries.subspan(from, cursor.offset() - from)));
             TRY(info, writer->finish(files));
@@ -34,6 +36,8 @@ struct Snapshotter::ArchiveBuilder {
             writer.reset();
             from = cursor.offset();
         }
+
+        // The remaining entries belong to an archive that stays open.
         if (from == entries.size()) return {};
         return writer->add(files, entries.subspan(from));
     }
@@ -51,6 +55,7 @@ struct Snapshotter::Job {
     void run(io::Files& files) noexcept {
         if (collection) collection->run(files);
         if (!builder) return;
+
         const Result<void> result = archive(files);
         if (result) return;
         error = result.error();

@@ -36,6 +36,8 @@ void WalLimiter::drop_covered_segments() {
 bool WalLimiter::drop_through(Index upto) {
     if (!files_.current() || upto > files_.current()->at.index || upto >= applier_.state().gapless_index())
         return false;
+
+    // The core may drop only entries that are committed and durable.
     const raft::Status view = replica_.core().status();
     if (files_.current()->at.index > std::min(view.commit, view.durable)) return false;
     if (wal_.base_after_drop(files_.current()->at.index, 0).index < upto)
@@ -55,11 +57,13 @@ bool WalLimiter::is_disk_low() const {
 void WalLimiter::check_idleness() {
     const Duration period = context_.options.wal_idle_time;
     if (period == Duration{}) return;
+
     const uint64_t written = wal_.counters().bytes_written;
     const uint64_t written_max = context_.options.settings.log.segment_bytes / kIdleSegmentDivisor;
     const bool is_active = written - written_before_period_ > written_max || replica_.core().leader() == NodeId{};
     const bool has_period_ended = context_.now >= period_ends_at_;
     const bool is_first_turn = period_ends_at_ == kNever;
+    // Activity starts a new period at once, so only a whole period without it makes the log idle.
     if (!is_active && !has_period_ended && !is_first_turn) return;
     is_idle_ = has_period_ended && !is_active;
     period_ends_at_ = context_.now + period;
@@ -70,11 +74,14 @@ void WalLimiter::check_idleness() {
 void WalLimiter::check_open_archive() {
     const state::State& state = applier_.state();
     uint64_t limit = context_.options.state_limits.archive.log_bytes;
+    // A smaller archive lets a low disk free its segments sooner.
     if (is_disk_low()) limit = std::min(limit, context_.options.settings.log.segment_bytes);
     const Index boundary = state.archives().open_first() - 1;
     const uint64_t used = wal_.used_bytes_after(boundary);
+
     // Entries that are not applied yet may belong to a later archive.
     bool is_oversized = used >= limit && used >= limit + wal_.used_bytes_after(state.applied());
+
     // An idle log ends an archive that holds back a sealed segment, unless the segments are still small.
     if (is_idle_) {
         const uint64_t needed = wal_.bytes_after(state.applied());
@@ -90,9 +97,13 @@ void WalLimiter::stop_replicating_kept_entries() {
     const LogPoint end = files_.current()->log_start();
     const std::pair progress(files_.cleaning().started, end.index);
     if (replication_checked_ == progress) return;
+
+    // The core may drop only entries that are committed and durable, and the state must be recent enough to know the
+    // topics.
     const raft::Status view = replica_.core().status();
     if (files_.current()->at.index > std::min({view.commit, view.durable, applier_.state().applied()})) return;
     if (end.index > view.base.index && replica_.core().term_at(end.index) != end.term) return;  // inside a hole
+
     replication_checked_ = progress;
     if (has_compacted_topic(applier_.state())) replica_.step(context_.now, raft::ev::Dropped{end.id()});
 }
@@ -114,6 +125,9 @@ void WalLimiter::drop_segments() {
         drop_due_ = Drop::none;
         return;
     }
+
+    // A member that is installing a snapshot needs the entries after it, so more is kept during a transfer. Erasure, a
+    // repair or a low disk overrides both limits.
     const raft::Status view = replica_.core().status();
     const auto& settings = context_.options.settings.snapshot;
     uint64_t keep_bytes = settings.wal_keep_bytes;
@@ -123,10 +137,13 @@ void WalLimiter::drop_segments() {
         next_drop_at_ = transfer_pin_.until();
     }
     if (drop_due_ == Drop::all || is_disk_low()) keep_bytes = 0;
+
     const LogPoint point = find_new_base(view, keep_bytes);
+    // The drop stays due until these entries are known to be committed and durable.
     if (point.index > std::min(view.commit, view.durable)) return;
     drop_due_ = Drop::none;
     if (point.index <= wal_.base().index) return;
+
     replica_.step(context_.now, raft::ev::Dropped{point.id()});
     // A burst of writes frees many segments at once. Keep them for recycling in the next burst.
     wal_.drop_below(point, settings.wal_keep_bytes);
