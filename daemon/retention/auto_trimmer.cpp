@@ -41,10 +41,13 @@ void AutoTrimmer::end_turn() {
     const raft::Core& core = replica_.core();
     const bool is_leader = core.role() == raft::Role::leader;
     if (is_leader && !is_check_due()) return end_archive_on_request();
+
+    // Start the next interval. A follower does so in every turn, so that a new leader does not check at once.
     has_checked_ = is_leader;
     archives_ended_ = 0;
     next_check_at_ = context_.now + kPolicyCheckInterval;
     held_by_.clear();
+
     const bool can_propose = is_leader && !context_.stopping && core.accepts_proposals();
     if (can_propose && context_.divergent_member().empty()) enforce_policy();
 }
@@ -57,6 +60,8 @@ bool AutoTrimmer::is_check_due() const {
     if (context_.now >= next_check_at_) return true;
     if (archives_ended_ == 0) return false;
     if (has_checked_ || archives_ended_ >= kUncheckedArchivesMax) return true;
+
+    // A follower has responded in this term once its match is known.
     return std::ranges::all_of(replica_.core().status().followers, [this](const raft::Status::Follower& follower) {
         return follower.match != Index{} || !peers_.is_connected(follower.id);
     });
@@ -80,14 +85,18 @@ void AutoTrimmer::end_archive_on_request() {
     const state::OpenArchive& open = archives.open();
     const uint32_t requests = boundary_requests();
     const bool is_forced = (requests & proto::kTrailerForceEnd) != 0;
+
     // A boundary has no effect on the old archive that a new leader is replaying. Unless it is forced, it has none on
     // an archive without changes either.
     const bool has_effect = state_.point().term == core.term() && (open.changes != 0 || is_forced);
     if (requests == 0 || !has_effect) return;
     if (context_.stopping || !core.accepts_proposals() || proposed_.is_in_flight()) return;
-    // A purge has already passed the rate limit with its first boundary, and each member forces at most one.
+
+    // An early boundary is subject to the rate limit, because small archives accumulate. A forced one is exempt: a
+    // purge has already passed that limit with its first boundary, and each member forces at most one.
     const bool is_early = !is_forced && !state_.limits().archive.can_fill_log(open.bytes, open.entries);
     if (is_early && ages_.boundary_wait_ms() != 0) return;
+
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
     command.set_trim_reason(pb::Command::BYTES);
@@ -98,6 +107,9 @@ void AutoTrimmer::end_archive_on_request() {
 void AutoTrimmer::enforce_policy() {
     CHECK(replica_.core().role() == raft::Role::leader);
     if (proposed_.is_in_flight()) return;
+
+    // Find how far the policy would trim, and stop at the first hold. The alarm names that cursor if it keeps records
+    // beyond the policy, or if the disk is full.
     const uint64_t age_ms = state_.retention().policy().age_ms;
     const LogTime expired_before = age_ms != 0 ? ages_.expired_before(age_ms) : LogTime{};
     state::TrimTarget target = state_.retention().policy_trim_target(state_.archives(), state_.point(), expired_before);
@@ -105,6 +117,7 @@ void AutoTrimmer::enforce_policy() {
     const bool full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_min;
     if (!limit.cursor.empty() && (limit.lsn < target.before || full)) held_by_ = limit.cursor;
     target.before = std::min(target.before, limit.lsn);
+
     pb::Command command;
     if (target.before > state_.trim_point()) {
         CHECK(state_.retention().policy().is_bounded());
@@ -139,6 +152,7 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const state::ApplyResult
     const state::RetentionResult& retention = *effects.retention;
     log_trim(retention, header.index);
     for (uint64_t id : retention.dropped) context_.log(LogLevel::info, "checkpoint_dropped")("id", id);
+
     const std::span holds(retention.exceeded_holds);
     for (const std::string& name : holds.first(std::min(holds.size(), kLoggedHoldsMax)))
         context_.log(LogLevel::warn, "hold_expired")("cursor", name)(
@@ -146,6 +160,7 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const state::ApplyResult
     if (holds.size() > kLoggedHoldsMax)
         context_.log(LogLevel::warn, "hold_expired")("others", holds.size() - kLoggedHoldsMax)(
             "hint", "raftctl cursor list shows all holds that exceed their limits");
+
     if (const state::Checkpoint* newest = state_.retention().latest_checkpoint())
         if (newest->committed == Index{header.index})
             context_.log(LogLevel::info, "checkpoint")("upto", raw(newest->upto))("bytes", newest->size);

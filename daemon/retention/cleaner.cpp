@@ -34,12 +34,14 @@ std::string unreadable_file_hint(const state::State& state, const snapshot::Arch
         else if (topics.size() < kHintedTopicBytes)
             topics += (topics.empty() ? "" : ", ") + std::string(state.topics().describe(floor.topic)->name);
     });
+
     std::string hint =
         fmt::format("if no member has an intact {}, copy it from a backup into data/snapshot/", file.name());
     if (!needs_log_trim && topics.empty()) return hint;
     hint += ", or give up the records up to its end";
     if (needs_log_trim) hint += fmt::format("; run raftctl trim --before {}", file.end.lsn_next);
     if (topics.empty()) return hint;
+
     const uint64_t after_ms = raw(file.end.timestamp_ms) + 1;
     return hint + fmt::format(
                       "; for each TOPIC in ({}), run raftctl trim --topic TOPIC --before @{:%FT%T}.{:03}Z; if the next "
@@ -67,6 +69,7 @@ struct Cleaner::StepJob {
 
     void run(io::Files& files) noexcept {
         if (!round) round = std::make_unique<snapshot::CleaningRound>(options, plan, *manifest);
+
         step = {};
         new_names.clear();
         Result<snapshot::CleaningRound::Step> result = round->step(files, floors);
@@ -131,12 +134,16 @@ Cleaner::~Cleaner() = default;
 
 void Cleaner::end_turn() {
     if (!state_.has_plan()) return;
-    // A pin keeps the files that a round has replaced. A full disk stops appends, which is worse than a second attempt.
+
+    // A pin keeps the files that a round has replaced, so transfers lose their pins when space runs out. A full disk
+    // stops appends, which is worse than a transfer that has to start again.
     if (context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_min) files_.revoke_transfer_pins();
     if (is_disk_tight()) files_.revoke_idle_transfer_pins();
     request_snapshot();
+
     // The round's view of the files is outdated after an installation, an adoption or a repair.
     if (round_ && round_->is_idle() && last_attempt_.foreign_changes != files_.foreign_change_count()) end_round();
+
     if (files_.is_busy() || snapshotter_.is_pause_requested() || context_.stopping) return;
     if (!round_) begin_round();
     if (round_) continue_round();
@@ -186,6 +193,7 @@ void Cleaner::request_snapshot() {
     Index needed = can_run(plan) ? snapshot_needed_by(*plan) : Index{};
     if (const Index readable_at = files_.cleaning().readable_at; readable_at <= state_.applied())
         needed = std::max(needed, readable_at);
+
     const Index snapshot_at = files_.current() ? files_.current()->at.index : Index{};
     const Index boundary = state_.archives().open_first() - 1;
     const bool is_coming = needed <= boundary && !applier_.missed_boundary();
@@ -199,6 +207,9 @@ state::SharedPlan Cleaner::choose_plan() {
     const state::SharedPlan& applied = state_.cleaning().plan();
     if (!can_run(waiting_plan_)) waiting_plan_.reset();
     if (!can_run(applied)) return nullptr;
+
+    // A round normally waits for a snapshot that includes its plan. It starts early if the disk is tight or snapshots
+    // fail, because that snapshot may need the space that the round frees.
     const Index snapshot_at = files_.current()->at.index;
     const bool can_wait = !is_disk_tight() && snapshotter_.last_error().empty();
     if (snapshot_at >= snapshot_needed_by(*applied) || !can_wait) return applied;
@@ -212,6 +223,8 @@ void Cleaner::begin_round() {
     if (!can_run(state_.cleaning().plan())) unblock();
     const state::SharedPlan plan = choose_plan();
     if (!plan) return;
+
+    // A round with the same inputs as the last one would change nothing, so it is repeated only when a retry is due.
     Attempt attempt = attempt_of(*plan);
     if (blocked_errno_) attempt.snapshot_at = last_attempt_.snapshot_at;  // snapshots must not defeat the backoff
     if (attempt == last_attempt_ && context_.now < retry_at_) return;
@@ -264,11 +277,14 @@ void Cleaner::on_step_done(std::unique_ptr<StepJob> job) {
     round.is_complete = step.is_last && job->round->is_complete();
     round.error = job->error;
 
+    // A source that cannot be read is handed to the repair, unless it has left the snapshot anyway.
     if (const auto& source = job->round->failed_source(); job->error && source && files_.is_live_file(source->name())) {
         reader_.corrupt_files().insert(source->name());
         round.error->hint = unreadable_file_hint(state_, *source);
     }
 
+    // Pause between steps in proportion to the time that the log has spent in syncs, so that cleaning does not slow
+    // appends. The pause is omitted if the round is falling behind, or if space is short.
     const uint64_t archived_bytes = context_.counters.archived_bytes - round.archived_bytes_at_start;
     const bool can_pause = round.read_bytes >= kCleaningLead * archived_bytes && !is_disk_tight();
     const Duration pause = ArchiveThrottle::full_pause(context_.sync_time - round.sync_time_at_step);
@@ -280,9 +296,11 @@ void Cleaner::on_step_done(std::unique_ptr<StepJob> job) {
 /// The replacements before a failure are published too, because they may free the space that the next attempt needs.
 bool Cleaner::is_revision_due() const {
     const StepJob& job = *round_->job;
+    // The last revision records that the round is finished, even if it replaces no file.
     if (round_->is_complete && !round_->is_finished && !round_->error) return true;
     if (job.replacements.empty()) return false;
     if (job.step.must_publish || !round_->has_more_steps()) return true;
+
     // New files take space in addition to their sources, and the bound on disk use (P7) has little room for that.
     if (job.new_bytes >= state_.limits().archive.bytes / 2) return true;
     if (!is_disk_tight()) return job.source_bytes >= kRevisionBytes;
@@ -297,6 +315,7 @@ void Cleaner::publish() {
     change.cleaned = {round_->plan, std::exchange(round_->job->replacements, {}), round_->is_complete};
     round_->job->source_bytes = 0;
     round_->job->new_bytes = 0;
+
     round_->is_publishing = true;
     files_.publish(std::move(change), [this](const Result<void>& result) {
         round_->is_publishing = false;
@@ -304,6 +323,7 @@ void Cleaner::publish() {
             round_->error = result.error();
             return;
         }
+
         round_->unpublished.clear();
         round_->is_finished = round_->is_complete;
         unblock();
@@ -321,14 +341,18 @@ void Cleaner::discard_partial_file() {
 void Cleaner::end_round() {
     discard_partial_file();
     const std::unique_ptr<Round> round = std::move(round_);
+    // The files that no revision has published are useless now.
     if (round->unverified) round->unpublished.insert(*round->unverified);
     files_.end_round({round->unpublished.begin(), round->unpublished.end()});
+
     if (round->error && round->error->code == Errc::failed)
         context_.log(LogLevel::error, "cleaning_refused")("round", round->plan->round)(
             "message", round->error->message)("hint", "no data was lost; this is a bug in raftd, so please report it");
     if (round->error) return block(*round->error);
     if (round->has_last_step) unblock();
     if (!round->is_finished) return;
+
+    // The planner paces the rounds by these measurements. What a purge has written says nothing about the next round.
     last_duration_ = context_.now - round->started_at;
     if (round->plan->round > state_.cleaning().erasure().purged_round) {
         recurring_bytes_ = std::min(last_written_bytes_, round->written_bytes);

@@ -31,6 +31,8 @@ std::string Eraser::Erased::encode() const {
 Eraser::Erased Eraser::Erased::read(io::Files& files, const std::string& dir) {
     std::string text;
     if (io::read_file(files, layout::erased_file(dir), kErasedFileBytesMax, text).error != 0) return {};
+
+    // Parse leniently, and then accept the text only if encoding the numbers reproduces it, checksum included.
     const char* end = text.data() + text.size();
     uint64_t index = 0, cleaned = 0;
     const char* space = std::from_chars(text.data(), end, index).ptr;
@@ -55,6 +57,8 @@ struct Eraser::FinishJob {
                 TRY_VOID(remove_temporary_file(files, wal_dir + "/" + name));
         if (err == 0) err = files.sync_dir(wal_dir).error;
         if (err != 0) return wal::io_error(wal_dir, "list", err);
+
+        // The removals are durable now, so the purge may be recorded.
         err = io::write_file_atomically(files, dir, layout::kErasedFile, as_bytes(erased.encode())).error;
         return err == 0 ? Result<void>() : wal::io_error(layout::erased_file(dir), "write", err);
     }
@@ -84,11 +88,15 @@ void Eraser::begin_turn() {
         end_ = replica_.buffer().end();
         end_seen_at_ = context_.now;
     }
-    // The file `erased` need not change, because it names its round of cleaning, and a restart detects an unfinished
+
+    // A fetched snapshot can bring erased records back, in which case the purge is repeated. The file `erased` need not
+    // change, because it names its round of cleaning, and a restart detects an unfinished installation.
     // installation.
     if (may_have_older_files(erased_)) erased_ = {};
     if (purge_ && may_have_older_files({purge_->record.purged_at, purge_->record.purged_round}))
         purge_->is_snapshot_dir_clean = false;
+
+    // Both values go to the leader in this member's trailers.
     context_.erased_index = erased_.purged_at;
     context_.erasure_progress = context_.counters.kept_bytes_written;
     if (files_.current()) context_.erasure_progress += files_.current()->kept.size();
@@ -99,7 +107,9 @@ void Eraser::begin_turn() {
         death_seen_at_ = std::min(death_seen_at_, context_.now);
     else if (!purge_)
         death_seen_at_ = kNever;
+
     if (!purge_) return;
+    // A request for a boundary lasts for one turn. advance() renews it if it is still needed.
     wal_limiter_.request_boundary(BoundaryUser::eraser, std::nullopt);
     // During a divergence, an operator may need the records to find the cause.
     if (!context_.stopping && context_.divergent_member().empty()) advance();
@@ -114,6 +124,9 @@ Instant Eraser::deadline() const {
 void Eraser::begin_purge(bool can_wait) {
     const state::ErasureRecord& record = state_.cleaning().erasure();
     if (purge_ || record.purged_at <= erased_.purged_at) return;
+
+    // Step 3 is forced at one and a half times the delay after the first death, which leaves half a delay until the
+    // deadline.
     const uint64_t delay_ms = erase_delay_ms();
     purge_ = {record, can_wait ? record.purged_death_ms + delay_ms + delay_ms / 2 : LogTime{}, context_.now,
               death_seen_at_};
@@ -126,6 +139,7 @@ void Eraser::advance() {
         wal_.mark_files_stale();
         purge_->has_stale_marks = true;
     }
+
     if (is_job_running_ || context_.now < retry_at_) return;
     // The order of the steps ensures that a member that is stuck and restarts does not keep requesting snapshots.
     if (!purge_->is_snapshot_dir_clean) return list_snapshot_dir();
@@ -146,11 +160,14 @@ bool Eraser::is_fetching() const {
 }
 
 void Eraser::list_snapshot_dir() {
+    // Wait for a snapshot that includes the purge. If this member has missed the last boundary, it needs another one.
     const auto& current = files_.current();
     if (!current || current->at.index < purge_->record.purged_at)
         return wal_limiter_.request_boundary(BoundaryUser::eraser, applier_.missed_boundary());
     if (!has_cleaned(purge_->record.purged_round) || is_fetching()) return;
+    // The archives before the purge's boundary must have left the manifest.
     if (current->archives.front().last() < purge_->record.purged_upto.first) return;
+
     is_job_running_ = true;
     files_.find_strays([this](const Result<SnapshotFiles::Strays>& strays) { on_list_done(strays); });
 }
@@ -158,7 +175,9 @@ void Eraser::list_snapshot_dir() {
 void Eraser::on_list_done(const Result<SnapshotFiles::Strays>& strays) {
     is_job_running_ = false;
     if (!strays) return retry_later(strays.error().message);
+    // A transfer or an installation may have begun while the directory was listed, so the list may be outdated.
     if (is_fetching() || !has_cleaned(purge_->record.purged_round)) return;
+
     const std::string remaining = files_.delete_strays(*strays);
     purge_->is_snapshot_dir_clean = remaining.empty();
     if (remaining.empty()) return;
@@ -172,6 +191,8 @@ void Eraser::force_log() {
     wal_.leave_stale_files();
     const std::optional<Index> end = wal_.stale_end();
     if (!end || *end <= wal_.base().index) return;
+
+    // The stale segments can go once a snapshot covers them. If no archive ends after them yet, one has to be ended.
     const Index boundary = state_.archives().open_first() - 1;
     if (*end <= files_.current()->at.index)
         wal_limiter_.drop_covered_segments();
@@ -182,6 +203,7 @@ void Eraser::force_log() {
 void Eraser::finish_purge() {
     CHECK(purge_->has_stale_marks && purge_->is_snapshot_dir_clean);
     CHECK(!wal_.has_stale_files());
+
     is_job_running_ = true;
     const Erased erased{purge_->record.purged_at, purge_->record.purged_round};
     auto job = std::make_unique<FinishJob>(FinishJob{context_.dir.path, wal_.first_clean_id(), erased});
@@ -191,6 +213,7 @@ void Eraser::finish_purge() {
         erased_ = done->erased;
         context_.log(LogLevel::info, "erased")("index", raw(erased_.purged_at))(
             "first_index", raw(purge_->record.purged_upto.first))("ms", (context_.now - purge_->started_at).ms());
+        // A later purge may have been applied in the meantime.
         purge_.reset();
         begin_purge(false);
     });
@@ -227,8 +250,13 @@ void Eraser::add_alarms(std::vector<std::string>& alarms) const {
     const auto is_overdue = [&](LogTime death_ms) {
         return death_ms != LogTime{} && log_time_ms() > death_ms + 2 * delay_ms;
     };
+
+    // A member that has just started or learned of old purges gets some time to catch up.
     if (context_.now < catching_up_since_ + milliseconds(static_cast<int64_t>(std::min(delay_ms, kCatchUpMsMax))))
         return;
+
+    // An erasure must be complete within twice the delay. The monotonic clock counts too, in case log time stands
+    // still.
     const bool is_start_overdue = is_overdue(record.death_ms) || has_elapsed(death_seen_at_, 2 * delay_ms);
     const bool is_purge_overdue =
         purge_ && (is_overdue(purge_->record.purged_death_ms) || is_overdue(record.purged_death_ms) ||

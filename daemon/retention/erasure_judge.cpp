@@ -69,6 +69,8 @@ void ErasureJudge::on_applied(const EntryHeader& header, const state::ApplyResul
 }
 
 void ErasureJudge::remember(Purge purge) {
+    // The newest purge replaces the previous newest one, but never the oldest unconfirmed one, which the members may be
+    // about to complete.
     const bool has_confirmed = !purges_.empty() && purges_.front().at <= confirmed_;
     if (purges_.size() >= (has_confirmed ? kPurgesMax : kPurgesMax - 1)) purges_.pop_back();
     purges_.push_back(std::move(purge));
@@ -81,10 +83,12 @@ void ErasureJudge::end_turn() {
     if (!is_leader() || record.purged_at <= confirmed_) return;
     if (purges_.empty() || purges_.back().at < record.purged_at) remember({record.purged_at, record.purged_upto.lsn});
 
+    // Start over if a member has withdrawn its report, or if the heartbeat rounds belong to another term.
     const Index lowest = find_lowest_erased();
     if (lowest < candidate_.erased || candidate_.term != replica_.core().term()) candidate_ = {};
     if (lowest <= confirmed_) return;
 
+    // A response to a later round of heartbeats was sent after all of the first reports had arrived.
     const raft::Status status = replica_.core().status();
     if (candidate_.erased == Index{}) candidate_ = {lowest, status.term, status.round};
     for (const raft::Status::Follower& follower : status.followers)
@@ -129,6 +133,7 @@ ErasureJudge::Verdict ErasureJudge::judge(const pb::ErasureTicket& ticket, Detai
     const auto found = std::ranges::find_if(purges_, [&](const Purge& purge) { return purge.covers(ticket); });
     const Purge* purge = found != purges_.end() ? &*found : nullptr;
 
+    // If no purge covers the ticket yet, explain what keeps one from doing so.
     uint64_t wait_ms = 0;
     if (purge == nullptr) {
         wait_ms = add_log_obstacles(state_, Lsn{ticket.before()}, erasure);
@@ -139,12 +144,14 @@ ErasureJudge::Verdict ErasureJudge::judge(const pb::ErasureTicket& ticket, Detai
             wait_ms = std::max(wait_ms, add_topic_obstacles(state_, ticket, step, now_ms, erasure));
         }
 
+        // Another request helps only if nothing is in the way and no pending request reaches far enough.
         const state::ErasureRecord& record = state_.cleaning().erasure();
         const Lsn end = state_.cleaning().find_erasure_end(Lsn{ticket.before()});
         const bool is_requested = record.is_erase_pending() && record.requested_before >= end;
         verdict.needs_request = erasure.obstacles().empty() && !is_requested && context_.divergent_member().empty();
     }
 
+    // The members must also still report the purge, because a fetched snapshot can undo it after the confirmation.
     const bool is_any_working = add_members(ticket, purge, erasure);
     if (purge != nullptr && is_leader() && purge->at <= std::min(confirmed_, find_lowest_erased())) {
         erasure.clear_obstacles();
@@ -153,7 +160,8 @@ ErasureJudge::Verdict ErasureJudge::judge(const pb::ErasureTicket& ticket, Detai
     }
     erasure.set_state(erasure.obstacles().empty() ? pb::Erasure::RUNNING : pb::Erasure::BLOCKED);
 
-    // A client waits while members are erasing, except for a checkpoint, an upload or a diverged member.
+    // A client keeps waiting while any member is erasing. The exceptions are a checkpoint, an upload and a diverged
+    // member, which need an operator in any case.
     if (has_obstacle(erasure, proto::kObstacleMemberTooOld)) wait_ms = proto::kWaitForOperatorMs;
     if (!is_any_working) erasure.set_wait_ms(wait_ms);
     for (const char* kind : {proto::kObstacleCheckpoint, proto::kObstacleUpload, proto::kObstacleMemberDiverged})

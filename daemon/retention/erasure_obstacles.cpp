@@ -71,6 +71,7 @@ uint64_t add_topic_obstacle(const state::State& state, const state::NamedTopic& 
              "raftctl retention set --resume"});
         return proto::kWaitForOperatorMs;
     }
+
     if (find_lag_end(step, policy.lag_ms) >= std::min(before, topic.details.end_lsn)) return 0;
 
     add_obstacle(
@@ -78,6 +79,8 @@ uint64_t add_topic_obstacle(const state::State& state, const state::NamedTopic& 
         {proto::kObstacleCompactionLag, name,
          fmt::format("topic {} keeps superseded records until their successors reach its compaction lag", name),
          "wait for longer than the topic's min.compaction.lag.ms, or lower that setting"});
+
+    // The lag is over at the latest when the topic's newest record has reached it.
     if (policy.lag_ms == state::kForeverMs) return proto::kWaitForOperatorMs;
     const uint64_t age_ms = raw(now_ms) - std::min(raw(now_ms), raw(topic.details.last_write_ms));
     return policy.lag_ms - std::min(policy.lag_ms, age_ms);

@@ -65,9 +65,11 @@ Instant Expirer::deadline() const {
 }
 
 void Expirer::end_turn() {
+    // Findings are valid for one term, and are discarded whenever this member may not expire records.
     const Term term = is_enabled() ? replica_.core().term() : Term{};
     if (findings_.term != term) findings_ = {.term = term};
     if (deadline() > context_.now) return;
+
     if (context_.now >= findings_.next_survey_at) survey();
     findings_.has_work = replica_.core().accepts_proposals() && start_step();
 }
@@ -83,11 +85,16 @@ bool Expirer::start_step() {
 /// Collects the limits that have live records. Visits each topic once.
 void Expirer::survey() {
     findings_.next_survey_at = context_.now + kSurveyInterval;
+
+    // Keep the results of earlier searches, but determine afresh which limits are still in use.
     std::map<uint64_t, Cutoff, std::greater<>>& cutoffs = findings_.cutoffs;
     for (auto& [age_ms, cutoff] : cutoffs) cutoff = {.found = cutoff.found, .next_search_at = cutoff.next_search_at};
     std::map<TopicId, SizeCheck> previous_sizes = std::exchange(findings_.sizes, {});
+
     state_.topics().visit({}, [&](const state::NamedTopic& topic) {
         const state::TopicPolicy& policy = topic.details.policy;
+        // A topic keeps its last check while its limit is unchanged. A new limit starts from zero, which makes a check
+        // due.
         if (policy.bytes_max != 0) {
             auto previous = previous_sizes.extract(topic.record.id);
             if (previous && previous.mapped().limit == policy.bytes_max)
@@ -96,6 +103,8 @@ void Expirer::survey() {
                 findings_.sizes.try_emplace(topic.record.id, SizeCheck{policy.bytes_max}).first->second;
             if (has_grown(topic.details, check.appended)) findings_.unchecked.insert(topic.record.id);
         }
+
+        // Topics with the same age limit or compaction lag share one search.
         const state::LsnRange live = state::live_range_of(topic.details, state_.trim_point());
         if (live.empty()) return;
         if (policy.lag_ms != 0 && policy.lag_ms != state::kForeverMs) cutoffs[policy.lag_ms].is_lag = true;
@@ -104,12 +113,14 @@ void Expirer::survey() {
         cutoff.is_limit = true;
         cutoff.oldest = std::min(cutoff.oldest, live.begin);
     });
+
     std::erase_if(cutoffs, [](const auto& item) { return !item.second.is_limit && !item.second.is_lag; });
 }
 
 /// Proposes an Expire step for what the searches have found, and returns true if it did.
 bool Expirer::propose_expiry() {
     for (auto& [age_ms, cutoff] : findings_.cutoffs) {
+        // A step is needed only if some topic with this limit has a live record before the point that was found.
         if (cutoff.found <= cutoff.oldest) continue;
         cutoff.oldest = cutoff.found;
         pb::Command command;
@@ -127,10 +138,14 @@ bool Expirer::search_age() {
     const auto due_at = [](const auto& item) { return item.second.next_search_at; };
     const auto next = std::ranges::min_element(findings_.cutoffs, std::less<>(), due_at);
     if (next == findings_.cutoffs.end() || context_.now < due_at(*next)) return false;
+
+    // While the clocks are in doubt, nothing counts as old, and the search is repeated soon.
     auto& [age_ms, cutoff] = *next;
     cutoff.next_search_at = context_.now + kSurveyInterval / 2;
     const LogTime time = ages_.expired_before(age_ms);
     if (time == LogTime{}) return true;
+
+    // The ends of the files give a bound for free. A read then finds the exact point.
     const auto interval_ms = static_cast<int64_t>(std::min(age_ms / kSearchesPerMaxAge, kSearchIntervalMaxMs));
     cutoff.next_search_at = std::max(cutoff.next_search_at, context_.now + milliseconds(interval_ms));
     cutoff.found = std::max(cutoff.found, find_older_than(time));
@@ -170,9 +185,12 @@ bool Expirer::check_size() {
     const auto later = unchecked.upper_bound(findings_.last_checked);
     const TopicId id = unchecked.extract(later != unchecked.end() ? later : unchecked.begin()).value();
     findings_.last_checked = id;
+
+    // The topic may have been deleted, or may have lost its limit, since the check became due.
     const std::optional<state::NamedTopic> topic = state_.topics().describe(id);
     const uint64_t limit = topic ? topic->details.policy.bytes_max : 0;
     if (limit == 0) return true;
+
     findings_.sizes[id] = {limit, topic->details.bytes};
     is_waiting_ = true;
     trims_.find_size(id, limit, [this, id, limit](const Result<TopicCut>& cut) { on_size_found(id, limit, cut); });
@@ -183,9 +201,12 @@ void Expirer::on_size_found(TopicId id, uint64_t limit, const Result<TopicCut>& 
     is_waiting_ = false;
     const bool can_propose = is_enabled() && replica_.core().accepts_proposals();
     if (!cut || cut->is_too_low || !can_propose) findings_.sizes.erase(id);  // the next survey repeats the check
+
     const std::optional<state::NamedTopic> topic = state_.topics().describe(id);
     if (!cut || !can_propose || !topic) return;
     if (cut->before <= state::floor_of(*topic, state_.trim_point()).position) return;
+
+    // The command names the limit, so that it has no effect if the limit has changed during the search.
     pb::Command command;
     pb::TrimTopic& trim = *command.mutable_request()->mutable_trim_topic();
     trim.set_topic(raw(id));

@@ -31,6 +31,7 @@ struct TrimFinder::RowsJob {
         for (const snapshot::ArchiveInfo& archive : archives) {
             first = archive.first();
             const Result<std::vector<snapshot::TopicRow>> found = read_rows(files, archive);
+            // Skipping an unreadable file undercounts the topic, which can only keep more records.
             has_failed |= !found;
             if (!found) continue;
             rows.insert(rows.begin(), found->begin(), found->end());
@@ -59,9 +60,11 @@ Instant TrimFinder::deadline() const { return has_work() ? std::max(context_.now
 
 void TrimFinder::end_turn() {
     if (!has_work() || context_.now < retry_at_) return;
+
     if (!current_) current_ = waiting_.take();
     if (current_->phase != Phase::done) advance(*current_);
     if (current_->phase != Phase::done) return;
+
     const Search search = std::exchange(current_, std::nullopt).value();
     if (search.error)
         search.done(*search.error);
@@ -70,6 +73,8 @@ void TrimFinder::end_turn() {
 }
 
 void TrimFinder::advance(Search& search) {
+    // These checks precede every step, because the state can change between turns. Kept files that were cleaned ahead
+    // of the applied state lack records that still count as live.
     const std::optional<state::NamedTopic> topic = state_.topics().describe(search.topic);
     const bool is_beyond_end = topic && search.cut.before > topic->record.next_position;
     if (!topic || is_beyond_end) search.error = error(Errc::not_found, "the topic does not have the position");
@@ -79,6 +84,8 @@ void TrimFinder::advance(Search& search) {
         search.phase = Phase::done;
         return;
     }
+
+    // A phase that ends without waiting falls through to the next one.
     const Lsn live_begin = state::live_range_of(topic->details, state_.trim_point()).begin;
     if (search.phase == Phase::starting) start(search, *topic);
     if (search.phase == Phase::summing) sum_files(search, live_begin);
@@ -87,6 +94,8 @@ void TrimFinder::advance(Search& search) {
 
 void TrimFinder::start(Search& search, const state::NamedTopic& topic) {
     search.last = topic.record.last_index;
+
+    // A search by size starts at the end of the topic and moves the cut backward.
     if (search.bytes != 0) {
         search.phase = Phase::summing;
         search.cut.before = topic.record.next_position;
@@ -94,6 +103,7 @@ void TrimFinder::start(Search& search, const state::NamedTopic& topic) {
         search.next = search.last + 1;
         return add_rows(search, index_.find_recent_rows(search.topic));
     }
+
     // A trim that leaves nothing, or removes nothing, must work even if no file is readable.
     const bool has_effect = search.cut.before > state::floor_of(topic, state_.trim_point()).position;
     if (has_effect && search.cut.before != topic.record.next_position) return begin_scan(search, search.cut.before);
@@ -112,6 +122,7 @@ void TrimFinder::add_rows(Search& search, std::span<const snapshot::TopicRow> ro
 }
 
 void TrimFinder::sum_files(Search& search, Lsn live_begin) {
+    // Collect the next files before `search.next`, newest first. Files with only dead records do not count.
     auto job = std::make_unique<RowsJob>(
         RowsJob{context_.dir.path + "/snapshot", {}, search.topic, search.bytes - search.summed});
     for (const auto* files : {&reader_.archives(), &reader_.kept_files()}) {
@@ -122,11 +133,13 @@ void TrimFinder::sum_files(Search& search, Lsn live_begin) {
             job->archives.push_back(*file);
         }
     }
+
     if (job->archives.empty()) {
         search.cut.before = {};  // the topic is within its limit
         search.phase = Phase::done;
         return;
     }
+
     is_waiting_ = true;
     context_.world.worker.submit(io::WorkQueue::read, std::move(job), [this, &search](std::unique_ptr<RowsJob> done) {
         is_waiting_ = false;
@@ -144,12 +157,16 @@ void TrimFinder::begin_scan(Search& search, Position end) {
     // The topic may have been deleted while its rows were read.
     const std::optional<state::NamedTopic> topic = state_.topics().describe(search.topic);
     if (!topic || topic->details.has_gaps == 0) return;
+    // In a compacted topic, a missing position before the first certainly live one may be either dead or superseded.
     search.needs_live_batch =
         search.cut.before <= state_.topic_retention().find_start(*topic, state_.trim_point()).first_max;
 }
 
 void TrimFinder::scan(Search& search, Lsn live_begin) {
     while (!search.ranges.empty() && search.ranges.front().last < search.next) search.ranges.pop_front();
+
+    // When no range is left, ask the index for more. The scan includes the last trimmed position, whose LSN determines
+    // the cut.
     if (search.ranges.empty()) {
         search.next = index_.skip_files(std::max(search.next, search.searched + 1), live_begin);
         if (search.next > search.last) return finish_scan(search);
@@ -162,6 +179,7 @@ void TrimFinder::scan(Search& search, Lsn live_begin) {
             search.searched = found.upto;
         });
     }
+
     const IndexRange range = search.ranges.front();
     search.next = std::max(search.next, range.first);
     std::vector<Slice> entries;
@@ -170,6 +188,7 @@ void TrimFinder::scan(Search& search, Lsn live_begin) {
         for (const Slice& slice : entries) scan_entries(search, slice.view());
         return;
     }
+
     is_waiting_ = true;
     reader_.read_from_files({wal::ReadRequest::By::index, raw(search.next), kTrimScanBytes, range.last},
                             ReadFrom::any_file,
@@ -179,11 +198,15 @@ void TrimFinder::scan(Search& search, Lsn live_begin) {
 void TrimFinder::on_read(Search& search, const wal::ReadResult& result) {
     is_waiting_ = false;
     if (result.code == wal::ReadCode::ok) return scan_entries(search, result.entries.view());
+
+    // Before the first archive, cleaning may have left nothing of the range.
     if (result.code == wal::ReadCode::past_end && search.next <= reader_.base().index) {
         search.next = std::min(search.ranges.front().last, reader_.base().index) + 1;
         return;
     }
-    // An operator gives up a file that no member can read by trimming its topics past it.
+
+    // A corrupt file is skipped, because an operator gives up a file that no member can read by trimming its topics
+    // past it.
     const snapshot::ArchiveInfo* file = snapshot::find_archive(reader_.kept_files(), search.next);
     if (file == nullptr) file = snapshot::find_archive(reader_.archives(), search.next);
     if (result.code == wal::ReadCode::corrupt && file != nullptr) {
@@ -191,6 +214,8 @@ void TrimFinder::on_read(Search& search, const wal::ReadResult& result) {
         search.next = file->last() + 1;
         return;
     }
+
+    // Other failures may be temporary, for example if a snapshot has just replaced the file.
     retry_at_ = context_.now + kTrimReadRetryDelay;
     ++search.failures;
     if (search.failures < kTrimReadFailuresMax) return;
@@ -214,6 +239,9 @@ void TrimFinder::on_batch(Search& search, const EntryHeader& batch) {
     if (end < cut.before) return note_earlier_batch(search, batch);
     if (batch.position >= cut.before && !search.first_remaining) search.first_remaining = batch;
     if (batch.position >= search.scan_end) return finish_scan(search);
+
+    // A batch with the last trimmed position gives the LSN of the cut, because positions and LSNs advance together
+    // within a batch. Later batches count toward the size to keep.
     if (batch.position < cut.before) {
         cut.lsn = Lsn{batch.lsn_first} + (cut.before - batch.position);
         search.has_lsn = true;
@@ -221,6 +249,8 @@ void TrimFinder::on_batch(Search& search, const EntryHeader& batch) {
         search.scanned.push_back({end, point_after(batch).lsn_next, encoded_bytes(batch)});
         search.summed += encoded_bytes(batch);
     }
+
+    // Move the cut past the oldest batches for as long as the rest still has the size to keep.
     while (!search.scanned.empty() && search.summed - search.scanned.front().bytes >= search.bytes) {
         const Batch& oldest = search.scanned.front();
         cut.before = oldest.end;
@@ -229,6 +259,7 @@ void TrimFinder::on_batch(Search& search, const EntryHeader& batch) {
         search.summed -= oldest.bytes;
         search.scanned.pop_front();
     }
+
     if (end >= search.scan_end) finish_scan(search);
 }
 
@@ -244,10 +275,14 @@ void TrimFinder::note_earlier_batch(Search& search, const EntryHeader& batch) {
 
 void TrimFinder::finish_scan(Search& search) {
     search.phase = Phase::done;
-    // The row has counted batches that are gone or unreadable.
+    // A search by size trims nothing if the scan has found less than the size to keep. The row has then counted batches
+    // that are gone or unreadable.
     if (search.summed < search.bytes) search.cut.before = {};
     const std::optional<state::NamedTopic> topic = state_.topics().describe(search.topic);
     if (search.has_lsn || !topic || search.cut.before == Position{}) return;
+
+    // The scan has not met the last trimmed position. If it has skipped a file, the LSN is known only for a cut
+    // directly before a readable batch or at the end of the topic.
     const std::optional<EntryHeader>& remaining = search.first_remaining;
     const Position readable = remaining ? remaining->position : topic->record.next_position;
     if (search.has_skipped && readable != search.cut.before) {
@@ -258,7 +293,10 @@ void TrimFinder::finish_scan(Search& search) {
             fmt::format("wait for the repair, or give up the file's records by trimming before position {}", readable));
         return;
     }
-    // The last trimmed position has no record. Unless it was compacted or is unreadable, it was already dead.
+
+    // The last trimmed position has no record. If it may have been compacted or is unreadable, earlier records may be
+    // live, so the cut is placed just before the remaining records. Otherwise it was already dead, and the floor's LSN
+    // stays. In both cases, each remaining position needs an LSN of its own after the cut.
     const state::TopicDetails& details = topic->details;
     const Lsn highest = details.end_lsn - (topic->record.next_position - search.cut.before);
     const Lsn readable_lsn = remaining ? Lsn{remaining->lsn_first} : details.end_lsn;

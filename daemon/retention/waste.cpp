@@ -44,6 +44,8 @@ void Waste::reset() {
 
     const state::SharedPlan& plan = state_.cleaning().plan();
     if (!plan) return;
+    // Unless the plan covers everything, assume a whole archive of waste anywhere in the log, which is never
+    // negligible.
     const bool is_all_planned = last_death < plan->index && record.dirty_end <= plan->upto.lsn;
     if (is_all_planned)
         tally_.planned_trim_bytes = count_trimmed_bytes();
@@ -56,9 +58,11 @@ void Waste::catch_up() {
 }
 
 void Waste::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
+    // A gap means that an installed snapshot has replaced the state.
     if (Index{header.index} != tally_.applied + 1) return reset();
     tally_.applied = Index{header.index};
     if (header.topic != kNoTopic && !effects.has_invalid_position) note_batch(header);
+
     if (effects.retention) tally_.deleted_end = std::max(tally_.deleted_end, effects.retention->trimmed_to);
     // A deletion also concerns the topic's records that had expired.
     if (!effects.deleted_topics.empty())
@@ -126,6 +130,7 @@ bool Waste::is_negligible(const LogReader& files) {
     const uint64_t bytes = lost + trimmed_bytes() + tally_.earlier.bytes + tally_.recent.bytes;
     if (bytes >= archive_bytes / kNegligiblePerArchive) return false;
 
+    // Little waste is negligible only if removing it would rewrite much.
     state::LsnRange lsns = tally_.earlier.lsns;
     lsns.extend(tally_.recent.lsns);
     const uint64_t costly = std::max(bytes * kRewrittenPerWaste, archive_bytes / kCheapRewritesPerArchive);
