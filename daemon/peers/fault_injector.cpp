@@ -33,6 +33,7 @@ FaultInjector::Channel& FaultInjector::channel(NodeId peer, Direction direction)
 
 void FaultInjector::set(FaultKind kind, NodeId peer, Direction direction, const Fault& fault, Instant now) {
     channel(peer, direction).fault(kind) = fault;
+    // Peers with a channel of their own no longer use the defaults, so a fault for all peers is set there too.
     for (auto& [key, target] : channels_) {
         if (key.second != direction || (peer != NodeId{} && key.first != peer)) continue;
         target.fault(kind) = fault;
@@ -74,13 +75,17 @@ bool FaultInjector::filter(Message message, Instant now) {
         ++counts_.lost;
         return false;
     }
+
     bool duplicated = triggers(channel.fault(FaultKind::duplicate), now);
     counts_.doubled += duplicated;
     const Fault& delay = channel.fault(FaultKind::delay);
     bool delayed = delay.until > now;
     counts_.late += delayed;
+
+    // A message must not overtake those that are held. If it passes, only its duplicate is held.
     bool passes = !delayed && channel.held.empty();
     if (passes && !duplicated) return true;
+
     Instant due = delayed ? now + delay.delay : now;
     if (!channel.held.empty()) due = std::max(due, channel.held.back().due);  // preserve the order within a connection
     if (duplicated && !passes) hold(channel, message, due);
@@ -129,6 +134,7 @@ void FaultInjector::on_link_down(NodeId peer) {
 Instant FaultInjector::deadline() const {
     Instant at = kNever;
     if (!active_) return at;
+
     auto visit = [&](const Channel& channel) {
         for (const Fault& fault : channel.faults)
             if (fault.until != Instant{}) at = std::min(at, fault.until);
@@ -141,6 +147,7 @@ Instant FaultInjector::deadline() const {
 
 bool FaultInjector::tick(Instant now) {
     bool any_expired = false;
+
     auto visit = [&](Channel& channel) {
         bool expired = false;
         for (Fault& fault : channel.faults) {
@@ -151,6 +158,7 @@ bool FaultInjector::tick(Instant now) {
         if (expired) release(channel, now);
         any_expired |= expired;
     };
+
     for (Channel& channel : defaults_) visit(channel);
     for (auto& [key, channel] : channels_) visit(channel);
     refresh(now);
@@ -177,6 +185,7 @@ std::vector<FaultInjector::ActiveFault> FaultInjector::active_faults(Instant now
             if (shared.until > now) result.push_back({static_cast<FaultKind>(kind), direction, NodeId{}, shared});
             for (const auto& [key, channel] : channels_) {
                 const Fault& fault = channel.faults[kind];
+                // A peer is listed only if it differs from the default: with its own fault, or as an exception.
                 bool differs = fault.until != shared.until || fault.per_million != shared.per_million ||
                                fault.delay != shared.delay;
                 if (key.second != direction || !differs) continue;

@@ -74,6 +74,7 @@ std::string name_of(const Context& context, NodeId id) {
 std::optional<HelloInfo> decode_hello(ByteView payload) {
     pb::Hello hello;
     if (!proto::decode_payload(payload, hello) || hello.magic() != kHelloMagic) return std::nullopt;
+
     HelloInfo remote = decode_identity(hello);
     remote.version_min = hello.version_min();
     remote.version_max = hello.version_max();
@@ -99,8 +100,10 @@ std::optional<HelloInfo> decode_hello_accept(ByteView payload) {
 std::optional<HandshakeError> decode_hello_reject(ByteView payload) {
     pb::HelloReject reject;
     if (!proto::decode_payload(payload, reject)) return std::nullopt;
+
     if (reject.code() == pb::HelloReject::VERSION && reject.version() < proto::kProtocolVersion)
         return too_old_refusal();
+
     using Code = HandshakeError::Code;
     const bool is_known = pb::HelloReject::Code_IsValid(reject.code());
     return HandshakeError{.code = is_known ? static_cast<Code>(reject.code()) : Code::other,
@@ -131,15 +134,19 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member)
     encode_identity(context, to_member, hello);
     hello.set_name(context.dir.identity.name);
     hello.set_cluster_name(context.dir.identity.cluster_name);
+
     hello.set_leader(raw(leader));
     if (leader == context.leader) hello.set_leader_term(raw(context.leader_term));
     hello.set_election_timeout_ms(static_cast<uint64_t>(context.options.settings.raft.election_timeout.ms()));
     hello.set_config_index(raw(context.config_index));
+
     for (const auto& [id, member] : context.members) announce_member(id, member, hello);
     // An edit of cluster.toml does not move another member until it restarts, so it may use either address.
     for (const auto& [id, member] : context.configured_members)
         if (id != context.dir.identity.id && member.client != context.members.at(id).client)
             announce_member(id, member, hello);
+
+    // The limits let a client or a gateway size its batches and its send windows.
     hello.set_record_bytes_max(context.options.settings.log.record_bytes_max);
     hello.set_append_queue_bytes_max(context.options.settings.limits.append_queue_bytes_max);
     hello.set_batch_bytes_max(std::min(context.options.settings.raft.batch_bytes_max,
@@ -154,6 +161,8 @@ Slice encode_hello_reject(const Context& context, const HandshakeError& refusal)
     reject.set_hint(refusal.hint);
     reject.set_version(proto::kProtocolVersion);
     proto::set_id(*reject.mutable_cluster_id(), context.dir.identity.cluster_id);
+
+    // The receiver may stop because of these rejections, so it gets the nonce or the address to check them.
     if (refusal.rejects_directory()) reject.set_boot_nonce(context.dir.boots.own.nonce);
     if (refusal.code == HandshakeError::Code::cluster_replaced) reject.set_peer(own_peer_address(context));
     return proto::encode_frame(proto::FrameType::hello_reject, reject);
@@ -165,6 +174,7 @@ Slice encode_tls_mismatch(bool has_certificate) {
         reject.set_message("has no certificate and does not accept TLS connections");
         return proto::encode_frame(proto::FrameType::hello_reject, reject);
     }
+
     reject.set_code(pb::HelloReject::TLS_REQUIRED);
     reject.set_message("requires TLS with a client certificate");
     reject.set_hint(
@@ -188,6 +198,9 @@ std::optional<HandshakeError> validate_boot(const Context& context, const HelloI
     using Code = HandshakeError::Code;
     auto found = context.dir.boots.peers.find(remote.id);
     if (found == context.dir.boots.peers.end()) return std::nullopt;
+
+    // The remote directory must continue the history that this member has seen (H6). A rollback shows in the boot
+    // number, or in the nonce of that boot if restarts have raised the number again.
     const snapshot::BootId& seen = found->second;
     const std::string name = name_of(context, remote.id);
     if (!seen.is_same_directory(remote.boot.nonce))
@@ -246,8 +259,10 @@ std::optional<HandshakeError> authenticate(const Context& context, NodeId claime
                                            const std::optional<Principal>& principal) {
     using Code = HandshakeError::Code;
     const ClusterId& own_cluster = context.dir.identity.cluster_id;
+    // Only a certificate from another CA lists hosts. One from the cluster's own CA names its cluster and its member.
     if (principal && !principal->hosts.empty()) return authenticate_host(context, claimed_id, *principal);
     if (!principal || (principal->cluster == own_cluster && principal->member == claimed_id)) return std::nullopt;
+
     if (principal->cluster != own_cluster)
         return HandshakeError{Code::other_cluster,
                               fmt::format("presented a certificate for cluster {}, but this is cluster {}",
@@ -278,6 +293,7 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
                                              const std::optional<Principal>& principal) {
     using Code = HandshakeError::Code;
     const auto& self = context.dir.identity;
+
     if (remote.version_max < proto::kProtocolVersion) return too_old_refusal();
     if (remote.version_min > proto::kProtocolVersion)
         return HandshakeError{
@@ -285,6 +301,8 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
             fmt::format("supports protocol versions {} to {}, but this member supports only version {}",
                         remote.version_min, remote.version_max, proto::kProtocolVersion),
             "upgrade the side that runs the older version"};
+
+    // The sender must belong to this cluster, and must be who it claims to be.
     if (remote.cluster_id && *remote.cluster_id != self.cluster_id)
         return HandshakeError{Code::other_cluster,
                               fmt::format("{} cluster {}, but this is cluster {}",
@@ -293,6 +311,8 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
                               "compare the addresses in cluster.toml with those of the other cluster"};
     if (auto refusal = authenticate(context, remote.id, principal)) return refusal;
     if (remote.id != NodeId{} && remote.genesis != context.genesis) return genesis_mismatch(context, remote);
+
+    // The sender must have reached the member that it meant. A refusal without a hint needs no action by the operator.
     if (remote.expected_id != NodeId{} && remote.expected_id != self.id) {
         const std::string expected_name = name_of(context, remote.expected_id);
         if (expected_name == self.name)  // the peer will soon learn of the replacement
@@ -306,6 +326,8 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
         return HandshakeError{Code::other_node, fmt::format("expected {} but reached {}", expected_name, self.name),
                               "check the addresses in cluster.toml"};
     }
+
+    // Only a member has a data directory to check.
     if (remote.id == NodeId{}) return std::nullopt;  // a client
     if (!remote.cluster_id) return HandshakeError{Code::other, "a member's handshake must include a cluster ID", ""};
     if (remote.id == self.id)
@@ -314,6 +336,8 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
             fmt::format("claims to be {}, but that member is running here; the peer's data directory is a copy",
                         self.name),
             "stop one of the two processes and remove the copy"};
+
+    // A member that is not in the local configuration is accepted, because that configuration may be outdated (H7).
     auto it = context.members.find(remote.id);
     if (it != context.members.end() && it->second.incarnation != remote.incarnation)
         return HandshakeError{

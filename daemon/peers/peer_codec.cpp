@@ -24,9 +24,13 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
                                         Index{fixed.commit},
                                         fixed.round};
     result.entry_bytes = frame.bytes.suffix(proto::fixed_size(frame.bytes.view()));
+
     // Each entry has a header, so this check keeps a forged count from causing a huge allocation.
     if (fixed.entry_count > result.entry_bytes.size() / kEntryHeaderBytes) return false;
     result.entries.reserve(fixed.entry_count);
+
+    // The entries must continue `prev` without a gap, and their terms must not decrease or exceed the leader's. Replica
+    // verifies the checksums later.
     EntryCursor cursor(result.entry_bytes.view());
     uint64_t index = fixed.prev_index;
     uint64_t term = fixed.prev_term;
@@ -35,8 +39,10 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
         ++index;
         if (header->index != index || header->term < term || header->term > fixed.term) return false;
         term = header->term;
+
         const Configuration* membership = nullptr;
         if (header->kind == EntryKind::membership) {
+            // `entries` points into `configurations`, which therefore must never be reallocated.
             if (result.configurations.empty()) result.configurations.reserve(fixed.entry_count);
             auto decoded = decode_cluster_config(Index{header->index}, cursor.body());
             if (!decoded || result.configurations.size() == fixed.entry_count) return false;
@@ -74,17 +80,20 @@ std::optional<PeerMessage> decode_peer_message(const io::Frame& frame) {
             break;
         case FrameType::append_reject:
             valid = decode_fixed<proto::AppendReject>(frame, result, [](const proto::AppendReject& m) {
+                // An unknown reason is treated as a conflict.
                 auto reason = m.reason <= 3 ? static_cast<msg::RejectReason>(m.reason) : msg::RejectReason::conflict;
                 return msg::AppendReject{
                     Term{m.term}, {Term{m.hint_term}, Index{m.hint_index}}, Index{m.last}, m.round, reason};
             });
             break;
+        // In the flags, 1 means a pre-vote, and 2 a leadership transfer.
         case FrameType::request_vote:
             valid = decode_fixed<proto::RequestVote>(frame, result, [](const proto::RequestVote& m) {
                 return msg::RequestVote{
                     Term{m.term}, {Term{m.last_term}, Index{m.last_index}}, (m.flags & 1) != 0, (m.flags & 2) != 0};
             });
             break;
+        // In the flags, 1 means a pre-vote, and 2 that the vote is granted.
         case FrameType::vote_response:
             valid = decode_fixed<proto::VoteResponse>(frame, result, [](const proto::VoteResponse& m) {
                 return msg::VoteResponse{Term{m.term}, (m.flags & 2) != 0, (m.flags & 1) != 0, Index{m.removed_at}};
@@ -111,6 +120,7 @@ std::optional<PeerMessage> decode_peer_message(const io::Frame& frame) {
             break;
         default: break;
     }
+
     if (!valid) return std::nullopt;
     return result;
 }

@@ -53,6 +53,7 @@ void Peers::update_members() {
     for (const auto& [id, member] : context_.members) {
         if (id == context_.dir.identity.id) continue;
         Peer& peer = find_or_add(id);
+
         // Repeat the handshake if the peer was accepted before its identity was known, or if its ID now
         // belongs to a different incarnation.
         const bool was_replaced = peer.connected && peer.incarnation != member.incarnation;
@@ -60,12 +61,15 @@ void Peers::update_members() {
         // An established link survives a move, but an attempt to reach the old address does not.
         const bool is_dialing_old_address = !peer.connected && !peer.address.empty() && peer.address != member.peer;
         if (peer.conn != io::kNoConn && (needs_handshake || is_dialing_old_address)) outdated.push_back(peer.conn);
+
         peer.is_member = true;
         peer.name = member.name;
         peer.address = member.peer;
         peer.backoff.reset();
         if (peer.conn == io::kNoConn) redial_later(peer);
     }
+
+    // A removed member keeps its link for as long as that lasts, so that it can still learn of its removal (H22).
     for (io::ConnId conn : outdated) drop(conn);
     for (Peer& peer : peers_)
         if (!peer.is_member) peer.name.clear();  // treated as an unknown peer from now on
@@ -98,6 +102,7 @@ void Peers::dial(Peer& peer) {
 void Peers::redial_later(Peer& peer) {
     if (!peer.is_member || context_.stopping) return;
     const Duration delay = peer.backoff.fail(dials_first(peer.id) ? kDialBackoff : kFallbackDialBackoff);
+    // The jitter keeps members from dialing in lockstep.
     auto jitter = static_cast<int64_t>(random_.below(static_cast<uint64_t>(delay.ns / 2)));
     peer.dial_at = context_.now + delay + Duration{jitter};
 }
@@ -115,14 +120,17 @@ void Peers::on_opened(const io::Opened& opened) {
         conns_.emplace(opened.conn, conn);
         return;
     }
+
     Conn& conn = conns_.at(opened.conn);
     conn.principal = opened.principal;
     if (faults_.is_active() && faults_.is_partitioned(conn.peer, context_.now))
         return;  // the injected partition blocks the handshake
+
     // Authenticate the remote side before sending the Hello, which contains the boot nonces.
     if (auto refusal = authenticate(context_, conn.peer, conn.principal))
         return conn.probe != 0 ? finish_probe(conn, std::nullopt, {refusal->message, refusal->hint})
                                : refuse(conn, *refusal);
+
     DialPurpose purpose = conn.bulk ? DialPurpose::bulk : DialPurpose::messages;
     if (conn.probe != 0) purpose = DialPurpose::probe;
     send_frame(conn.id, encode_hello(context_, conn.peer, purpose));
@@ -132,6 +140,7 @@ void Peers::on_closed(const io::Closed& closed) {
     auto found = conns_.find(closed.conn);
     if (found != conns_.end() && found->second.probe != 0)
         return finish_probe(found->second, std::nullopt, failure_of(closed));
+
     if (found != conns_.end())
         if (Peer* peer = find(found->second.peer); peer != nullptr && peer->conn == closed.conn)
             peer->last_failure = failure_of(closed);
@@ -153,13 +162,18 @@ void Peers::remove_conn(io::ConnId id) {
     if (found == conns_.end()) return;
     const Conn removed = found->second;
     conns_.erase(found);
+
+    // dial_bulk() alternates between the peer's two addresses after a failure.
     const bool is_failed_bulk_dial = removed.bulk && !removed.accepted && !removed.ready;
     if (Peer* source = find(removed.peer); source != nullptr && is_failed_bulk_dial)
         source->advertised_failed = removed.used_advertised;
     if (removed.bulk) return bulk_events_.push_back({id, removed.peer, removed.accepted, false});
+
     // A membership change waits for every probe, so report a result even after a protocol error.
     if (removed.probe != 0 && std::ranges::count(probe_results_, removed.probe, &ProbeResult::number) == 0)
         probe_results_.push_back({removed.probe, removed.peer, std::nullopt, {kInvalidHello, {}}});
+
+    // The rest concerns only the peer's current link, and not a probe or a connection that a newer one has replaced.
     NodeId peer_id = removed.probe != 0 ? NodeId{} : removed.peer;
     Peer* peer = find(peer_id);
     if (peer == nullptr || peer->conn != id) return;
@@ -167,6 +181,7 @@ void Peers::remove_conn(io::ConnId id) {
     peer->boot.reset();
     if (peer->trailer) peer->trailer->erased_index = 0;  // the member may return with other files
     faults_.on_link_down(peer->id);
+
     if (peer->connected) {
         peer->connected = false;
         link_changes_.push_back({peer->id, false});
@@ -183,10 +198,13 @@ std::optional<Peers::Incoming> Peers::on_frame(const io::Frame& frame) {
         case proto::FrameType::hello_reject: on_hello_reject(conn, frame); return std::nullopt;
         default: break;
     }
+
+    // Any other frame is a protocol error until the handshake is complete.
     if (!conn.ready) {
         drop(conn.id);
         return std::nullopt;
     }
+
     NodeId from = conn.peer;
     if (faults_.is_active() && !faults_.filter({from, Direction::inbound, {}, frame}, context_.now))
         return std::nullopt;
@@ -201,6 +219,7 @@ std::optional<Peers::Incoming> Peers::decode_incoming(const io::Frame& frame, No
         drop(frame.conn);
         return std::nullopt;
     }
+
     ++context_.counters.peer_messages_in;
     Peer& peer = *find(from);
     if (message->trailer) peer.trailer = message->trailer;
@@ -212,11 +231,13 @@ std::optional<Peers::Incoming> Peers::decode_incoming(const io::Frame& frame, No
 void Peers::send(NodeId to, const Slice& head, std::span<const Slice> entries) {
     Peer* peer = find(to);
     if (peer == nullptr || !peer->connected) return;
+
     if (faults_.is_active()) {
         std::vector<Slice> slices{head};
         slices.insert(slices.end(), entries.begin(), entries.end());
         if (!faults_.filter({to, Direction::outbound, std::move(slices), std::nullopt}, context_.now)) return;
     }
+
     ++context_.counters.peer_messages_out;
     send_frame(peer->conn, head, entries);
 }
@@ -241,6 +262,7 @@ void Peers::tick_faults(Instant now) {
         context_.log(LogLevel::info, "fault_cleared")("message", "expired");
         on_faults_changed();
     }
+
     while (auto message = faults_.take_due(now)) {
         if (message->frame) {
             delayed_.push_back(std::move(*message->frame));
@@ -337,6 +359,8 @@ Instant Peers::deadline() const {
 
 void Peers::tick(Instant now) {
     tick_faults(now);
+
+    // The connections are collected first, because dropping one changes `conns_`.
     std::vector<io::ConnId> expired;
     for (const auto& [id, conn] : conns_)
         if (!conn.ready && conn.handshake_deadline <= now) expired.push_back(id);
@@ -347,6 +371,7 @@ void Peers::tick(Instant now) {
         else
             drop(id);
     }
+
     for (Peer& peer : peers_)
         if (peer.dial_at <= now && peer.conn == io::kNoConn) dial(peer);
     std::erase_if(peers_, [](const Peer& peer) { return !peer.is_member && peer.conn == io::kNoConn; });
@@ -362,22 +387,28 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote = decode_hello(frame.bytes.view());
     const bool expects_hello = conn.accepted && conn.peer == NodeId{};
     if (!expects_hello || !remote || remote->id == NodeId{}) return drop(conn.id);
+
     if (faults_.is_active() && faults_.is_partitioned(remote->id, context_.now))
         return;  // the injected partition drops the Hello
     if (remote->cluster_id && context_.dir.genesis.replaces(*remote->cluster_id))
         return refuse_old_member(conn, *remote);
     if (auto refusal = validate_hello(context_, *remote, conn.principal)) return refuse(conn, *refusal, remote->id);
+
+    // A probe or a bulk connection does not replace the peer's link.
     if (remote->probe) {
         send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
         return;  // the prober closes the connection, or the handshake times out
     }
     if (remote->bulk) return on_bulk_validated(conn, *remote);
+
+    // Unknown members are accepted (H7), but only a limited number of them.
     auto is_unknown = [](const Peer& peer) { return !peer.is_member; };
     // Do not count disconnected peers. tick() also removes them, but it does not run while all links are up.
     std::erase_if(peers_, [&](const Peer& peer) { return is_unknown(peer) && peer.conn == io::kNoConn; });
     auto unknown_count = static_cast<size_t>(std::ranges::count_if(peers_, is_unknown));
     if (find(remote->id) == nullptr && unknown_count >= kUnknownPeersMax)
         return refuse(conn, {HandshakeError::Code::busy, "too many connections from unknown members", ""});
+
     // A new boot of a member that is still connected may be a copy of its data directory, which must not
     // displace the original. If the member was killed or lost power instead, the old link fails within seconds.
     if (const Peer* existing = find(remote->id);
@@ -390,6 +421,7 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
                        "if both processes are running, stop one; to test with a copy, create a separate cluster "
                        "with raftctl snapshot restore"},
                       remote->id);
+
     Peer& peer = find_or_add(remote->id);
     // The newer connection wins. If both sides dial at once, the member with the higher ID wins instead.
     const bool is_dialing = peer.conn != io::kNoConn && !peer.connected;
@@ -400,6 +432,7 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
         peer.connected = false;
         drop(older);
     }
+
     peer.dial_at = kNever;
     peer.advertised = remote->address;
     conn.peer = remote->id;
@@ -410,16 +443,19 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
 void Peers::on_hello_accept(Conn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote = decode_hello_accept(frame.bytes.view());
     if (conn.accepted || conn.ready || !remote) return drop(conn.id);
+
     auto refusal = validate_hello(context_, *remote, conn.principal);
     if (!refusal && remote->id != conn.peer)
         refusal = HandshakeError{
             HandshakeError::Code::other_node,
             fmt::format("expected member {} at this address but reached member {}", conn.peer, remote->id),
             "check the addresses in cluster.toml"};
+
     if (conn.probe != 0 && refusal) return finish_probe(conn, std::nullopt, {refusal->message, refusal->hint});
     if (conn.probe != 0) return finish_probe(conn, std::move(remote), {});
     if (refusal) return refuse(conn, *refusal);
     if (conn.bulk) return on_bulk_validated(conn, *remote);
+
     // The configured address works, so any address that the peer advertised earlier is obsolete.
     find(conn.peer)->advertised.clear();
     on_validated(conn, *remote);
@@ -448,6 +484,7 @@ void Peers::on_bulk_validated(Conn& conn, const HelloInfo& remote) {
         conn.bulk = true;
         send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
     }
+
     conn.ready = true;
     bulk_events_.push_back({conn.id, conn.peer, conn.accepted, true});
 }
@@ -494,6 +531,7 @@ void Peers::on_validated(Conn& conn, const HelloInfo& remote) {
     Peer& peer = *find(remote.id);
     // Several members can share a host, so only one that is new shows that an old member has made way.
     if (peer.incarnation != remote.incarnation) old_members_.forget_host(conn.source);
+
     peer.feature_level = remote.feature_level;
     peer.incarnation = remote.incarnation;
     if (!peer.is_member) return finish_handshake(conn);  // boots are recorded only for members
@@ -502,6 +540,9 @@ void Peers::on_validated(Conn& conn, const HelloInfo& remote) {
         peer.boot = remote.boot;
         return finish_handshake(conn);
     }
+
+    // The handshake completes only once the peer's boot is durable, so that this member still recognizes an older copy
+    // of the peer's data directory after a crash (H6).
     if (!is_new_boot(context_, remote)) {
         conn.boots_needed = boots_version_;  // the write that records this boot may still be in flight
         if (boots_on_disk_ >= conn.boots_needed)
@@ -510,6 +551,7 @@ void Peers::on_validated(Conn& conn, const HelloInfo& remote) {
             write_boots();  // the previous write failed
         return;
     }
+
     context_.dir.boots.peers[remote.id] = remote.boot;
     conn.boots_needed = ++boots_version_;
     if (!boots_in_flight_) write_boots();
@@ -519,6 +561,7 @@ void Peers::set_committed_members(const MemberInfos& members) {
     committed_members_.clear();
     const uint64_t before = boots_version_;
     for (const auto& [id, member] : members) committed_members_.insert(id);
+
     for (Peer& peer : peers_) {
         if (!peer.boot || !committed_members_.contains(peer.id)) continue;
         context_.dir.boots.peers[peer.id] = *std::exchange(peer.boot, std::nullopt);
@@ -543,6 +586,8 @@ void Peers::on_boots_written(uint64_t version, const Result<void>& result) {
     if (result) boots_on_disk_ = std::max(boots_on_disk_, version);
     // After an error, the next handshake retries the write.
     if (result && boots_on_disk_ < boots_version_) write_boots();
+
+    // Resume the handshakes that have waited for this write.
     for (Peer& peer : peers_) {
         auto found = conns_.find(peer.conn);
         if (found == conns_.end() || found->second.ready || found->second.boots_needed == 0) continue;
@@ -557,6 +602,7 @@ void Peers::finish_handshake(Conn& conn) {
     conn.ready = true;
     Peer& peer = *find(conn.peer);
     if (conn.accepted) send_frame(conn.id, encode_hello_accept(context_, NodeId{}, true));
+
     peer.connected = true;
     peer.backoff.reset();
     peer.last_failure = {};
@@ -568,9 +614,11 @@ void Peers::finish_handshake(Conn& conn) {
 /// Rejects the handshake and closes the connection. `claimed_id` is the ID in the Hello, if the peer dialed.
 void Peers::refuse(Conn& conn, const HandshakeError& refusal, NodeId claimed_id) {
     Peer* peer = find(claimed_id != NodeId{} ? claimed_id : conn.peer);
+    // A peer keeps retrying, so only a new reason is logged.
     if (peer == nullptr || peer->last_refusal != refusal.message)
         context_.log(LogLevel::warn, "peer_refused")("peer", raw(claimed_id != NodeId{} ? claimed_id : conn.peer))(
             "message", refusal.message)("hint", refusal.hint);
+
     send_frame(conn.id, encode_hello_reject(context_, refusal));
     if (peer != nullptr) {
         if (claimed_id == NodeId{}) peer->backoff.fail(kRejectedBackoff);
@@ -591,6 +639,7 @@ bool Peers::must_exit(const Peer& peer, const HandshakeError& refusal) const {
     if (refusal.code != HandshakeError::Code::other_incarnation && it != seen_boots.end() &&
         it->second.is_same_directory(refusal.nonce))
         return true;
+
     auto rejecting =
         std::ranges::count_if(peers_, [](const Peer& other) { return other.is_member && other.rejects_us; });
     return 2 * static_cast<size_t>(rejecting) > context_.members.size();
@@ -599,17 +648,20 @@ bool Peers::must_exit(const Peer& peer, const HandshakeError& refusal) const {
 void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
     // Ignore a rejection that precedes any Hello. Otherwise anyone could use it to stop this member.
     if (conn.accepted && conn.peer == NodeId{}) return drop(conn.id);
+
     std::optional<HandshakeError> refusal = decode_hello_reject(frame.bytes.view());
     if (conn.probe != 0)
         return finish_probe(conn, std::nullopt,
                             refusal ? Failure{refusal->message, refusal->hint} : Failure{kInvalidHello, {}});
     if (!refusal) return drop(conn.id);
+
     if (proves_replacement(conn, *refusal)) stop_as_replaced(refusal->cluster_id);
     if (Peer* peer = find(conn.peer)) {
         if (context_.dir.genesis.replaces(refusal->cluster_id)) old_members_.on_seen_at(peer->address);
         peer->rejects_us = refusal->rejects_directory();
         if (peer->rejects_us && must_exit(*peer, *refusal))
             fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
+
         peer->backoff.fail(kRejectedBackoff);
         if (peer->last_refusal != refusal->message) {
             // The successor of a replaced member sends no hint, because the operator has nothing to do.
@@ -621,6 +673,7 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
         peer->last_refusal = refusal->message;
         peer->last_failure = {"refused: " + refusal->message, refusal->hint};
     }
+
     drop(conn.id);
 }
 
