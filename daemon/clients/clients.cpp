@@ -68,6 +68,7 @@ bool Clients::evict_idle_conn() {
                                      std::pair(oldest->handshake_done, oldest->last_active_at))
             oldest = conn.get();
     }
+
     if (oldest == nullptr) return false;
     close(oldest->id);
     return true;
@@ -93,6 +94,7 @@ void Clients::on_opened(const io::Opened& opened) {
         context_.world.network.close(opened.conn);
         return;
     }
+
     auto conn = std::make_unique<ClientConn>(std::move(*slot), append_bytes_);
     conn->id = opened.conn;
     conn->peer = opened.peer;
@@ -101,6 +103,9 @@ void Clients::on_opened(const io::Opened& opened) {
     conn->is_admin_socket = opened.kind == io::ConnClass::admin;
     conn->last_active_at = context_.now;
     context_.world.network.assign(conn->id, conn->client);
+
+    // Remember the certificate for the alarm about its expiry. A member's certificate, which its gateway may present,
+    // is tracked per connection, and any other by the client's name.
     const auto is_own = [&](const auto& member) { return is_issued_for_member(*opened.principal, member.second); };
     if (opened.certificate_warning_s != 0 && std::ranges::any_of(context_.members, is_own)) {
         conn->member_certificate_warning_s = opened.certificate_warning_s;
@@ -109,6 +114,7 @@ void Clients::on_opened(const io::Opened& opened) {
         certificates_.insert_or_assign(opened.principal->name, SeenCertificate{opened.certificate_warning_s,
                                                                                context_.now, conn->slot.add_claim(0)});
     }
+
     handshake_deadlines_.emplace_back(context_.now + kClientHelloTimeout, opened.conn);
     conns_.emplace(opened.conn, std::move(conn));
 }
@@ -117,6 +123,8 @@ void Clients::on_closed(io::ConnId conn) {
     auto found = conns_.find(conn);
     if (found == conns_.end()) return;
     for (Component* component : context_.components) component->on_client_closed(*found->second);
+
+    // The certificate is remembered for a while from the end of its last connection.
     if (found->second->principal)
         if (auto certificate = certificates_.find(found->second->principal->name); certificate != certificates_.end())
             certificate->second.seen_at = context_.now;
@@ -161,9 +169,11 @@ void Clients::update_backpressure(ClientConn& conn) {
     // A connection pauses once it has more in the append queue than its client could still add, which is normally
     // before an append is refused.
     const uint64_t bytes_max = std::min(conn.appends.room(), kConnAppendBytesMax);
+
     const uint32_t divisor = conn.paused ? 2 : 1;  // hysteresis: resume at half the limit
     const bool has_many_requests = conn.open_requests >= kOpenRequestsMax / divisor;
     const bool pause = has_many_requests || conn.in_flight_bytes > bytes_max / divisor || conn.waiting_appends != 0;
+
     if (pause == conn.paused) return;
     conn.paused = pause;
     context_.world.network.pause_reading(conn.id, pause);
@@ -211,6 +221,7 @@ bool Clients::is_remembered(const SeenCertificate& certificate) const {
 
 void Clients::add_alarms(std::vector<std::string>& alarms) const {
     context_.delays().add_alarms(context_.now, alarms);
+
     const int64_t now_s = unix_ms(context_.world.clock.wall()) / 1000;
     for (const auto& [name, certificate] : certificates_) {
         const bool is_gateway = std::ranges::any_of(  // the member raises its own alarm
@@ -221,6 +232,7 @@ void Clients::add_alarms(std::vector<std::string>& alarms) const {
         if (!is_gateway && now_s - absent_s >= certificate.warning_s && is_remembered(certificate))
             alarms.push_back(format_alarm(AlarmKind::client_certificate_expiring, "client=" + name));
     }
+
     // A gateway that cannot read its member's renewed files keeps the old certificate, which only its connections show.
     if (now_s >= context_.options.certificates_warning_s) return;  // the members are due as well
     std::set<std::string_view> reported;

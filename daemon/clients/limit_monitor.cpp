@@ -22,6 +22,7 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
     const auto standalone = std::ranges::count_if(shared.table().gateways(), [](const pb::GatewayInfo& row) {
         return row.is_standalone() && row.state() == pb::GatewayInfo::LIVE;  // the other rows make way for new ones
     });
+
     std::vector<LimitUsage> all{
         describe("cursors", Rejection::full, tables.retention.consumer_cursors_max()),
         describe("kafka_offsets", Rejection::offsets_full, tables.retention.offsets_max),
@@ -41,6 +42,7 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         connections.largest("client_connections"),
         {"tails", tails.used(), tails.limit()},
         tails.largest("client_tails")};
+
     // Only the leader measures idleness.
     if (replica_.core().role() == raft::Role::leader) {
         all.push_back({"producers", count_active_producers(), tables.producers_max});
@@ -53,6 +55,7 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
 /// because a new producer evicts one of them. The count visits every producer, so it is cached.
 uint64_t LimitMonitor::count_active_producers() const {
     if (context_.now < producers_counted_at_ + kProducerCountInterval) return active_producers_;
+
     producers_counted_at_ = context_.now;
     const state::IdleLimit idle = ages_.idle_limit(state_.limits().producer_idle_ms);
     active_producers_ = 0;
@@ -82,6 +85,7 @@ std::optional<uint64_t> LimitMonitor::usage_of(Rejection limit) const {
 
 LimitUsage LimitMonitor::describe(std::string_view name, Rejection limit, uint64_t max) const {
     const uint64_t used = usage_of(limit).value();
+    // A limit also counts as reached if it has recently refused a command and its use has not fallen since.
     const auto last = refusals_.find(limit);
     return {
         name, used, max,
@@ -93,6 +97,7 @@ LimitUsage LimitMonitor::describe(std::string_view name, Rejection limit, uint64
 void LimitMonitor::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
     const std::optional<uint64_t> used = effects.retention ? usage_of(effects.retention->rejection) : std::nullopt;
     if (!used) return;
+
     // A member that restarts or catches up also applies refusals from long ago.
     const LogTime forgotten_at = LogTime{header.timestamp_ms} + uint64_t{kCursorRefusalMemory.ms()};
     if (log_time_if_in_sync(context_.wall_time()) > forgotten_at) return;

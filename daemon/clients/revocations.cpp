@@ -18,16 +18,20 @@ bool Revocations::is_revoked(uint64_t key_id) const {
 
 void Revocations::admit(const io::Opened& opened) {
     const uint64_t key_id = opened.principal ? opened.principal->key_id : 0;
+    // A connection without a revocable key needs no check.
     if (key_id == 0) return clients_.on_opened(opened);
+
     const auto refuse = [&](HandshakeError::Code code, const char* message) {
         clients_.send(opened.conn, encode_hello_reject(context_, {code, message, ""}));
         context_.world.network.close(opened.conn);
     };
+    // The state may lack revocations that this member had enforced before its restart.
     if (state_.applied() < applied_before_start_)
         return refuse(HandshakeError::Code::busy, "is replaying its log, and cannot check certificates yet");
     if (is_revoked(key_id))
         return refuse(HandshakeError::Code::certificate_revoked,
                       "rejected our certificate: it was revoked (see raftctl tls revoke --help for a new one)");
+
     clients_.on_opened(opened);
     if (clients_.owns(opened.conn)) key_ids_[opened.conn] = key_id;
 }
@@ -35,6 +39,7 @@ void Revocations::admit(const io::Opened& opened) {
 void Revocations::end_turn() {
     const Index version{state_.gateways().contents(context_.dir.identity.cluster_id).tokens().version()};
     if (enforced_version_ == version) return;
+
     enforced_version_ = version;
     for (const auto& [id, key_id] : std::map(key_ids_)) {  // closing changes the original
         const ClientConn* conn = clients_.find(id);
