@@ -92,10 +92,12 @@ bool has_founder_among(const std::string& genesis_text, const std::vector<conf::
 Result<bool> is_blank_volume(io::Files& files, const std::string& member_dir) {
     // A killed process may have renamed a file without syncing the directory.
     TRY_VOID(check_io(files.sync_dir(member_dir).error, "sync", member_dir));
+
     int err = 0;
     const bool is_empty = files.list(member_dir + "/data", err).empty();
     TRY_VOID(check_io(err == ENOENT ? 0 : err, "list", member_dir + "/data"));
     if (is_empty) return true;
+
     // Durable: the incarnation is used up before the member can vote. If only the data directory were lost later,
     // the file would recreate the same member without its votes and entries.
     TRY_VOID(check_io(remove_recursively(files, member_dir + "/" + kVolumeFile), "remove a file in", member_dir));
@@ -118,6 +120,7 @@ Result<void> Bootstrap::start() {
     const std::string& address = options_.listen_address.empty() ? options_.self.peer : options_.listen_address;
     if (const int err = world_.network.listen(io::ConnClass::peer_control, address))
         return os_error(Errc::bad_input, "cannot listen on " + address, err);
+
     creation_at_ = world_.clock.now() + options_.creation_delay;
     begin_round();
     world_.clock.wake_at(round_deadline_);
@@ -131,11 +134,13 @@ Result<void> Bootstrap::load_volume() {
     const std::string path = options_.member_dir + "/" + kVolumeFile;
     std::string text;
     const int err = io::read_file(world_.files, path, kVolumeFileBytesMax, text).error;
+    // The incarnation of a new volume is durable before any other member learns of it.
     if (err == ENOENT) {
         incarnation_ = {random_.next(), random_.next()};
         return store_volume({});
     }
     TRY_VOID(check_io(err, "read", path));
+
     const size_t space = text.find(' '), newline = text.find('\n');
     const std::optional<Uuid> incarnation = parse_uuid(std::string_view(text).substr(0, space));
     if (!incarnation || space > newline || newline == std::string::npos)
@@ -144,6 +149,7 @@ Result<void> Bootstrap::load_volume() {
         return error(Errc::conflict,
                      fmt::format("{} belongs to member {}, not {}", options_.member_dir, name, options_.self.name),
                      "give each member its own volume");
+
     incarnation_ = *incarnation;
     genesis_ = text.substr(newline + 1);
     return {};
@@ -158,10 +164,12 @@ Result<void> Bootstrap::store_volume(const std::string& genesis) {
 }
 
 Result<void> Bootstrap::create_data_dir(const snapshot::Genesis& genesis, NodeId id) {
+    // The directory is built under another name and then renamed, so that a crash never leaves an incomplete `data`.
     io::Files& files = world_.files;
     const std::string staging = options_.member_dir + "/data.unfinished";
     TRY_VOID(check_io(remove_recursively(files, staging), "remove", staging));
     TRY_VOID(check_io(files.sync_dir(options_.member_dir).error, "sync", options_.member_dir));
+
     TRY_VOID(snapshot::create_data_dir(
         files, staging, genesis, {genesis.cluster_id, genesis.cluster_name, id, options_.self.name, incarnation_}));
     TRY_VOID(wal::create_first_segment(files, {.dir = staging + "/wal",
@@ -170,6 +178,7 @@ Result<void> Bootstrap::create_data_dir(const snapshot::Genesis& genesis, NodeId
                                                .base = snapshot::initial_log_base(genesis),
                                                .first_segment_bytes = options_.first_segment_bytes,
                                                .salt_seed = random_.next()}));
+
     TRY_VOID(check_io(files.rename(staging, options_.member_dir + "/data").error, "rename", staging));
     LogLine(world_.log, LogLevel::info, "joined")("cluster", to_hex(genesis.cluster_id))("member", options_.self.name)(
         "id", raw(id));
@@ -190,11 +199,15 @@ void Bootstrap::handle(io::Event& event) {
 
 void Bootstrap::on_opened(const io::Opened& opened) {
     if (opened.accepted) accepted_.emplace(opened.conn, world_.clock.now() + kRoundTimeout);
+
     Query* query = find_query(opened.conn);
     if (query == nullptr) return;
+
+    // With TLS, the certificate must be for the host that was dialed.
     const std::optional<conf::HostPort> address = conf::parse_host_port(query->address);
     if (opened.principal && !(address && is_issued_for(*opened.principal, address->host)))
         return fail_query(*query, "its certificate is for another host");
+
     pb::JoinRequest request;
     request.set_name(options_.self.name);
     request.set_peer(options_.self.peer);
@@ -210,21 +223,26 @@ void Bootstrap::on_opened(const io::Opened& opened) {
 
 void Bootstrap::on_frame(const io::Frame& frame) {
     const auto type = static_cast<proto::FrameType>(frame.type);
+    // An accepted connection carries one request, and is then closed.
     if (accepted_.erase(frame.conn) != 0) {
         if (type == proto::FrameType::join_request) respond(frame.conn);
         if (type == proto::FrameType::hello) remember_caller(frame);
         return world_.network.close(frame.conn);
     }
+
+    // Any other frame is the response to a query.
     Query* query = find_query(frame.conn);
     if (query == nullptr) return;
     if (pb::HelloReject reject;
         type == proto::FrameType::hello_reject && proto::decode_payload(frame.bytes.view(), reject))
         return fail_query(*query, reject.message());
+
     pb::JoinResponse response;
     const bool is_decoded =
         type == proto::FrameType::join_response && proto::decode_payload(frame.bytes.view(), response);
     const bool has_known_stage = response.stage() != Stage::UNKNOWN && Stage::Stage_IsValid(response.stage());
     if (!is_decoded || !has_known_stage) return fail_query(*query, "sent an invalid response");
+
     // Only the member that was asked may respond. After a change in DNS, an address may lead to another container,
     // which may even belong to another cluster.
     if (!conf::is_same_address(response.peer(), query->address) ||
@@ -232,6 +250,7 @@ void Bootstrap::on_frame(const io::Frame& frame) {
         return fail_query(*query, fmt::format("the address leads to {} at {}", response.name(), response.peer()));
     if (query->name == options_.self.name && proto::get_id(response.incarnation()) != incarnation_)
         return fail_query(*query, "the address leads to another volume with the same member name");
+
     query->response = std::move(response);
     world_.network.close(std::exchange(query->conn, io::kNoConn));
 }
@@ -280,9 +299,11 @@ void Bootstrap::begin_round() {
         if (address.empty() || std::ranges::count(queries_, address, &Query::address) != 0) return;
         queries_.push_back({name, address, world_.network.connect(io::ConnClass::peer_control, address)});
     };
+    // The volume also asks itself, which tests its own address. A leader's address is used for only one round.
     for (const conf::MemberSpec& member : options_.initial_members) ask(member.name, member.peer);
     ask(options_.self.name, options_.self.peer);
     ask({}, leader_address_.empty() ? caller_address_ : std::exchange(leader_address_, {}));
+
     round_deadline_ = world_.clock.now() + kRoundTimeout;
 }
 
@@ -292,11 +313,13 @@ void Bootstrap::end_turn(Instant now) {
         if (entry.second <= now) world_.network.close(entry.first);
         return entry.second <= now;
     });
+
     if (queries_.empty()) {
         if (now >= round_deadline_) begin_round();
     } else if (now >= round_deadline_ || std::ranges::none_of(queries_, &Query::is_pending)) {
         finish_round(now);
     }
+
     DCHECK(check_invariants());
     if (!result_) world_.clock.wake_at(round_deadline_);
 }
@@ -305,12 +328,15 @@ void Bootstrap::end_turn(Instant now) {
 void Bootstrap::finish_round(Instant now) {
     for (Query& query : queries_)
         if (query.is_pending()) fail_query(query, "no response");
+
     const Result<void> outcome = evaluate_round();
     queries_.clear();
+    // Only a success or a local disk error ends the bootstrap.
     if (outcome || outcome.error().code == Errc::io) {
         result_ = outcome;
         return;
     }
+
     set_waiting_reason(outcome.error());
     round_deadline_ = now + kRoundInterval;
 }
@@ -331,11 +357,15 @@ void Bootstrap::set_waiting_reason(const Error& reason) {
 Result<void> Bootstrap::evaluate_round() {
     cluster_to_join_.reset();
     if (const auto& first = queries_.front().response) first_member_seen_ = proto::get_id(first->incarnation());
+
     // The other members could not reach a volume that does not even find itself at its address.
     const Query& own = *std::ranges::find(queries_, options_.self.peer, &Query::address);
     if (!own.response) return keep_waiting(fmt::format("cannot reach this member at {}: {}", own.address, own.failure));
+
     if (!options_.cluster_id && !options_.survivor) ignore_foreign_response();
     ignore_replaced_clusters();
+
+    // A cluster that has started takes precedence over forming one. If there are two, an operator must choose.
     const auto started = find_clusters(Stage::STARTED);
     if (started.size() > 1) return describe_conflict(started);
     return started.empty() ? form_cluster() : join_started(started.begin()->first);
@@ -392,7 +422,9 @@ Result<snapshot::Genesis> Bootstrap::pledge(const std::string& genesis_text) {
 
 Result<void> Bootstrap::join_started(const std::string& genesis_text) {
     TRY(genesis, pledge(genesis_text));
+    // A founder has its ID from the genesis. Any other volume needs an ID from the leader, and asks in the next round.
     if (const NodeId id = find_founder_id(genesis, incarnation_); id != NodeId{}) return create_data_dir(genesis, id);
+
     cluster_to_join_ = genesis.cluster_id;
     Error reason = keep_waiting("asking for admission to cluster " + to_hex(genesis.cluster_id));
     for (const Query& query : queries_) {
@@ -430,12 +462,16 @@ Result<void> Bootstrap::form_cluster() {
     const std::vector<conf::MemberSpec>& initial = options_.initial_members;
     const bool is_initial = std::ranges::count(initial, options_.self.name, &conf::MemberSpec::name) != 0;
     if (!is_initial) return keep_waiting("waiting until an initial member is running in a cluster");
+
+    // Only the initial members take part from here on, and they must agree on who they are.
     queries_.resize(initial.size());
     for (const Query& query : queries_)
         if (query.response && query.response->initial_members() != member_list_)
             return keep_waiting(fmt::format("{} has the initial members {}, but this member has {}", query.name,
                                             query.response->initial_members(), member_list_),
                                 "set the same RAFTD_INITIAL_MEMBERS everywhere");
+
+    // If any of them has pledged itself to a cluster, this volume follows. Pledging needs no complete round.
     const auto pledged = find_clusters(Stage::PLEDGED);
     if (pledged.size() > 1) return describe_conflict(pledged);
     std::optional<snapshot::Genesis> genesis;
@@ -444,13 +480,18 @@ Result<void> Bootstrap::form_cluster() {
         TRY(parsed, pledge(pledged.begin()->first));
         genesis = std::move(parsed);
     }
+
     if (!std::ranges::all_of(queries_, [](const Query& query) { return query.response.has_value(); }))
         return describe_unreachable();
     if (!genesis) return create_genesis();
+
+    // The cluster may start only after every initial member has pledged itself, which rules out a second cluster.
     const std::string cluster = to_hex(genesis->cluster_id);
     if (!find_clusters(Stage::BLANK).empty())
         return keep_waiting("waiting until all initial members have recorded cluster " + cluster);
     if (const NodeId id = find_founder_id(*genesis, incarnation_); id != NodeId{}) return create_data_dir(*genesis, id);
+
+    // This volume replaces one of the founders, and joins once the others have started the cluster.
     const bool has_founder = std::ranges::any_of(queries_, [&](const Query& query) {
         return find_founder_id(*genesis, proto::get_id(query.response->incarnation())) != NodeId{};
     });
@@ -462,6 +503,7 @@ Result<void> Bootstrap::form_cluster() {
 
 /// Continues a round in which all initial members are blank.
 Result<void> Bootstrap::create_genesis() {
+    // A volume that expects an existing or a recovered cluster never creates one.
     if (options_.cluster_id)
         return keep_waiting("no initial member has data of cluster " + to_hex(*options_.cluster_id),
                             "recover another member or restore a backup; to start an empty cluster instead, unset "
@@ -471,10 +513,14 @@ Result<void> Bootstrap::create_genesis() {
         return keep_waiting("waiting until " + options_.survivor->name + " has recovered the cluster",
                             "check RAFTD_RECOVER; if that member is not at its default address, add it to "
                             "RAFTD_INITIAL_MEMBERS");
+
+    // Only the first initial member creates the cluster, and only in a round that began after the creation delay. A
+    // round's deadline is its start plus kRoundTimeout.
     if (queries_.front().name != options_.self.name)
         return keep_waiting("waiting until " + queries_.front().name + " has created the cluster");
     if (round_deadline_ < creation_at_ + kRoundTimeout)
         return keep_waiting("listening for members of an existing cluster");
+
     snapshot::Genesis genesis;
     genesis.cluster_id = {random_.next(), random_.next()};
     genesis.cluster_name = options_.cluster_name;
@@ -487,14 +533,19 @@ Result<void> Bootstrap::create_genesis() {
         genesis.members.push_back({NodeId{genesis.members.size() + 1}, member.name, member.peer, member.client,
                                    proto::get_id(response.incarnation())});
     }
+
+    // With a backup, the caller restores a cluster instead.
     must_restore_ = options_.has_backup;
     if (must_restore_) return {};
+
     const std::string retention = format_initial_retention(options_.retention);
     for (const Query& query : queries_)
         if (query.response->initial_retention() != retention)
             return keep_waiting(fmt::format("{} has the initial retention `{}`, but this member has `{}`", query.name,
                                             query.response->initial_retention(), retention),
                                 "set the same RAFTD_INITIAL_RETENTION everywhere");
+
+    // Storing the genesis is this volume's pledge. The others follow when they see it in a response.
     genesis.retention = options_.retention;
     TRY_VOID(store_volume(snapshot::encode_genesis(genesis)));
     return keep_waiting("waiting until all initial members have recorded cluster " + to_hex(genesis.cluster_id));
