@@ -138,6 +138,8 @@ void Planner::end_turn() {
     findings_.next_check_at = context_.now + std::min(kPlannerInterval, delay(&CleaningDelays::tight));
     if (!replica_.core().accepts_proposals()) return;
 
+    // A state that lacks entries of an earlier leader could lack a hold, a plan or a purge.
+    CHECK_EQ(state_.point().term, replica_.core().term());
     const std::optional<pb::Command> command = state_.has_plan() ? decide() : decide_without_plan();
     if (!command) return;
     proposed_.record(replica_.propose(context_, *command));
@@ -241,6 +243,8 @@ std::optional<pb::Command> Planner::advance() {
         findings_.held_alarm = format_held_alarm("checkpoint", std::to_string(raw(upto)));
     }
     if (possible.to == retention.advanced_to()) return std::nullopt;
+    CHECK_LT(state_.gapless_index(), possible.to.first);
+    CHECK_LE(possible.to.first, first);
 
     // The command names the target, because the obstacles are evaluated again when it is applied.
     pb::Command command;
@@ -298,7 +302,7 @@ std::optional<pb::Command> Planner::clean() {
     pb::Clean& step = *command.mutable_request()->mutable_keep()->mutable_clean();
     const bool are_clocks_trusted = ages_.expired_before(0) != LogTime{};
     step.set_clock_ms(are_clocks_trusted ? raw(ages_.trusted_time()) : 0);
-    step.set_confirmed(comparison_.confirmed());
+    step.set_confirmed(confirmed_round());
     step.set_is_purge(is_purge);
     expirer_.add_lags(step);
 
@@ -316,6 +320,18 @@ std::optional<pb::Command> Planner::clean() {
     findings_.has_ended_archive = false;
     if (is_purge) findings_.purge_at = kNever;
     return command;
+}
+
+/// Returns the round that a plan may report as finished everywhere. Tombstones are removed on that basis, so a round
+/// that is too high could bring deleted values back. Requires that decide() has just compared the members.
+uint64_t Planner::confirmed_round() const {
+    const uint64_t round = comparison_.confirmed();
+    CHECK_LE(round, finished_round_);
+    for (const auto& [id, info] : context_.members) {
+        const std::optional<proto::Trailer>& trailer = peers_.trailer(id);
+        if (trailer && id != context_.dir.identity.id) CHECK_LE(round, trailer->finished_round);
+    }
+    return round;
 }
 
 /// Ends one more archive after a purge, because a saver replaces its backup only with a later snapshot.

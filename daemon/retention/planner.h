@@ -76,6 +76,7 @@ private:
     std::optional<pb::Command> advance();
     std::optional<pb::Command> end_dirty_archive();
     std::optional<pb::Command> clean();
+    uint64_t confirmed_round() const;
     Lsn find_removable_end() const;
     bool does_pause_delay_erasure() const;
     Index find_boundary_after(Lsn lsn) const;

@@ -64,8 +64,10 @@ void TrimFinder::end_turn() {
     if (!current_) current_ = waiting_.take();
     if (current_->phase != Phase::done) advance(*current_);
     if (current_->phase != Phase::done) return;
-
     const Search search = std::exchange(current_, std::nullopt).value();
+
+    // A cut must leave the size to keep.
+    CHECK_IMPLIES(!search.error && search.cut.before != Position{}, search.summed >= search.bytes);
     if (search.error)
         search.done(*search.error);
     else
@@ -122,6 +124,8 @@ void TrimFinder::add_rows(Search& search, std::span<const snapshot::TopicRow> ro
 }
 
 void TrimFinder::sum_files(Search& search, Lsn live_begin) {
+    CHECK_LT(search.summed, search.bytes);  // otherwise the scan would have begun
+
     // Collect the next files before `search.next`, newest first. Files with only dead records do not count.
     auto job = std::make_unique<RowsJob>(
         RowsJob{context_.dir.path + "/snapshot", {}, search.topic, search.bytes - search.summed});
@@ -253,6 +257,7 @@ void TrimFinder::on_batch(Search& search, const EntryHeader& batch) {
     // Move the cut past the oldest batches for as long as the rest still has the size to keep.
     while (!search.scanned.empty() && search.summed - search.scanned.front().bytes >= search.bytes) {
         const Batch& oldest = search.scanned.front();
+        CHECK_LT(oldest.end, search.scan_end);  // the later rows alone are smaller than the size to keep
         cut.before = oldest.end;
         cut.lsn = oldest.end_lsn;
         search.has_lsn = true;
@@ -274,7 +279,10 @@ void TrimFinder::note_earlier_batch(Search& search, const EntryHeader& batch) {
 }
 
 void TrimFinder::finish_scan(Search& search) {
+    // Only a search by size may move its cut.
+    CHECK_IMPLIES(search.bytes == 0, search.cut.before == search.scan_end);
     search.phase = Phase::done;
+
     // A search by size trims nothing if the scan has found less than the size to keep. The row has then counted batches
     // that are gone or unreadable.
     if (search.summed < search.bytes) search.cut.before = {};
@@ -284,6 +292,7 @@ void TrimFinder::finish_scan(Search& search) {
     // The scan has not met the last trimmed position. If it has skipped a file, the LSN is known only for a cut
     // directly before a readable batch or at the end of the topic.
     const std::optional<EntryHeader>& remaining = search.first_remaining;
+    CHECK_IMPLIES(remaining, remaining->position >= search.cut.before);
     const Position readable = remaining ? remaining->position : topic->record.next_position;
     if (search.has_skipped && readable != search.cut.before) {
         search.error = error(
