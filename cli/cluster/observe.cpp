@@ -202,21 +202,32 @@ std::string describe_impairment(const ClusterView& view, const MemberView& membe
     return {};
 }
 
+/// Returns a number that grows while `member` receives entries or a snapshot.
+static uint64_t catch_up_position(const MemberView& member) {
+    if (!member.status) return member.match_index.value_or(0);
+    const auto& counters = member.status->counters();
+    return member.status->durable_index() + (counters.contains("transfer_steps") ? counters.at("transfer_steps") : 0);
+}
+
+/// Returns true if `member` still has to catch up, at least to `target_index`. The member's own status must be enough,
+/// because the transfer can fill the leader's link, so that the leader's status does not arrive for many seconds.
+static bool is_catching_up(const ClusterView& view, const MemberView& member, uint64_t target_index) {
+    if (view.leader == nullptr)
+        return member.status && (member.status->has_install() || member.status->durable_index() < target_index);
+    return std::ranges::any_of(view.leader->status->followers(), [&](const pb::FollowerStatus& follower) {
+        return follower.id() == member.id && (!follower.caught_up() || follower.match_index() < target_index);
+    });
+}
+
 uint64_t CatchUpMeter::measure(const ClusterView& view) {
-    if (view.leader == nullptr) return steps_;
-    if (!target_index_) target_index_ = view.leader->status->last_index();
+    if (view.leader != nullptr && !target_index_) target_index_ = view.leader->status->last_index();
 
     const std::map<uint64_t, uint64_t> before = std::exchange(behind_, {});
-    for (const pb::FollowerStatus& follower : view.leader->status->followers()) {
-        const auto member = std::ranges::find(view.members, follower.id(), &MemberView::id);
-        const bool has_status = member != view.members.end() && member->status;
-        uint64_t position = follower.match_index();
-        if (has_status && member->status->counters().contains("transfer_steps"))
-            position += member->status->counters().at("transfer_steps");
-
-        const auto previous = before.find(follower.id());
+    for (const MemberView& member : view.members) {
+        const uint64_t position = catch_up_position(member);
+        const auto previous = before.find(member.id);
         if (previous != before.end() && position > previous->second) ++steps_;
-        if (!follower.caught_up() || follower.match_index() < *target_index_) behind_[follower.id()] = position;
+        if (is_catching_up(view, member, target_index_.value_or(0))) behind_[member.id] = position;
     }
     return steps_;
 }

@@ -206,8 +206,10 @@ Result<void> wait_for_snapshots(const Context& context, const LocatedCluster& cl
     };
 
     Deadline deadline(context.timeout);
+    CatchUpMeter meter;  // A member must first receive the entry `index`.
     while (!poll_snapshots(cluster, members, index, index, query_timeout)) {
-        deadline.restart_on_progress(snapshot_progress(members, index));
+        deadline.restart_on_progress(snapshot_progress(members, index) +
+                                     meter.measure(observe(cluster, query_timeout)));
         // Waiting is pointless once every member that lacks the snapshot is unable to write.
         const bool is_blocked = std::ranges::all_of(members, [&](const MemberSnapshots& member) {
             return !is_pending(member) || unwritable.contains(member.name);

@@ -15,7 +15,7 @@ constexpr Duration kChangePollInterval = milliseconds(50);
 
 /// Returns a value that changes whenever the configuration, the term or a follower that is behind advances.
 uint64_t change_progress(const ClusterView& view, CatchUpMeter& meter) {
-    if (view.leader == nullptr) return 0;
+    if (view.leader == nullptr) return meter.measure(view);
     return view.leader->status->config_index() * 1'000'003 + view.leader->status->term() + meter.measure(view);
 }
 

@@ -46,6 +46,16 @@ class SlowLink(unittest.TestCase):
             self.assertGreater(len(cluster.records("n3")), RECORDS)
             self.assertEqual(cluster.term(), term)
 
+    def test_snapshot_take_waits_for_a_member_that_is_catching_up(self):
+        with NetCluster(3) as cluster:
+            cluster.run("stop", "n3")
+            leader = cluster.wait_leader()
+            cluster.run("append", "-q", stdin=("x" * 1000 + "\n") * RECORDS)
+            cluster.hosts.limit_uplink(leader, 2_000_000)
+            cluster.start("n3")
+            cluster.run("wait", "leader")
+            cluster.run("snapshot", "take", "--timeout", "5s")  # The entries take 12 s to reach n3.
+
 
 if __name__ == "__main__":
     main()

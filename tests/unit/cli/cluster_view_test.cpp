@@ -58,6 +58,22 @@ MemberResponse failure_from(uint64_t id, const char* failure) {
     return response;
 }
 
+// A snapshot can fill the leader's link, so that the leader's status does not arrive for longer than a wait's timeout.
+TEST(CatchUpMeter, SeesADownloadAdvanceWhileTheLeaderDoesNotRespond) {
+    CatchUpMeter meter;
+    const auto measure = [&meter](uint64_t steps_of_n2, uint64_t steps_of_n3) {
+        MemberResponse current = status_from(2, "follower", 2), installing = status_from(3, "follower", 2);
+        (*current.response->mutable_status()->mutable_counters())["transfer_steps"] = steps_of_n2;
+        (*installing.response->mutable_status()->mutable_counters())["transfer_steps"] = steps_of_n3;
+        installing.response->mutable_status()->mutable_install();
+        return meter.measure(
+            view::build_cluster_view({failure_from(1, "timed out"), current, installing}, three_member_spec()));
+    };
+    const uint64_t before = measure(1, 1);
+    EXPECT_EQ(measure(2, 1), before);
+    EXPECT_NE(measure(2, 2), before);
+}
+
 TEST(ClusterView, ReportsDataSizeAndLinksAsJson) {
     MemberResponse leader = status_from(1, "leader", 2);
     pb::Status& status = *leader.response->mutable_status();
