@@ -97,7 +97,8 @@ Result<Report> run_transfer_leader(const Context& context, const TransferOptions
     if (is_interrupted()) return interrupted_error();
     TRY_VOID(check_can_lead(cluster, view, to));
 
-    const Deadline deadline(context.timeout);
+    Deadline deadline(context.timeout);
+    CatchUpMeter meter;  // The leader keeps the transfer open while the member catches up.
     for (bool has_requested = false; view.leader == nullptr || view.leader->id != to; has_requested = true) {
         // Ask whoever leads now, because a transfer can time out, and a third member can win the election.
         if (!has_requested || view.leader != nullptr) {
@@ -107,6 +108,7 @@ Result<Report> run_transfer_leader(const Context& context, const TransferOptions
             if (response.has_error()) return decode_error(response.error());
         }
 
+        deadline.restart_on_progress(meter.measure(view));
         if (!deadline.wait_to_poll(kTransferPollInterval))
             return is_interrupted() ? interrupted_error() : transfer_failed_error(view, to);
         view = observe(cluster, kTransferQueryTimeout);

@@ -46,15 +46,22 @@ class SlowLink(unittest.TestCase):
             self.assertGreater(len(cluster.records("n3")), RECORDS)
             self.assertEqual(cluster.term(), term)
 
-    def test_snapshot_take_waits_for_a_member_that_is_catching_up(self):
+    def check_waits_for_n3(self, *command):
+        """Runs the command while n3 needs 12 s to catch up."""
         with NetCluster(3) as cluster:
             cluster.run("stop", "n3")
             leader = cluster.wait_leader()
             cluster.run("append", "-q", stdin=("x" * 1000 + "\n") * RECORDS)
             cluster.hosts.limit_uplink(leader, 2_000_000)
             cluster.start("n3")
-            cluster.run("wait", "leader")
-            cluster.run("snapshot", "take", "--timeout", "5s")  # The entries take 12 s to reach n3.
+            until(lambda: all(member["reachable"] for member in cluster.status()["members"]), "n3 responds")
+            cluster.run(*command, "--timeout", "5s")
+
+    def test_snapshot_take_waits_for_a_member_that_is_catching_up(self):
+        self.check_waits_for_n3("snapshot", "take")
+
+    def test_transfer_leader_waits_for_a_member_that_is_catching_up(self):
+        self.check_waits_for_n3("transfer-leader", "n3")
 
 
 if __name__ == "__main__":
