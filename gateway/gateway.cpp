@@ -12,6 +12,8 @@ namespace {
 constexpr Duration kStopTimeout = seconds(5), kParkTimeMax = seconds(1);
 /// A request waits this long for the leader to confirm the tokens, which covers a start of the gateway and an election.
 constexpr Duration kTokenWaitMax = seconds(3);
+/// How long /healthz repeats the leader's report of progress. The Python client checks once per second.
+constexpr Duration kAdvancingTime = seconds(2);
 /// Handlers run several times per turn, because new outcomes can arrive while others are delivered. Any
 /// remaining work waits for the next turn.
 constexpr int kRoundsMax = 4;
@@ -307,7 +309,11 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     if (parsed.route->operation == Operation::healthz) {
         const client::ConnectionPool& links = context_.registration != nullptr ? registration_.pool() : session_.pool();
         const bool is_isolated = !has_current_member(links, clock_.now());
-        return http_.respond(id, {200, health_headers(health(), is_isolated)}, "ok\n");
+        io::HttpHeaders headers = health_headers(health(), is_isolated);
+        const Instant progress_at =
+            std::max(session_.pool().leader_progress_at(), append_queue_.sequenced_progress_at());
+        if (clock_.now() < progress_at + kAdvancingTime) headers.emplace_back("Raftd-Advancing", "true");
+        return http_.respond(id, {200, std::move(headers)}, "ok\n");
     }
     if (parsed.route->operation == Operation::openapi)
         return http_.respond(id, {200, {{"Content-Type", "application/json"}}}, openapi_document());

@@ -52,6 +52,10 @@ public:
     /// Handles timeouts and sends the batches that are due. Call once per turn. Returns the time at which the
     /// next turn is due.
     Instant run(Instant now);
+    /// Returns the latest ConnectionPool::leader_progress_at() of the connections.
+    Instant leader_progress_at() const {
+        return std::max(channels_[0].pool.leader_progress_at(), channels_[1].pool.leader_progress_at());
+    }
 
 private:
     /// The connection for one kind of traffic.

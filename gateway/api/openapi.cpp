@@ -58,6 +58,7 @@ const std::map<std::string_view, std::string_view> kHeaderDescriptions{
      "With a pattern, the LSN before which records are missing."},
     {"Raftd-Alarm", "A limit of the gateway that is nearly or completely used up. May be repeated."},
     {"Raftd-Isolated", "Present while the gateway cannot receive new records from any member."},
+    {"Raftd-Advancing", "Present while the leader reports that a slow commit advances."},
     {"Raftd-Registration", "`live`, `pending` or `unsupported`."},
     {"Raftd-Kafka", "The address of the default Kafka listener. Absent without such a listener."},
     {"Raftd-Lsn", "The record's LSN."},

@@ -670,7 +670,7 @@ data: {"schema":1,"state":"healthy","findings":[]}
        "The gateway is running.",
        {},
        "ok\n",
-       {"Raftd-Alarm", "Raftd-Isolated", "Raftd-Registration", "Raftd-Kafka"}}}},
+       {"Raftd-Alarm", "Raftd-Isolated", "Raftd-Advancing", "Raftd-Registration", "Raftd-Kafka"}}}},
     {Operation::readyz, "checkReadiness", {json_response("The cluster accepts appends.", kReadinessSchema)}, {503}},
 };
 

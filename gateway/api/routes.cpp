@@ -405,7 +405,8 @@ const std::vector<Route> kRoutes{
      kPublic,
      "Liveness check. Returns 200 while the gateway is running, regardless of the state of the cluster. The "
      "response has a `Raftd-Alarm` header for each limit of the gateway that is nearly or completely used up. "
-     "It has the header `Raftd-Isolated` while the gateway's streams cannot receive new records from any member. "
+     "It has the header `Raftd-Isolated` while the gateway's streams cannot receive new records from any member, "
+     "and `Raftd-Advancing` while a slow commit advances. "
      "`Raftd-Registration` is `live` while the gateway holds a lease, and "
      "otherwise `pending`. `Raftd-Kafka` is the address of the default Kafka listener, if any.",
      {},

@@ -91,6 +91,8 @@ public:
     void end_turn(Instant now);
     /// Returns true if no batch is queued or in flight.
     bool is_idle() const { return undecided_.empty(); }
+    /// Returns when the leader last reported that a slow append with its caller's sequence number advances.
+    Instant sequenced_progress_at() const { return sequenced_.appender.leader_progress_at(); }
     /// Closes the producers of the gateway's own sessions. Call this during shutdown.
     void close_producers();
 

@@ -6,6 +6,9 @@ by the same amount. Only the thread that makes the request changes them. _http.p
 import time
 
 _BYTES_PER_S_MIN = 8 << 10  # A slower transfer counts as stopped, so that a trickle cannot defeat a timeout.
+# The progress of a commit may be another client's, so it must not keep a lost request waiting forever. The limit is two
+# copies of a full batch.
+_COMMIT_BYTES_MAX = 8 << 20
 
 
 class Clock:
@@ -36,6 +39,7 @@ class Attempt:
 
     def __init__(self, timeout, deadline=None, duration_min=0.001):
         self._timeout, self._deadline, self._duration_min = timeout, deadline or Deadline(timeout), duration_min
+        self._commit_bytes_left = _COMMIT_BYTES_MAX
         self.restart()
 
     def restart(self):
@@ -48,7 +52,13 @@ class Attempt:
 
     def extend(self, byte_count):
         """Adds the time that `byte_count` bytes take at the minimum rate, but no more than has been used. A burst, such
-        as the one that fills the buffers of a paused gateway, therefore does not delay the timeout."""
+        as the one that fills the buffers of a paused gateway, therefore does not delay the timeout. Returns the added
+        seconds."""
         seconds = min(byte_count / _BYTES_PER_S_MIN, self._left_max - self.get_left())
         self._end += seconds
         self._deadline.clock.transfer_s += seconds
+        return seconds
+
+    def extend_for_commit(self):
+        """Gives back the time that has been used, because the cluster reports that a slow commit advances."""
+        self._commit_bytes_left -= self.extend(self._commit_bytes_left) * _BYTES_PER_S_MIN

@@ -357,8 +357,9 @@ class Gateways:
         """Returns the part of `timeout` that one attempt may use. A gateway that hangs must leave time for others."""
         return timeout / min(len(self._targets), 3)
 
-    def _is_isolated(self, index, get_timeout):
-        """Makes a health check, and returns True if the gateway is cut off from the cluster."""
+    def _is_isolated(self, index, get_timeout, change):
+        """Makes a health check, and returns True if the gateway is cut off from the cluster. Extends `change`, which is
+        an Attempt or None, if the gateway reports that a slow commit advances."""
         url, headers = self._targets[index]
         start = time.monotonic()
         connection = self._connect(index, get_timeout())
@@ -374,9 +375,11 @@ class Gateways:
         finally:
             if connection:
                 connection.close()
+        if change and "Raftd-Advancing" in response.headers:
+            change.extend_for_commit()
         return "Raftd-Isolated" in response.headers
 
-    def _check_alive(self, index, sock, silence_s, is_stream):
+    def _check_alive(self, index, sock, silence_s, is_stream, change):
         """Raises OSError if the gateway hangs while `sock` is silent. Only a second connection can tell that from a
         slow request or an idle stream, because the kernel keeps the connections of a paused process open.
 
@@ -388,7 +391,7 @@ class Gateways:
             return
         start = time.monotonic()
         try:
-            is_isolated = self._is_isolated(index, self._get_patience)
+            is_isolated = self._is_isolated(index, self._get_patience, change)
         except (OSError, http.client.HTTPException) as reason:
             if _is_from_signal_handler(reason):
                 raise
@@ -404,20 +407,30 @@ class Gateways:
         """Keeps waiting for a working gateway, which is silent while the cluster replicates a large body. A failed
         check only lets `attempt` expire, because the end of the body may still be ahead of the check on the link."""
         try:
-            if silence_s >= _SILENCE_S and not self._is_isolated(index, attempt.get_left):
+            if silence_s >= _SILENCE_S and not self._is_isolated(index, attempt.get_left, attempt):
                 attempt.restart()
         except (OSError, http.client.HTTPException) as reason:
             if _is_from_signal_handler(reason):
                 raise
 
-    def _choose_check(self, index, sock, attempt, body, is_stream):
+    def _extend_if_advancing(self, index, change, silence_s):
+        """Keeps waiting for a change that is behind a slow commit. A failed check only lets `change` expire."""
+        try:
+            if silence_s >= _SILENCE_S:
+                self._is_isolated(index, self._get_patience, change)
+        except (OSError, http.client.HTTPException) as reason:
+            if _is_from_signal_handler(reason):
+                raise
+
+    def _choose_check(self, index, sock, attempt, method, body, is_stream):
         """Returns the `check` for a _Transfer."""
         if len(body or b"") > _MONITORED_BYTES_MAX:
             return lambda silence_s: self._restart_if_alive(index, attempt, silence_s)
+        change = attempt if method != "GET" else None
         if len(self._targets) == 1:
-            return None
+            return change and (lambda silence_s: self._extend_if_advancing(index, change, silence_s))
         self._hung.discard(index)
-        return lambda silence_s: self._check_alive(index, sock, silence_s, is_stream)
+        return lambda silence_s: self._check_alive(index, sock, silence_s, is_stream, change)
 
     @contextlib.contextmanager
     def request(self, method, path, body, attempt, headers=None):
@@ -430,7 +443,7 @@ class Gateways:
             connection = self._connect(index, min(attempt.get_left(), self._get_patience()))
             sock = connection.sock
             attempt.restart()
-            check = self._choose_check(index, sock, attempt, body, is_stream=bool(headers))
+            check = self._choose_check(index, sock, attempt, method, body, is_stream=bool(headers))
             _Transfer(sock, url.netloc, attempt, check).attach(connection)
             if method == "GET":
                 self._reading.add(sock)

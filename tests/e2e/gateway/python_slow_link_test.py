@@ -103,6 +103,19 @@ class Uploads(FakeGateway):
     def test_an_upload_is_not_repeated_while_the_cluster_replicates_it(self):
         self.assertEqual([self.count_attempts(LARGE, SHORT_S + 1, url_count) for url_count in (1, 2)], [1, 1])
 
+    def test_an_append_outlasts_the_timeout_only_while_the_commit_advances(self):
+        def replicate(request):
+            request.receive(0)
+            self.is_over.wait(SHORT_S + 1)
+            request.respond(first_lsn=1, count=1)
+
+        self.gateway.on_request = replicate
+        self.enterContext(unittest.mock.patch.object(raftd._http, "_SILENCE_S", 0.1))
+        self.assertRaises(raftd.Unknown, self.log().append, "x")
+        self.gateway.on_check = lambda request: request.start(200, [("Raftd-Advancing", "true")])
+        cases = [(self.log(SHORT_S, url_count), record) for url_count in (1, 2) for record in ("x", LARGE)]
+        self.assertEqual(list(self.threads.map(lambda case: case[0].append(case[1]).count, cases)), [1] * 4)
+
     @long_tier
     def test_an_upload_leaves_a_gateway_that_is_paused_or_cut_off(self):
         for self.gateway.on_check in (lambda _: self.is_over.wait(TIMEOUT),
