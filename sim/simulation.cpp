@@ -85,7 +85,9 @@ private:
     void wait_for(Duration timeout, const std::string& description, Done&& done);
     Duration recovery_timeout() const { return knobs_.cluster.election_timeout * kRecoveryTimeouts; }
     Duration catch_up_timeout() const {
-        return recovery_timeout() + kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed());
+        // The disks of the profile `slow` stay slow, and need up to 0.4 s for an entry and as long to preallocate.
+        const Duration per_entry = profile_ == Profile::slow ? seconds(1) : kCatchUpPerEntry;
+        return recovery_timeout() + per_entry * static_cast<int64_t>(cluster_->checker().committed());
     }
     const Configuration& committed_membership() const {
         return cluster_->checker().configs.committed_config().membership;
