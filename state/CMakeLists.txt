@@ -11,6 +11,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         gateway_registry.cpp
         later_entries.cpp
         position_marks.cpp
+        producer_registry.cpp
         retention.cpp
         setting_texts.cpp
         state.cpp

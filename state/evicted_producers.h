@@ -1,4 +1,5 @@
-// The history of evicted producers, which is part of the replicated state (state/state.h). Not thread-safe.
+// The history of evicted producers, which is part of the replicated state (state/producer_registry.h).
+// Not thread-safe.
 #pragma once
 
 #include <map>

@@ -7,67 +7,22 @@
 #include "base/format.h"
 #include "base/kafka_numbers.h"
 #include "proto/control.pb.h"
-#include "proto/proxied_producer.h"
 #include "state/state_format.h"
 
 namespace raftd::state {
 namespace {
 
-// Estimated overhead per producer: the nodes of the three maps and a share of the hash buckets.
-constexpr uint64_t kProducerNodeBytes = 48 + 32 + 16 + 64;
-constexpr uint64_t kAllocationBytes = 16;  // the allocator's overhead for a buffer
-constexpr uint64_t kSetEntryBytes = 64;    // estimated size of a node in a set or map
-// A proxied producer has its results, a node in proxied_by_use_, and in the worst case its own set there.
-constexpr uint64_t kProxiedBytes =
-    sizeof(Producer) + kProducerNodeBytes + proto::kProxiedResultsMax * sizeof(BatchResult) + kAllocationBytes + 48;
-constexpr uint64_t kUseSecondBytes = 96;
+constexpr uint64_t kSetEntryBytes = 64;  // estimated size of a node in a set or map
 
 // Costs in the unit of ApplyResult::work. `scripts/bench state` shows whether they are accurate.
-constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 4, kProducerBatchWork = 2, kProxiedUseWork = 10;
-constexpr uint64_t kCommandWork = 100;  // includes a response and a log line
-constexpr uint64_t kProducerWork = 2, kCursorWork = 6, kResultsPerWork = 4;
-constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
+constexpr uint64_t kEntryWork = 6, kTopicBatchWork = 4, kCursorWork = 6;
+constexpr uint64_t kCommandWork = 100;      // includes a response and a log line
 constexpr uint64_t kCursorsPerStep = 2000;  // of State::encode_step()
 
 /// Returns the cost of decoding a command and processing the items that it lists. Only the data of a checkpoint or long
 /// names make a command larger than 16 KiB, and those bytes are merely copied.
 uint64_t command_work(uint64_t body_bytes) {
     return kCommandWork + std::min<uint64_t>(body_bytes, 16u << 10) + body_bytes / 128;
-}
-
-/// Returns the number of entries between calls of prune_results().
-uint64_t prune_interval(const StateLimits& limits) { return std::max<uint64_t>(limits.results_total_max / 8, 1); }
-
-/// Returns the limit on the total capacity for the results of ordinary producers.
-uint64_t result_slots_max(const StateLimits& limits) {
-    return BatchResults::capacity_for(limits.results_total_max + limits.producers_max);
-}
-
-uint64_t second_of(LogTime time) { return raw(time) / 1000; }
-
-/// Encodes the results in blocks aligned by sequence number, so that full blocks do not change between saves.
-void encode_results(const Producer& producer, StoreBatch& content) {
-    const BatchResults& results = producer.results;
-    BatchResultRecord records[kResultsPerBlock];
-    for (size_t at = 0; at < results.size();) {
-        const uint64_t sequence = producer.last_sequence - (results.size() - 1 - at);
-        const size_t end = std::min(results.size(), at + kResultsPerBlock - sequence % kResultsPerBlock);
-        Position positions[kResultsPerBlock];
-        size_t count = 0;
-        bool has_positions = false;
-        for (; at < end; ++at) {
-            const BatchResult& result = results[at];
-            records[count] = result;
-            positions[count] = result.position;
-            has_positions |= result.position != Position{};
-            ++count;
-        }
-        content.keys[results_key(producer.id, sequence / kResultsPerBlock)] =
-            as_text(std::as_bytes(std::span(records, count)));
-        if (has_positions)
-            content.keys[results_key(producer.id, sequence / kResultsPerBlock, kPositionKeys)] =
-                as_text(std::as_bytes(std::span(positions, count)));
-    }
 }
 
 /// Fails if the partition after `name` exists. It would join a new topic with its old records and settings.
@@ -81,23 +36,6 @@ Result<void> check_no_next_partition(const TopicTable& topics, std::string_view 
 
 }  // namespace
 
-void BatchResults::push_back(const BatchResult& result) {
-    if (size_ == capacity()) reallocate(capacity_for(size_ + 1));
-    slots_[slot_of(size_++)] = result;
-}
-
-void BatchResults::pop_front() {
-    first_ = static_cast<uint32_t>(slot_of(1));
-    --size_;
-}
-
-void BatchResults::reallocate(size_t new_capacity) {
-    std::vector<BatchResult> slots(new_capacity);
-    for (size_t at = 0; at < size_; ++at) slots[at] = (*this)[at];
-    slots_ = std::move(slots);
-    first_ = 0;
-}
-
 State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_level, const ClusterConfig& genesis,
              const RetentionPolicy& policy)
     : point_(base),
@@ -106,7 +44,7 @@ State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_l
       archives_(limits.archive, base),
       retention_(limits.retention, base.lsn_next, policy),
       topic_retention_(limits.topic_retention),
-      evicted_(limits.evicted_max) {
+      producers_(limits.producer_limits()) {
     if (genesis.membership.current.empty()) return;
     EntryHeader header{};
     header.index = raw(base.index);
@@ -117,7 +55,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     CHECK_EQ(header.index, raw(point_.index) + 1);
     ApplyResult effects;
     effects.work = header.kind == EntryKind::batch ? kEntryWork : command_work(body.size());
-    const uint64_t results_before = result_count_, cursors_before = retention_.cursor_count();
+    const uint64_t results_before = producers_.result_count(), cursors_before = retention_.cursor_count();
     if (header.kind == EntryKind::batch) apply_batch(header, effects);
     if (header.kind == EntryKind::membership) apply_membership(header, body);
     if (header.kind == EntryKind::command)
@@ -125,13 +63,8 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     else
         apply_command(header, pb::Command::default_instance(), effects);
     point_ = point_after(header);
-    if (header.index % prune_interval(limits_) == 0) {
-        prune_results();
-        effects.work += producer_count() * kProducerWork;
-    }
-    if (result_slots_ > result_slots_max(limits_)) effects.work += limit_result_slots();
-    effects.work += (results_before - std::min(results_before, result_count_)) / kResultsPerWork +
-                    (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
+    effects.work += producers_.finish_entry(point_.index, results_before);
+    effects.work += (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
     const bool is_open_archive_trimmed = trim_point() == point_.lsn_next && archives_.open_records(point_) != 0;
     effects.ends_archive = archives_.add(header, body, point_);
     if (effects.ends_archive && is_open_archive_trimmed) note_death(header);
@@ -150,32 +83,15 @@ void State::limit_marks() {
 }
 
 void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
-    effects.work += (header.topic != kNoTopic ? kTopicBatchWork : 0) + (header.producer != 0 ? kProducerBatchWork : 0);
     if (header.topic != kNoTopic)
         add_topic_batch(header, effects);
     else
         cleaning_.note_untopical(point_after(header).lsn_next);
-    if (header.producer == 0) return;
-    Producer* producer = find_mutable(header.producer);
-    const bool is_proxied = producer != nullptr && producer->is_proxied;
-    const uint64_t sequence =
-        is_proxied ? proto::untag_sequence(header.sequence, producer->last_sequence) : header.sequence;
-    if (producer == nullptr || producer->epoch != header.producer_epoch || sequence != producer->last_sequence + 1) {
-        effects.producer = ApplyResult::ProducerChange::unknown;
-        return;
-    }
-    effects.producer_id = producer->id;
-    effects.work += is_proxied ? kProxiedUseWork : 0;
-    producer->last_sequence = sequence;
-    producer->records += header.record_count;
-    mark_used(*producer, LogTime{header.timestamp_ms});
-    const uint64_t fingerprint = is_proxied ? proto::content_tag_of(header.sequence) : batch_fingerprint(header);
-    add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, fingerprint,
-                            header.record_count, static_cast<uint32_t>(sequence)},
-                           header.position});
+    if (header.producer != 0) effects.work += producers_.apply_batch(header, effects.producer);
 }
 
 void State::add_topic_batch(const EntryHeader& batch, ApplyResult& effects) {
+    effects.work += kTopicBatchWork;
     effects.has_invalid_position =
         !topics_.add_batch(batch.topic, batch.position, batch.record_count, Index{batch.index});
     if (effects.has_invalid_position) return;
@@ -186,74 +102,13 @@ void State::add_topic_batch(const EntryHeader& batch, ApplyResult& effects) {
     if (details.policy.is_compacted()) note_dirty(batch, details.end_lsn);
 }
 
-void State::add_result(Producer& producer, const BatchResult& result) {
-    if (producer.is_proxied) {
-        if (producer.results.size() == proto::kProxiedResultsMax) producer.results.pop_front();
-        return producer.results.push_back(result);
-    }
-    const size_t capacity_before = producer.results.capacity();
-    producer.results.push_back(result);
-    result_slots_ += producer.results.capacity() - capacity_before;
-    ++result_count_;
-    if (producer.results.size() <= limits_.results_each_max) return;
-    producer.results.pop_front();
-    --result_count_;
-}
-
-void State::mark_used(Producer& producer, LogTime time) {
-    if (producer.is_proxied && second_of(producer.last_used_ms) != second_of(time)) {
-        forget_use(producer);
-        proxied_by_use_[second_of(time)].insert(producer.id);
-    }
-    producer.last_used_ms = time;
-}
-
-void State::forget_use(const Producer& producer) {
-    const auto second = proxied_by_use_.find(second_of(producer.last_used_ms));
-    CHECK(second != proxied_by_use_.end() && second->second.erase(producer.id) == 1);
-    if (second->second.empty()) proxied_by_use_.erase(second);
-}
-
-/// Drops old results. Each result belongs to a different entry, so limiting their age also limits their
-/// count.
-void State::prune_results() {
-    const uint64_t age_max = limits_.results_total_max - prune_interval(limits_);
-    for (auto& [id, producer] : producers_[false])
-        while (producer.results.size() > 1 && producer.results[0].index + age_max <= raw(point_.index)) {
-            producer.results.pop_front();
-            --result_count_;
-        }
-}
-
-/// Shrinks oversized buffers of results until their total capacity is slightly below its limit, and returns the cost.
-/// prune_results() does not shrink them, because under a steady load each buffer would soon grow again.
-uint64_t State::limit_result_slots() {
-    const uint64_t target = result_slots_max(limits_) - result_slots_max(limits_) / 256;
-    uint64_t work = 0;
-    for (auto next = producers_[false].begin(); next != producers_[false].end() && result_slots_ > target; ++next) {
-        BatchResults& results = next->second.results;
-        work += kProducerWork;
-        if (results.capacity() <= BatchResults::capacity_for(results.size())) continue;
-        result_slots_ -= results.capacity() - results.size();
-        results.shrink_to_fit();
-        work += results.size() / kResultsPerWork;
-    }
-    return work;
-}
-
 /// Also called with an empty command for other entries, because any entry can expire an idle upload.
 void State::apply_command(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::Request& request = command.request();
     if (!command.owner_name().empty()) describe_owner(command, effects);
     if ((request.has_open_producer() || request.has_close_producer()) && is_within_bounds(command)) {
-        for (uint64_t id : command.evict())
-            if (remove_producer(id)) effects.evicted.push_back(id);
-        if (request.has_open_producer())
-            open_producer(header, command, effects);
-        else
-            close_producer(request.close_producer(), effects);
-        evicted_.enforce_limit();
-        effects.work += effects.evicted.size() * kCommandWork;
+        effects.producer = producers_.apply_command(header, command);
+        effects.work += effects.producer.evicted.size() * kCommandWork;
     }
     if (request.raise_feature().to() > feature_level_) {
         feature_level_ = request.raise_feature().to();
@@ -369,72 +224,6 @@ bool State::can_commit(const pb::CommitOffsets& commit) const {
     return gateways_.is_current_epoch(commit.coordinator_epoch());
 }
 
-void State::open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
-    const pb::OpenProducer& params = command.request().open_producer();
-    const bool is_proxied = params.is_proxied();
-    Producer* producer = nullptr;
-    if (params.id() != 0) {
-        producer = find_mutable(params.id());
-        if (producer == nullptr) {
-            effects.producer = ApplyResult::ProducerChange::unknown;
-            return;
-        }
-    } else if (auto named = by_name_[is_proxied].find(params.name()); named != by_name_[is_proxied].end()) {
-        producer = named->second;
-    }
-    if (producer == nullptr) {
-        if (producer_count(is_proxied) >= producers_max(is_proxied)) {
-            effects.producer = ApplyResult::ProducerChange::full;
-            return;
-        }
-        Producer added{.id = header.index,
-                       .last_sequence = params.name().empty() ? 0 : command.last_sequence(),
-                       .name = params.name(),
-                       .is_gateway_only = command.is_gateway_only(),
-                       .is_proxied = is_proxied,
-                       .owner = command.owner()};
-        if (!is_proxied) restore_history(added);
-        add_producer(std::move(added));
-        producer = last_found_;
-    } else if (producer->epoch == UINT32_MAX) {
-        // There is no higher epoch with which to fence the current one.
-        effects.producer = ApplyResult::ProducerChange::unknown;
-        return;
-    } else {
-        ++producer->epoch;
-    }
-    if (producer->is_proxied && producer->last_sequence == 0 && params.has_initial_records())
-        producer->records = params.initial_records();
-    producer->opened_index = header.index;
-    mark_used(*producer, LogTime{header.timestamp_ms});
-    effects.producer = ApplyResult::ProducerChange::opened;
-    effects.producer_id = producer->id;
-}
-
-/// Continues the history of an evicted producer with the same name, if there is one.
-void State::restore_history(Producer& added) {
-    if (const EvictedProducer* evicted = evicted_.find(added.name); evicted != nullptr) {
-        added.records = evicted->records;
-        // Restore the last result, which lets the client verify that it is resuming the same input.
-        if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
-            add_result(added, {evicted->last_result});
-    } else {
-        added.history_unknown = !added.name.empty() && evicted_.is_incomplete(added.owner);
-    }
-    evicted_.remove(added.name);
-}
-
-void State::close_producer(const pb::CloseProducer& params, ApplyResult& effects) {
-    Producer* producer = find_mutable(params.id());
-    if (producer == nullptr || producer->epoch != params.epoch()) {
-        effects.producer = ApplyResult::ProducerChange::unknown;
-        return;
-    }
-    remove_producer(params.id());
-    effects.producer = ApplyResult::ProducerChange::closed;
-    effects.producer_id = params.id();
-}
-
 Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopics& params) const {
     TRY_VOID(check_topic_count(params.names_size()));
     std::set<std::string_view> names;
@@ -548,83 +337,6 @@ void State::apply_membership(const EntryHeader& header, ByteView body) {
     while (configs_.size() > kConfigsKept) configs_.erase(configs_.begin());
 }
 
-Producer* State::find_mutable(uint64_t id) {
-    if (last_found_ != nullptr && last_found_->id == id) return last_found_;
-    auto found = by_id_.find(id);
-    if (found == by_id_.end()) return nullptr;
-    last_found_ = found->second;
-    return last_found_;
-}
-
-void State::add_producer(Producer&& producer) {
-    const uint64_t id = producer.id;
-    auto [at, added] = producers_[producer.is_proxied].emplace(id, std::move(producer));
-    CHECK(added);
-    Producer& stored = at->second;
-    by_id_.emplace(id, &stored);
-    if (!stored.name.empty()) by_name_[stored.is_proxied].emplace(stored.name, &stored);
-    if (stored.is_proxied) proxied_by_use_[second_of(stored.last_used_ms)].insert(id);
-    producer_name_bytes_ += stored.name.size();
-    producer_tallies_[stored.is_proxied].add(stored.owner);
-    last_found_ = &stored;
-}
-
-bool State::remove_producer(uint64_t id) {
-    const Producer* found = find(id);
-    if (found == nullptr) return false;
-    const Producer& producer = *found;
-    by_name_[producer.is_proxied].erase(producer.name);
-    if (producer.is_proxied) {
-        forget_use(producer);
-    } else {
-        result_count_ -= producer.results.size();
-        result_slots_ -= producer.results.capacity();
-    }
-    if (!producer.is_proxied && !producer.name.empty())
-        evicted_.add(producer.owner, producer.name, producer.last_sequence, producer.records,
-                     producer.result_of(producer.last_sequence));
-    producer_name_bytes_ -= producer.name.size();
-    producer_tallies_[producer.is_proxied].subtract(producer.owner);
-    by_id_.erase(id);
-    last_found_ = nullptr;
-    producers_[producer.is_proxied].erase(id);
-    return true;
-}
-
-const Producer* State::find(uint64_t id) const {
-    if (last_found_ != nullptr && last_found_->id == id) return last_found_;
-    auto found = by_id_.find(id);
-    return found == by_id_.end() ? nullptr : found->second;
-}
-
-const Producer* State::find(std::string_view name, bool is_proxied) const {
-    auto found = by_name_[is_proxied].find(name);
-    return found == by_name_[is_proxied].end() ? nullptr : found->second;
-}
-
-uint64_t State::find_idle_proxied(const IdleLimit& idle, const std::function<bool(uint64_t id)>& is_eligible) const {
-    for (const auto& [second, ids] : proxied_by_use_) {
-        if (second >= second_of(idle.before)) break;
-        if (const auto id = std::ranges::find_if(ids, is_eligible); id != ids.end()) return *id;
-    }
-    for (const auto& [id, producer] : producers_[true]) {
-        if (Index{id} > idle.upto) break;
-        if (idle.covers(producer) && is_eligible(id)) return id;
-    }
-    return 0;
-}
-
-uint64_t State::count_active_proxied(const IdleLimit& idle) const {
-    uint64_t count = 0;
-    if (idle.upto != Index{}) {
-        for (const auto& [id, producer] : producers_[true]) count += !idle.covers(producer);
-        return count;
-    }
-    for (auto at = proxied_by_use_.rbegin(); at != proxied_by_use_.rend() && at->first >= second_of(idle.before); ++at)
-        count += at->second.size();
-    return count;
-}
-
 /// Returns true if the plan covers nothing of the complete part of the log, or if only trims have limited that part.
 bool State::is_plan_behind_gapless_points() const {
     if (!has_plan()) return retention_.advanced_to() == Boundary{};
@@ -633,21 +345,12 @@ bool State::is_plan_behind_gapless_points() const {
 }
 
 bool State::check_invariants() const {
-    CHECK_EQ(by_id_.size(), producer_count(false) + producer_count(true));
-    for (const bool is_proxied : {false, true}) {
-        CHECK(by_name_[is_proxied].size() <= producer_count(is_proxied));
-        CHECK(producer_count(is_proxied) <= producers_max(is_proxied));
-        CHECK(producer_tallies_[is_proxied].amounts().size() <= producer_count(is_proxied));
-    }
-    CHECK(proxied_by_use_.size() <= producer_count(true));
-    CHECK(proxied_by_use_.empty() == (producer_count(true) == 0));
-    CHECK(result_count_ <= result_slots_);
-    CHECK(producer_count() != 0 || result_slots_ == 0);
     CHECK(archives_.open_first() + archives_.open().entries == applied() + 1);
     CHECK_LE(gapless_lsn(), point_.lsn_next);
     CHECK_LE(cleaning_.record().dirty_end, point_.lsn_next);
     CHECK(is_plan_behind_gapless_points());
     CHECK(configs_.empty() || configs_.rbegin()->first <= applied());
+    CHECK(producers_.check_invariants());
     CHECK(archives_.check_invariants());
     CHECK(retention_.check_invariants());
     CHECK(topics_.check_invariants());
@@ -660,24 +363,17 @@ bool State::check_invariants() const {
 uint64_t State::memory_bytes() const {
     uint64_t configs = 0;
     for (const auto& [index, body] : configs_) configs += kSetEntryBytes + body.size();
-    return result_slots_ * sizeof(BatchResult) +
-           producer_count() * (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes) + producer_name_bytes_ +
-           producer_count(true) * kProxiedBytes + proxied_by_use_.size() * kUseSecondBytes +
-           by_id_.bucket_count() * sizeof(void*) + used_ids_.size() * kSetEntryBytes + configs +
-           archives_.memory_bytes() + retention_.memory_bytes() + evicted_.memory_bytes() + topics_.memory_bytes() +
-           gateways_.memory_bytes() + topic_retention_.memory_bytes() + cleaning_.memory_bytes() +
-           clock_history_.memory_bytes() + texts_.memory_bytes() + owner_infos_.size() * kOwnerInfoBytes;
+    return producers_.memory_bytes() + used_ids_.size() * kSetEntryBytes + configs + archives_.memory_bytes() +
+           retention_.memory_bytes() + topics_.memory_bytes() + gateways_.memory_bytes() +
+           topic_retention_.memory_bytes() + cleaning_.memory_bytes() + clock_history_.memory_bytes() +
+           texts_.memory_bytes() + owner_infos_.size() * kOwnerInfoBytes;
 }
 
 uint64_t State::memory_bytes_max(const StateLimits& limits) {
-    // A hash table has up to two buckets per element. A joint configuration has up to 2 x 64 members.
-    constexpr uint64_t kBuckets = 2 * sizeof(uint64_t), kConfigs = kConfigsKept << 17;
-    return result_slots_max(limits) * sizeof(BatchResult) +
-           limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes + kProducerNameBytesMax +
-                                   kOwnerPrefixBytes + 16 + kBuckets) +
-           limits.proxied_max * (kProxiedBytes + kUseSecondBytes + kProducerNameBytesMax + 16 + kBuckets) + kConfigs +
+    // A joint configuration has up to 2 x 64 members.
+    constexpr uint64_t kConfigs = kConfigsKept << 17;
+    return ProducerRegistry::memory_bytes_max(limits.producer_limits()) + kConfigs +
            ArchiveBounds::memory_bytes_max(limits.archive) + RetentionState::memory_bytes_max(limits.retention) +
-           EvictedProducers::memory_bytes_max(limits.evicted_max) +
            TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max) +
            GatewayRegistry::memory_bytes_max() + TopicRetention::memory_bytes_max(limits.topic_retention) +
            CleaningState::memory_bytes_max(limits.topics.topics_max) + ClockHistory::memory_bytes_max() +
@@ -708,7 +404,7 @@ StateHeader State::header() const {
                        0,
                        0};
     header.archive_own_age_bytes = archives_.open().own_age_bytes;
-    evicted_.encode_into(header);
+    producers_.evicted().encode_into(header);
     return header;
 }
 
@@ -747,9 +443,9 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             if (encoding.next_cursor.empty()) encoding.next_part = Part::evicted;
             return std::min(retention_.cursor_count(), kCursorsPerStep) * 2 * kKeyWork;
         case Part::evicted:
-            evicted_.encode_into(content);
+            producers_.evicted().encode_into(content);
             encoding.next_part = Part::setting_texts;
-            return evicted_.size() * kKeyWork;
+            return producers_.evicted().size() * kKeyWork;
         case Part::setting_texts:
             texts_.encode(store);
             encoding.next_part = Part::topics;
@@ -776,23 +472,10 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
 
 uint64_t State::encode_producer_step(StateEncoding& encoding) const {
     using Part = StateEncoding::Part;
-    StoreBatch& content = encoding.content;
     const bool is_proxied = encoding.next_part != Part::producers;
-    const auto next = producers_[is_proxied].lower_bound(encoding.next_producer);
-    uint64_t work = 0;
-    if (next != producers_[is_proxied].end()) {
-        const Producer& producer = next->second;
-        content.keys[state_key(kProducerKeys, producer.id)] = encode_producer_record(
-            {producer.last_sequence, producer.records, producer.opened_index, raw(producer.last_used_ms),
-             producer.epoch, producer.history_unknown, producer.is_gateway_only, producer.is_proxied},
-            producer.name, producer.owner);
-        encode_results(producer, content);
-        encoding.next_producer = producer.id + 1;
-        work = 5 * kKeyWork + producer.results.size() * sizeof(BatchResult) / kEncodedBytesPerWork;
-        if (std::next(next) != producers_[is_proxied].end()) return work;
-    }
-    encoding.next_part = is_proxied || producer_count(true) == 0 ? Part::none : Part::proxied;
-    encoding.next_producer = 0;
+    const auto [work, next_id] = producers_.encode_next(encoding.content, is_proxied, encoding.next_producer);
+    encoding.next_producer = next_id.value_or(0);
+    if (!next_id) encoding.next_part = is_proxied || producers_.count(true) == 0 ? Part::none : Part::proxied;
     return work;
 }
 

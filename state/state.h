@@ -2,7 +2,7 @@
 // all members at the same applied index. It performs no I/O and is not thread-safe. A command reaches it in four steps:
 //  1. A service on the leader (daemon/requests/) validates a request and proposes it as a command (state/command.h).
 //  2. Raft commits the entry. On every member, the Applier (daemon/log/applier.h) passes it to State::apply().
-//  3. apply() hands the command to the part that owns its subject: the producers and topics here, RetentionState,
+//  3. apply() hands the command to the part that owns its subject: ProducerRegistry, TopicTable, RetentionState,
 //     TopicRetention, ClockHistory or GatewayRegistry. An invalid command has no effect and never fails a CHECK.
 //  4. The Applier passes the ApplyResult to its listeners, and the leader's service responds to the client.
 //
@@ -10,14 +10,11 @@
 // `recover` applies the log to it. Only a restore changes a state without an entry (state/state_restore.cpp).
 #pragma once
 
-#include <algorithm>
-#include <array>
 #include <map>
 #include <optional>
 #include <set>
 #include <string>
 #include <string_view>
-#include <unordered_map>
 #include <vector>
 
 #include "base/entry.h"
@@ -27,10 +24,10 @@
 #include "state/clock_history.h"
 #include "state/cluster_config.h"
 #include "state/command.h"
-#include "state/evicted_producers.h"
 #include "state/gateway_registry.h"
 #include "state/later_entries.h"
 #include "state/owners.h"
+#include "state/producer_registry.h"
 #include "state/retention.h"
 #include "state/setting_texts.h"
 #include "state/store.h"
@@ -38,7 +35,6 @@
 
 namespace raftd::pb {
 class Clean;
-class CloseProducer;
 class CommitOffsets;
 class CreateTopics;
 class DeleteTopics;
@@ -72,68 +68,10 @@ struct StateLimits {
     uint64_t proxied_max = 100'000;      // proxied producers, which do not count toward `producers_max`
     uint64_t proxied_idle_ms = 300'000;  // replaces `producer_idle_ms` for proxied producers
     TopicRetentionLimits topic_retention{};
+    ProducerLimits producer_limits() const {
+        return {producers_max, proxied_max, results_each_max, results_total_max, evicted_max};
+    }
     bool operator==(const StateLimits&) const = default;
-};
-
-/// The minimum per-client quota of producers. The producers of a client within its quota are evicted only
-/// when they are idle.
-inline constexpr uint64_t kProducerQuotaMin = 16;
-
-/// The result of a producer's batch. `body_checksum` holds the batch_fingerprint().
-struct BatchResult : BatchResultRecord {
-    Position position{};  // the first record's position; 0 if unknown or if the batch has no topic
-};
-
-/// The results of a producer's latest batches, oldest first, in a ring buffer.
-class BatchResults {
-public:
-    /// Returns the capacity to which a full buffer grows in order to hold `size` results. The step is small, because
-    /// the results are the largest part of the state.
-    static constexpr uint64_t capacity_for(uint64_t size) { return size + size / 16; }
-
-    size_t size() const { return size_; }
-    bool empty() const { return size_ == 0; }
-    size_t capacity() const { return slots_.size(); }
-    const BatchResult& operator[](size_t at) const { return slots_[slot_of(at)]; }
-    void push_back(const BatchResult& result);
-    /// Removes the oldest result without freeing memory. Requires !empty().
-    void pop_front();
-    void shrink_to_fit() { reallocate(size_); }
-
-private:
-    size_t slot_of(size_t at) const { return first_ + at - (first_ + at < capacity() ? 0 : capacity()); }
-    void reallocate(size_t new_capacity);
-
-    std::vector<BatchResult> slots_;
-    uint32_t first_ = 0, size_ = 0;
-};
-
-/// The replicated state of an idempotent producer, used to deduplicate its retried batches.
-struct Producer {
-    uint64_t id = 0;             // index of the entry that registered it; never reused
-    uint32_t epoch = 1;          // incremented on each reopen, which fences the previous owner
-    uint64_t last_sequence = 0;  // the sequence number of the latest batch
-    uint64_t records = 0;        // the total number of records appended; used to resume an input
-    uint64_t opened_index = 0;   // the entry that started the current epoch
-    LogTime last_used_ms{};      // the log time of the producer's latest entry
-    std::string name;
-    bool history_unknown = false;  // the name may have had a history that is no longer retained
-    bool is_gateway_only = false;  // only gateways and admins may use the producer
-    /// The producer stands for a gateway's client that numbers its own records (proto/proxied_producer.h). Such
-    /// producers have their own names and slots, and nothing is remembered about them after their removal.
-    bool is_proxied = false;
-    BatchResults results{};  // ending with that of last_sequence
-    uint64_t owner = 0;      // see state/owners.h; no other limited client may use the producer
-    /// Returns the result of batch `sequence`, or nullptr if the batch has not been applied or its result is
-    /// no longer retained. The pointer is valid until the next entry is applied.
-    const BatchResult* result_of(uint64_t sequence) const {
-        const uint64_t back = last_sequence - sequence;  // wraps around if sequence > last_sequence
-        return sequence != 0 && back < results.size() ? &results[results.size() - 1 - back] : nullptr;
-    }
-    /// Returns the index of the producer's latest entry. The result of the latest batch is always retained.
-    Index last_used_index() const {
-        return Index{std::max(opened_index, results.empty() ? uint64_t{0} : results[results.size() - 1].index)};
-    }
 };
 
 /// How much of a SharedTable an owner holds, and how much it may hold.
@@ -141,24 +79,9 @@ struct Holding {
     uint64_t used = 0, share = 0;
 };
 
-/// Tells which producers are idle. See AgeClock::idle_limit().
-struct IdleLimit {
-    LogTime before{};  // a producer is idle if it was last used before this time,
-    Index upto{};      // or no later than in this entry, which is 0 unless log time stands still
-    bool covers(const Producer& producer) const {
-        return producer.last_used_ms < before || (upto != Index{} && producer.last_used_index() <= upto);
-    }
-};
-
 /// The effects of applying an entry, used to respond to the waiting request and to log events.
 struct ApplyResult {
-    /// The entry's effect on a producer. `full` means that the producer limit was reached. `unknown` means
-    /// that the ID, epoch or sequence number was invalid and the producer is unchanged. A leader never
-    /// appends such a batch.
-    enum class ProducerChange : uint8_t { none, opened, closed, full, unknown };
-    ProducerChange producer = ProducerChange::none;
-    uint64_t producer_id = 0;
-    std::vector<uint64_t> evicted;
+    ProducerResult producer;
     std::optional<uint32_t> feature_level;                // the new level, if the entry raised it
     bool ends_archive = false;                            // the entry is the last of an archive
     std::optional<RetentionResult> retention;             // set if the entry could affect retention
@@ -195,9 +118,8 @@ struct StateEncoding {
 
 /// The replicated state machine: producers, topics, recent configurations, archive boundaries, retention and gateways.
 ///
-/// Invariants: the indexes and counters of the producers agree with the producers, which are within their limits. The
-/// open archive ends at point(), and no trim point or configuration lies beyond it. The parts keep their own
-/// invariants.
+/// Invariants: the open archive ends at point(), and no trim point or configuration lies beyond it. The parts keep
+/// their own invariants.
 class State {
 public:
     /// Creates the initial state for a log that starts after `base`, with the members in `genesis` and the default
@@ -241,31 +163,8 @@ public:
     uint32_t feature_level() const { return feature_level_; }
     const StateLimits& limits() const { return limits_; }
 
-    /// Returns the producer with this ID, or nullptr if there is none.
-    const Producer* find(uint64_t id) const;
-    /// Returns the producer with this name, or nullptr if there is none.
-    const Producer* find(std::string_view name, bool is_proxied = false) const;
-    /// Returns the number of ordinary or of proxied producers.
-    size_t producer_count(bool is_proxied = false) const { return producers_[is_proxied].size(); }
-    /// Returns the limit on producer_count().
-    uint64_t producers_max(bool is_proxied) const { return is_proxied ? limits_.proxied_max : limits_.producers_max; }
-    /// Returns an idle proxied producer that `is_eligible` accepts, or 0 if there is none. Prefers the earliest
-    /// timestamp.
-    uint64_t find_idle_proxied(const IdleLimit& idle, const std::function<bool(uint64_t id)>& is_eligible) const;
-    /// Returns the number of proxied producers that may not be idle. The cost is proportional to the seconds in
-    /// which they were last used, or to the number of all proxied producers if `idle.upto` is set.
-    uint64_t count_active_proxied(const IdleLimit& idle) const;
-    const EvictedProducers& evicted_producers() const { return evicted_; }
-    uint64_t result_count() const { return result_count_; }  // batch results of ordinary producers
-    /// Returns all producers except the proxied ones, keyed by ID.
-    const std::map<uint64_t, Producer>& all_producers() const { return producers_[false]; }
-    /// Returns the IDs of the idle ordinary or proxied producers of `owner`, longest idle last. Visits all producers.
-    std::vector<uint64_t> idle_producers_of(uint64_t owner, bool is_proxied, const IdleLimit& idle) const;
-    /// Returns the IDs of up to `count` idle ordinary producers. Unnamed producers come first, and each group is
-    /// ordered by longest idle time.
-    std::vector<uint64_t> idle_producers(const IdleLimit& idle, size_t count) const;
-    /// Returns the earliest last use of an ordinary producer, or kEndOfTime if there is none.
-    LogTime earliest_use() const;
+    /// Returns the idempotent producers and the history of evicted ones.
+    const ProducerRegistry& producers() const { return producers_; }
     /// Returns true if the coordinator of `commit` has not been fenced. Otherwise applying
     /// the commit leaves ApplyResult::retention empty.
     bool can_commit(const pb::CommitOffsets& commit) const;
@@ -340,9 +239,6 @@ private:
     void apply_batch(const EntryHeader& header, ApplyResult& effects);
     void apply_membership(const EntryHeader& header, ByteView body);
     void apply_command(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
-    void open_producer(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
-    void restore_history(Producer& added);
-    void close_producer(const pb::CloseProducer& params, ApplyResult& effects);
     void describe_owner(const pb::Command& command, ApplyResult& effects);
     bool holds_half_a_share(uint64_t owner, const OwnerInfo& info) const;
     void create_topics(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
@@ -355,15 +251,6 @@ private:
     void note_topic_retention(const EntryHeader& header, const TopicRetentionResult& result);
     void note_dirty(const EntryHeader& header, Lsn end);
     void note_death(const EntryHeader& header);
-    Producer* find_mutable(uint64_t id);
-    void add_producer(Producer&& producer);
-    bool remove_producer(uint64_t id);
-    void add_result(Producer& producer, const BatchResult& result);
-    void mark_used(Producer& producer, LogTime time);
-    void forget_use(const Producer& producer);
-    void forget_producers();
-    void prune_results();
-    uint64_t limit_result_slots();
     void limit_marks();
     bool is_plan_behind_gapless_points() const;
     StateHeader header() const;
@@ -380,16 +267,8 @@ private:
     CleaningState cleaning_;
     ClockHistory clock_history_;
     GatewayRegistry gateways_;
-    std::array<std::map<uint64_t, Producer>, 2> producers_;  // by Producer::is_proxied, and then by ID
-    std::unordered_map<uint64_t, Producer*> by_id_;
-    std::array<std::map<std::string_view, Producer*>, 2> by_name_;  // by Producer::is_proxied
-    std::map<uint64_t, std::set<uint64_t>> proxied_by_use_;  // IDs by the second of their last use; none is empty
-    uint64_t result_count_ = 0, producer_name_bytes_ = 0;    // results of ordinary producers; all names
-    uint64_t result_slots_ = 0;                              // the total capacity for the results of ordinary producers
-    std::array<Tally, 2> producer_tallies_;                  // by Producer::is_proxied
-    EvictedProducers evicted_;
+    ProducerRegistry producers_;
     std::map<uint64_t, OwnerInfo> owner_infos_;
-    Producer* last_found_ = nullptr;  // lookup cache: consecutive entries often share a producer
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;
 };

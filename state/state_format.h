@@ -57,6 +57,9 @@ inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "
 inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
+/// The costs of encoding, in the unit of ApplyResult::work.
+inline constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
+
 /// Returns the store key `<kind>/<number>`, with `number` encoded as 8 big-endian bytes.
 std::string state_key(char kind, uint64_t number);
 /// Returns the number in a `<kind>/<number>` key, or std::nullopt if `key` has a different kind or form.
@@ -83,7 +86,7 @@ struct ProducerRecord {
     uint64_t last_sequence, records, opened_index, last_used_ms;
     uint32_t epoch;
     uint8_t history_unknown;                      // 1 if the producer may have appended under this name before
-    uint8_t is_gateway_only = 0, is_proxied = 0;  // see state/state.h
+    uint8_t is_gateway_only = 0, is_proxied = 0;  // see state/producer_registry.h
     uint8_t has_owner = 0;
 };
 static_assert(sizeof(ProducerRecord) == 40);

@@ -4,7 +4,6 @@
 #include "base/codec.h"
 #include "base/format.h"
 #include "base/text.h"
-#include "proto/proxied_producer.h"
 #include "state/state.h"
 #include "state/state_format.h"
 
@@ -81,9 +80,8 @@ public:
         state.topic_retention_ = std::move(topic_retention_);
         state.clock_history_ = std::move(clock_history_);
         state.gateways_ = std::move(gateways_);
-        if (!restore_archives(state) || !restore_retention(state) || !restore_producers(state)) return inconsistent;
-        if (!restore_cleaning(state)) return inconsistent;
-        if (!state.evicted_.load(*header_, evicted_, incomplete_owners_)) return inconsistent;
+        if (!restore_archives(state) || !restore_retention(state) || !restore_cleaning(state)) return inconsistent;
+        if (!state.producers_.load(std::move(producers_), *header_, applied.index)) return inconsistent;
         DCHECK(state.check_invariants());
         return state;
     }
@@ -121,10 +119,11 @@ private:
         }
         if (auto number = parse_state_key(key, kEvictedProducerKeys)) {
             auto name = decode_evicted_producer(value);
-            return name && evicted_.emplace(EvictedProducers::Key{evicted_owner_of(value), *number}, *name).second;
+            return name &&
+                   producers_.evicted.emplace(EvictedProducers::Key{evicted_owner_of(value), *number}, *name).second;
         }
         if (auto owner = parse_state_key(key, kForgottenNameKeys))
-            return incomplete_owners_.insert(*owner).second && value.empty();
+            return producers_.incomplete_owners.insert(*owner).second && value.empty();
         if (auto owner = parse_state_key(key, kTopicOwnerKeys)) return topic_owners_.emplace(*owner, value).second;
         if (auto owner = parse_state_key(key, kOwnerKeys)) {
             auto info = decode_owner_info(value);
@@ -137,7 +136,7 @@ private:
     bool decode_result_block(uint64_t id, std::string_view key, std::string_view value) {
         const auto decoded = decode_results(value);
         if (!decoded) return false;
-        std::vector<BatchResult>& results = results_[id];
+        std::vector<BatchResult>& results = producers_.results[id];
         result_blocks_[std::string(key.substr(1))] = {results.size(), decoded->size()};
         for (const BatchResultRecord& record : *decoded) results.push_back({record});
         return true;
@@ -148,7 +147,7 @@ private:
         const auto block = result_blocks_.find(key.substr(1));
         if (block == result_blocks_.end()) return false;
         ByteReader reader(as_bytes(value));
-        for (BatchResult& result : std::span(results_[id]).subspan(block->second.first, block->second.second))
+        for (BatchResult& result : std::span(producers_.results[id]).subspan(block->second.first, block->second.second))
             result.position = reader.get<Position>();
         return reader.is_at_end();
     }
@@ -156,7 +155,7 @@ private:
     bool decode_producer(uint64_t id, std::string_view value) {
         auto decoded = decode_producer_record(value);
         if (!decoded || id == 0 || decoded->name.size() > stored_name_bytes_max(decoded->owner)) return false;
-        Producer& producer = producers_[id];
+        Producer& producer = producers_.producers[id];
         producer.id = id;
         producer.epoch = decoded->record.epoch;
         producer.last_sequence = decoded->record.last_sequence;
@@ -199,39 +198,9 @@ private:
         return are_topics_in_log && state.is_plan_behind_gapless_points();
     }
 
-    bool restore_producers(State& state) {
-        for (const auto& [id, results] : results_) {
-            const auto owner = producers_.find(id);
-            if (owner == producers_.end() || !are_consistent(results, owner->second, state)) return false;
-            for (const BatchResult& result : results) state.add_result(owner->second, result);
-        }
-        for (auto& [id, producer] : producers_) {
-            if (producer.opened_index > raw(state.applied())) return false;
-            if (state.producer_count(producer.is_proxied) >= state.producers_max(producer.is_proxied)) return false;
-            if (!producer.name.empty() && state.find(producer.name, producer.is_proxied) != nullptr) return false;
-            state.add_producer(std::move(producer));
-        }
-        return true;
-    }
-
-    /// Returns true if `results` has consecutive sequence numbers that end at the producer's last, in log order.
-    static bool are_consistent(const std::vector<BatchResult>& results, const Producer& producer, const State& state) {
-        const uint64_t last = producer.last_sequence;
-        const uint64_t count_max = producer.is_proxied ? proto::kProxiedResultsMax : state.limits_.results_each_max;
-        uint64_t remaining = results.size(), previous_index = 0;
-        for (const BatchResult& result : results) {
-            --remaining;
-            if (result.sequence_low != static_cast<uint32_t>(last - remaining) || result.index <= previous_index)
-                return false;
-            previous_index = result.index;
-        }
-        return results.size() <= count_max && previous_index <= raw(state.applied());
-    }
-
     std::optional<StateHeader> header_;
-    std::map<uint64_t, Producer> producers_;
-    std::map<uint64_t, std::vector<BatchResult>> results_;
-    /// The start and size of each block within results_, by its key without the kind.
+    StoredProducers producers_;
+    /// The start and size of each block within its producer's results, by its key without the kind.
     std::map<std::string, std::pair<size_t, size_t>, std::less<>> result_blocks_;
     TopicTable topics_;
     SettingTexts texts_;
@@ -243,8 +212,6 @@ private:
     std::map<Index, std::string> configs_;
     std::map<Index, ArchiveMarkRecord> marks_;
     std::map<std::string, std::string> retention_;  // undecoded retention keys
-    std::map<EvictedProducers::Key, EvictedProducer> evicted_;
-    std::set<uint64_t> incomplete_owners_;
     std::map<uint64_t, std::string> topic_owners_;  // undecoded
     std::map<uint64_t, OwnerInfo> owner_infos_;
 };

@@ -1,6 +1,5 @@
 // The members of State that the leader uses to divide the tables among their owners: how much each owner holds and may
-// hold, and which producers can make room. They perform no I/O and are not thread-safe. Read next: state/owners.h and
-// daemon/requests/table_shares.h.
+// hold. They perform no I/O and are not thread-safe. Read next: state/owners.h and daemon/requests/table_shares.h.
 #include "base/principal.h"
 #include "proto/control.pb.h"
 #include "state/state.h"
@@ -28,44 +27,11 @@ Holding State::holding_of(SharedTable table, uint64_t owner, uint32_t topics_max
         }
         case SharedTable::setting_sets: return default_holding(texts_.count_tally(), SettingTexts::kSetsMax);
         case SharedTable::setting_bytes: return default_holding(texts_.byte_tally(), SettingTexts::kBytesMax);
-        case SharedTable::producers: return default_holding(producer_tallies_[false], limits_.producers_max);
-        case SharedTable::kafka_producers: return default_holding(producer_tallies_[true], limits_.proxied_max);
+        case SharedTable::producers: return default_holding(producers_.tally(false), limits_.producers_max);
+        case SharedTable::kafka_producers: return default_holding(producers_.tally(true), limits_.proxied_max);
         case SharedTable::producer_names: break;
     }
-    return default_holding(evicted_.tally(), limits_.evicted_max);
-}
-
-std::vector<uint64_t> State::idle_producers(const IdleLimit& idle, size_t count) const {
-    struct Idle {
-        bool named;
-        Index used_index;
-        uint64_t id;
-        auto operator<=>(const Idle&) const = default;
-    };
-    std::vector<Idle> candidates;
-    for (const auto& [id, producer] : all_producers())
-        if (idle.covers(producer)) candidates.push_back({!producer.name.empty(), producer.last_used_index(), id});
-    const size_t limit = std::min(count, candidates.size());
-    std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit), candidates.end());
-    std::vector<uint64_t> ids;
-    for (size_t i = 0; i < limit; ++i) ids.push_back(candidates[i].id);
-    return ids;
-}
-
-LogTime State::earliest_use() const {
-    LogTime used_ms = kEndOfTime;
-    for (const auto& [id, producer] : all_producers()) used_ms = std::min(used_ms, producer.last_used_ms);
-    return used_ms;
-}
-
-std::vector<uint64_t> State::idle_producers_of(uint64_t owner, bool is_proxied, const IdleLimit& idle) const {
-    std::vector<std::pair<Index, uint64_t>> candidates;
-    for (const auto& [id, producer] : producers_[is_proxied])
-        if (producer.owner == owner && idle.covers(producer)) candidates.emplace_back(producer.last_used_index(), id);
-    std::ranges::sort(candidates, std::greater());
-    std::vector<uint64_t> ids;
-    for (const auto& [used_index, id] : candidates) ids.push_back(id);
-    return ids;
+    return default_holding(producers_.evicted().tally(), limits_.evicted_max);
 }
 
 bool State::holds_half_a_share(uint64_t owner, const OwnerInfo& info) const {

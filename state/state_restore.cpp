@@ -25,7 +25,7 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
     topics_ = std::move(topics);  // invalidates the names in `restored`
     topic_retention_.marks().cut_off(topics_);
     retention_.cut_off(at.index);
-    forget_producers();
+    producers_.forget_all();
     configs_.erase(configs_.upper_bound(at.index), configs_.end());
     point_ = at;
     if (!texts_.recount(topics_)) return error(Errc::damaged, "the settings of a topic are missing");
@@ -35,19 +35,6 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
         return error(Errc::damaged, "the trim point or the checkpoints do not match the log");
     DCHECK(check_invariants());
     return losses;
-}
-
-/// Removes all producers and the history of their names.
-void State::forget_producers() {
-    const bool had_names = !by_name_[false].empty() || evicted_.size() != 0;
-    if (had_names) evicted_.forget_all();
-    last_found_ = nullptr;
-    by_id_.clear();
-    by_name_ = {};
-    proxied_by_use_.clear();
-    producers_ = {};
-    producer_tallies_ = {};
-    result_count_ = result_slots_ = producer_name_bytes_ = 0;
 }
 
 void State::pause_retention() {

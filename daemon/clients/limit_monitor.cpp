@@ -34,7 +34,7 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         {"setting_bytes", setting_bytes, state::SettingTexts::kBytesMax,
          setting_bytes + state::SettingTexts::kSetBytesMax > state::SettingTexts::kBytesMax},
         {"retention_rules", state_.topic_retention().rules().size(), tables.topic_retention.rules_max},
-        {"producer_names", state_.evicted_producers().size(), tables.evicted_max},
+        {"producer_names", state_.producers().evicted().size(), tables.evicted_max},
         {"standalone_gateways", static_cast<uint64_t>(standalone), proto::kStandaloneGatewaysMax},
         {"tokens", static_cast<uint64_t>(shared.tokens().tokens_size()), proto::kTokensMax},
         {"revoked_keys", static_cast<uint64_t>(shared.tokens().revoked_keys_size()), proto::kRevokedKeysMax},
@@ -59,7 +59,7 @@ uint64_t LimitMonitor::count_active_producers() const {
     producers_counted_at_ = context_.now;
     const state::IdleLimit idle = ages_.idle_limit(state_.limits().producer_idle_ms);
     active_producers_ = 0;
-    for (const auto& [id, producer] : state_.all_producers()) active_producers_ += !idle.covers(producer);
+    for (const auto& [id, producer] : state_.producers().all()) active_producers_ += !idle.covers(producer);
     return active_producers_;
 }
 
@@ -68,7 +68,7 @@ uint64_t LimitMonitor::count_active_proxied() const {
     const state::IdleLimit idle = ages_.idle_limit(state_.limits().proxied_idle_ms);
     if (idle.upto != Index{} && context_.now < proxied_counted_at_ + kProducerCountInterval) return active_proxied_;
     proxied_counted_at_ = context_.now;
-    active_proxied_ = state_.count_active_proxied(idle);
+    active_proxied_ = state_.producers().count_active_proxied(idle);
     return active_proxied_;
 }
 

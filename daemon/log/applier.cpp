@@ -109,7 +109,7 @@ Applier::~Applier() = default;
 
 std::optional<uint64_t> Applier::state_digest() const {
     const uint64_t keyed_items =
-        state_.producer_count() + state_.producer_count(true) + state_.retention().offset_count();
+        state_.producers().count() + state_.producers().count(true) + state_.retention().offset_count();
     if (state_.memory_bytes() + keyed_items * kProducerKeyBytes > kStateBytesMax) return std::nullopt;
     return state_.digest();
 }
@@ -133,7 +133,7 @@ bool Applier::turn(Index upto) {
 void Applier::mark_caught_up() {
     caught_up_ = true;
     context_.log(LogLevel::info, "state_current")("applied", raw(state_.applied()))(
-        "producers", state_.producer_count())("ms", (context_.now - context_.started_at).ms());
+        "producers", state_.producers().count())("ms", (context_.now - context_.started_at).ms());
 }
 
 void Applier::apply_from_memory() {
@@ -170,7 +170,7 @@ uint64_t Applier::apply(ByteView entries) {
 
         state::ApplyResult effects = state_.apply(*header, cursor.body());
         turn_work_ += effects.work;
-        if (effects.producer == state::ApplyResult::ProducerChange::unknown && header->kind == EntryKind::batch) {
+        if (effects.producer.change == state::ProducerChange::unknown && header->kind == EntryKind::batch) {
             // A leader appends only batches that are in sequence, so this indicates a bug in raftd.
             CHECK(!context_.options.simulated);
             context_.log(LogLevel::error, "producer_order")("index", header->index)("producer", header->producer)(
@@ -260,7 +260,7 @@ void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
     if (state_.clock_history().status() == state::ClockHistory::Status::ahead) return;
     const pb::Command command = state::decode_command(body);
     for (uint64_t id : command.evict()) {
-        const state::Producer* producer = state_.find(id);
+        const state::Producer* producer = state_.producers().find(id);
         if (producer == nullptr) continue;
         const state::StateLimits& limits = state_.limits();
         CHECK_LE(producer->last_used_ms + (producer->is_proxied ? limits.proxied_idle_ms : limits.producer_idle_ms),

@@ -128,7 +128,7 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
 
     if (loaded) {
         startup.log(LogLevel::info, "state_loaded")("applied", raw(loaded->applied()))(
-            "producers", loaded->producer_count())("log_end", raw(log_end.index));
+            "producers", loaded->producers().count())("log_end", raw(log_end.index));
         return LoadedState{std::move(*loaded), std::move(*store), committed, committed};
     }
 

@@ -172,14 +172,15 @@ void ProducerService::open_proxied(const Requester& from, const pb::Request& req
     pb::Command command = state::command_of(request);
     command.set_is_gateway_only(true);
     const bool needs_slot = is_new && !plan_replacement(*from.caller, true, command);
-    if (needs_slot && table_.producer_count(true) >= state_.producers_max(true)) {
+    if (needs_slot && table_.producer_count(true) >= state_.producers().count_max(true)) {
         const uint64_t victim =
-            state_.find_idle_proxied(ages_.idle_limit(state_.limits().proxied_idle_ms),
-                                     [this](uint64_t id) { return !table_.has_unapplied_entry(id); });
+            state_.producers().find_idle_proxied(ages_.idle_limit(state_.limits().proxied_idle_ms),
+                                                 [this](uint64_t id) { return !table_.has_unapplied_entry(id); });
         // A client would retry `unavailable` until its timeout, and the wait can be much longer.
         if (victim == 0)
-            return refuse(from, Errc::conflict,
-                          fmt::format("all {} slots for Kafka producers are in use", state_.producers_max(true)));
+            return refuse(
+                from, Errc::conflict,
+                fmt::format("all {} slots for Kafka producers are in use", state_.producers().count_max(true)));
         command.add_evict(victim);
     }
     propose(from, command);
@@ -189,7 +190,7 @@ void ProducerService::open_proxied(const Requester& from, const pb::Request& req
 /// request is refused. TableShares would not see that such a request adds a producer.
 bool ProducerService::check_removal_applied(const Requester& from, const pb::OpenProducer& stored) {
     const bool is_being_removed =
-        table_.would_register(stored) && state_.find(stored.name(), stored.is_proxied()) != nullptr;
+        table_.would_register(stored) && state_.producers().find(stored.name(), stored.is_proxied()) != nullptr;
     if (!is_being_removed || !from.permissions().is_limited()) return true;
     send_error(clients_, from, not_applied_error(), context_.dir.identity.id);
     return false;
@@ -206,7 +207,7 @@ bool ProducerService::plan_replacement(const Principal& caller, bool is_proxied,
     const state::IdleLimit idle = ages_.idle_limit(is_proxied ? limits.proxied_idle_ms : limits.producer_idle_ms);
     OwnerScan& scan = owner_scans_[is_proxied][owner_of(caller)];
     if (scan.idle.empty() && context_.now >= scan.at + kOwnerScanInterval)
-        scan = {context_.now, state_.idle_producers_of(owner_of(caller), is_proxied, idle)};
+        scan = {context_.now, state_.producers().find_idle_of(owner_of(caller), is_proxied, idle)};
     // The victim stays in the list, because the request may still be refused for another reason.
     while (!scan.idle.empty() && !is_evictable(scan.idle.back(), idle)) scan.idle.pop_back();
     if (!scan.idle.empty()) command.add_evict(scan.idle.back());
@@ -215,7 +216,7 @@ bool ProducerService::plan_replacement(const Principal& caller, bool is_proxied,
 
 /// Returns true if the producer `id` exists, is idle and has no unapplied entry.
 bool ProducerService::is_evictable(uint64_t id, const state::IdleLimit& idle) const {
-    const state::Producer* producer = state_.find(id);
+    const state::Producer* producer = state_.producers().find(id);
     return producer != nullptr && idle.covers(*producer) && !table_.has_unapplied_entry(id);
 }
 
@@ -237,12 +238,12 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
     for (bool scanned = false; evictions() < needed; idle_.pop_back()) {
         if (idle_.empty() && (scanned || !may_find_idle)) break;
         if (idle_.empty()) {
-            idle_ = state_.idle_producers(idle, kIdleScanCount);
+            idle_ = state_.producers().find_idle(idle, kIdleScanCount);
             std::reverse(idle_.begin(), idle_.end());
             scanned = true;
         }
         if (idle_.empty()) {
-            none_idle_ = {state_.earliest_use(), idle.upto};
+            none_idle_ = {state_.producers().earliest_use(), idle.upto};
             break;
         }
         if (is_evictable(idle_.back(), idle)) command.add_evict(idle_.back());
@@ -277,7 +278,7 @@ uint64_t ProducerService::pick_over_quota_victim(const std::string& client) cons
     const state::Producer* victim = nullptr;
     for (const auto& [id, owner] : owners_) {
         const state::Producer* producer =
-            owner == largest->first && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
+            owner == largest->first && !table_.has_unapplied_entry(id) ? state_.producers().find(id) : nullptr;
         if (producer != nullptr && (victim == nullptr || producer->last_used_index() < victim->last_used_index()))
             victim = producer;
     }
@@ -317,9 +318,9 @@ void ProducerService::add_alarms(std::vector<std::string>& alarms) const {
 }
 
 void ProducerService::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
-    for (uint64_t id : effects.evicted) forget_owner(id);
-    if (effects.producer == state::ApplyResult::ProducerChange::closed) forget_owner(effects.producer_id);
-    if (effects.producer == state::ApplyResult::ProducerChange::full) forget_owner(header.index);
+    for (uint64_t id : effects.producer.evicted) forget_owner(id);
+    if (effects.producer.change == state::ProducerChange::closed) forget_owner(effects.producer.id);
+    if (effects.producer.change == state::ProducerChange::full) forget_owner(header.index);
     if (term_ == replica_.core().term()) table_.on_applied(Index{header.index});
 }
 
@@ -328,19 +329,20 @@ void ProducerService::on_leadership_lost(Index) {
 }
 
 void ProducerService::send_result(const Requester& to, const state::ApplyResult& effects) const {
-    if (effects.producer == state::ApplyResult::ProducerChange::full)
+    if (effects.producer.change == state::ProducerChange::full)
         return refuse(to, Errc::unavailable, "all producer slots are in use");
-    if (effects.producer == state::ApplyResult::ProducerChange::unknown)
+    if (effects.producer.change == state::ProducerChange::unknown)
         return refuse(to, Errc::not_found, "no such producer");
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
-    if (effects.producer == state::ApplyResult::ProducerChange::opened) fill(info, *state_.find(effects.producer_id));
+    if (effects.producer.change == state::ProducerChange::opened)
+        fill(info, *state_.producers().find(effects.producer.id));
     send_response(clients_, to, response);
 }
 
 /// Responds to a request to open a producer with a stale epoch.
 void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& params) const {
-    const state::Producer* producer = state_.find(params.id());
+    const state::Producer* producer = state_.producers().find(params.id());
     // The ID may have been unknown when the request was authorized.
     if (producer == nullptr ||
         !has_access(*clients_.find(to.conn), *to.caller, {producer->is_gateway_only, producer->owner}))
@@ -355,7 +357,8 @@ void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& p
 
 void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer& query) const {
     const std::string name = stored_name_of(*to.caller, query.name());
-    const state::Producer* producer = query.id() != 0 ? state_.find(query.id()) : state_.find(std::string_view(name));
+    const state::Producer* producer =
+        query.id() != 0 ? state_.producers().find(query.id()) : state_.producers().find(std::string_view(name));
     if (producer != nullptr &&
         !has_access(*clients_.find(to.conn), *to.caller, {producer->is_gateway_only, producer->owner}))
         return send_error(clients_, to, foreign_producer_error(*to.caller, producer->id));
@@ -387,8 +390,8 @@ void ProducerService::fill(pb::SequenceInfo& out, const state::BatchResult& resu
 }
 
 void ProducerService::fill_evicted(pb::ProducerResponse& out, uint64_t owner, const std::string& name) const {
-    const state::EvictedProducer* evicted = state_.evicted_producers().find(name);
-    out.set_uncertain(evicted == nullptr && state_.evicted_producers().is_incomplete(owner));
+    const state::EvictedProducer* evicted = state_.producers().evicted().find(name);
+    out.set_uncertain(evicted == nullptr && state_.producers().evicted().is_incomplete(owner));
     if (evicted == nullptr) return;
     out.set_last_sequence(evicted->last_sequence);
     out.set_records(evicted->records);

@@ -18,7 +18,7 @@ void ProducerTable::reset() {
     views_.clear();
     names_ = {};
     removed_.clear();
-    counts_ = {state_.producer_count(false), state_.producer_count(true)};
+    counts_ = {state_.producers().count(false), state_.producers().count(true)};
 }
 
 void ProducerTable::push(const EntryHeader& header, ByteView body) {
@@ -34,7 +34,7 @@ void ProducerTable::push(const EntryHeader& header, ByteView body) {
 ProducerTable::ProducerView* ProducerTable::find(uint64_t id) {
     auto found = views_.find(id);
     if (found == views_.end()) {
-        const state::Producer* producer = state_.find(id);
+        const state::Producer* producer = state_.producers().find(id);
         if (producer == nullptr) return nullptr;
         ProducerView view{producer->last_sequence,
                           {},
@@ -82,7 +82,7 @@ void ProducerTable::project(Index index, const pb::Command& command) {
     uint64_t id = params.id();
     if (id == 0 && (name.empty() || !resolve_name(params, id))) {
         const bool is_proxied = params.is_proxied();
-        if (counts_[is_proxied] >= state_.producers_max(is_proxied)) return;
+        if (counts_[is_proxied] >= state_.producers().count_max(is_proxied)) return;
         ++counts_[is_proxied];
         if (!name.empty()) names_[is_proxied][name] = {raw(index), index};
         views_[raw(index)] = {name.empty() ? 0 : command.last_sequence(),
@@ -121,7 +121,7 @@ bool ProducerTable::resolve_name(const pb::OpenProducer& params, uint64_t& id) c
         id = changed->second.id;
         return id != 0;
     }
-    const state::Producer* producer = state_.find(params.name(), is_proxied);
+    const state::Producer* producer = state_.producers().find(params.name(), is_proxied);
     if (producer == nullptr) return false;
     id = producer->id;
     return true;
@@ -155,7 +155,7 @@ bool ProducerTable::would_register(const pb::OpenProducer& params) const {
 uint64_t ProducerTable::evicted_last_sequence(const std::string& name) const {
     auto changed = names_[false].find(name);
     if (changed != names_[false].end()) return changed->second.last_sequence;
-    const state::EvictedProducer* evicted = state_.evicted_producers().find(name);
+    const state::EvictedProducer* evicted = state_.producers().evicted().find(name);
     return evicted == nullptr ? 0 : evicted->last_sequence;
 }
 
@@ -167,14 +167,14 @@ bool ProducerTable::has_unapplied_entry(uint64_t producer) const {
 std::optional<ProducerTable::Access> ProducerTable::access_to(uint64_t producer) const {
     if (auto view = views_.find(producer); view != views_.end())
         return Access{view->second.is_gateway_only, view->second.owner};
-    const state::Producer* applied = state_.find(producer);
+    const state::Producer* applied = state_.producers().find(producer);
     return applied != nullptr ? std::optional(Access{applied->is_gateway_only, applied->owner}) : std::nullopt;
 }
 
 DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const {
     auto found = views_.find(producer);
     const ProducerView* view = found == views_.end() ? nullptr : &found->second;
-    const state::Producer* applied = view == nullptr ? state_.find(producer) : nullptr;
+    const state::Producer* applied = view == nullptr ? state_.producers().find(producer) : nullptr;
     if (view != nullptr ? !view->exists : applied == nullptr)
         return {DedupKind::expired, view != nullptr ? view->touched_index : applied_};
     uint32_t current_epoch = view != nullptr ? view->epoch : applied->epoch;
@@ -197,7 +197,7 @@ DedupResult ProducerTable::look_up_older(uint64_t producer, const ProducerView* 
     while (at > applied_ && entry_at(at).sequence > sequence) at = entry_at(at).previous;
     if (at > applied_ && entry_at(at).sequence == sequence)
         return {entry_at(at).checksum == checksum ? DedupKind::pending : DedupKind::sequence_reused, at};
-    const state::Producer* applied = state_.find(producer);
+    const state::Producer* applied = state_.producers().find(producer);
     const state::BatchResult* result = applied == nullptr ? nullptr : applied->result_of(sequence);
     if (result != nullptr && result->body_checksum != checksum)
         return {DedupKind::sequence_reused, Index{result->index}};

@@ -313,7 +313,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_clients(clients_.count());
     status.set_tails(clients_.tail_count());
     status.set_applied_index(raw(applier_.state().applied()));
-    status.set_producers(applier_.state().producer_count());
+    status.set_producers(applier_.state().producers().count());
     status.set_uptime_ms(static_cast<uint64_t>((context_.now - context_.started_at).ms()));
     status.set_boot(context_.dir.boots.own.number);
     status.set_version(context_.options.version);
@@ -457,7 +457,7 @@ std::string StatusRequests::dump_text() const {
     line("state_stored", raw(applier_.stored_index()));
     if (const std::optional<uint64_t> digest = applier_.state_digest()) line("state_digest", to_hex(*digest));
     line("state_feature_level", state.feature_level());
-    line("state_producers", state.producer_count());
+    line("state_producers", state.producers().count());
     line("state_used_ids", state.used_ids().size());
     line("state_first_index", raw(state.gapless_index()));
     line("state_first_lsn", raw(state.trim_point()));

@@ -133,9 +133,9 @@ private:
     void add_producer(const pb::Command& command) {
         const pb::OpenProducer& params = command.request().open_producer();
         if (params.id() != 0) return;
-        const bool exists = state_.find(params.name(), params.is_proxied()) != nullptr;
+        const bool exists = state_.producers().find(params.name(), params.is_proxied()) != nullptr;
         const bool replaces_own = std::ranges::any_of(command.evict(), [this](uint64_t id) {
-            const state::Producer* evicted = state_.find(id);
+            const state::Producer* evicted = state_.producers().find(id);
             return evicted != nullptr && evicted->owner == owner_;
         });
         add(params.is_proxied() ? SharedTable::kafka_producers : SharedTable::producers, {!exists && !replaces_own, 1});

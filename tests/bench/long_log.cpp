@@ -74,7 +74,7 @@ public:
         while (!wal_->is_closed()) turn();
         summary_.entries = raw(state_.applied());
         summary_.last_ms = now_ms_;
-        summary_.producers = state_.producer_count();
+        summary_.producers = state_.producers().count();
         summary_.digest = state_.digest();
         return summary_;
     }
@@ -86,7 +86,7 @@ private:
             pb::Request request;
             request.mutable_open_producer()->set_name(name);
             TRY(effects, apply_command(request));
-            producer_ids_.push_back(effects.producer_id);
+            producer_ids_.push_back(effects.producer.id);
         }
         return {};
     }

@@ -93,8 +93,8 @@ struct OnlineBackupTest : SimFixture, testing::Test {
         auto restored = state::State::load(state->limits(), *state_file);
         ASSERT_TRUE(restored) << restored.error().message;
         EXPECT_EQ(restored->point(), new_dir->snapshot.at);
-        EXPECT_EQ(restored->producer_count(), state->producer_count());
-        EXPECT_EQ(restored->result_count(), state->result_count());
+        EXPECT_EQ(restored->producers().count(), state->producers().count());
+        EXPECT_EQ(restored->producers().result_count(), state->producers().result_count());
         EXPECT_EQ(restored->archives().marks(), state->archives().marks());
     }
     size_t state_file_count(uint32_t member) {

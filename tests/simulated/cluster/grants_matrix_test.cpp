@@ -327,7 +327,7 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
                 if (scope.starts_with("shop") && name.find("shop.") != std::string::npos) continue;
                 text += fmt::format("cursor {} {} {} {}\n", name, scope, cursor.position, cursor.updated_ms);
             }
-        if (const state::Producer* producer = now.find(bank.producer_id))
+        if (const state::Producer* producer = now.producers().find(bank.producer_id))
             text += fmt::format("producer {} {}\n", producer->epoch, producer->last_sequence);
         return text + fmt::format("log {} {} {} {} {} {}", now.trim_point(), has_log_end ? now.point().lsn_next : Lsn{},
                                   now.retention().policy().records, now.topic_retention().rules().size(),

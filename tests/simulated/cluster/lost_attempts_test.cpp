@@ -93,14 +93,14 @@ bool has_moved_cursor(World& world) { return world.cursor() == Position{2}; }
 // Omits `take_snapshot`, which changes nothing that a client can read, and the commands that only the leader creates.
 const Command kCommands[] = {
     {"OpenProducer", [](World&, pb::Request& request) { request.mutable_open_producer()->set_name("p"); },
-     [](World& world) { return world.current().find("p") != nullptr; }},
+     [](World& world) { return world.current().producers().find("p") != nullptr; }},
     {"CloseProducer",
      [](World& world, pb::Request& request) {
          request.mutable_open_producer()->set_name("p");
          const pb::ProducerResponse opened = world.call(request).producer();
          request.ParseFromString(client::close_producer_request(opened.id(), opened.epoch()));
      },
-     [](World& world) { return world.current().find("p") == nullptr; }},
+     [](World& world) { return world.current().producers().find("p") == nullptr; }},
     {"CreateTopic", [](World&, pb::Request& request) { request.mutable_create_topics()->add_names("new"); },
      has_new_topic},
     {"CreateTopicExclusively",

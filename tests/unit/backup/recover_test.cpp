@@ -37,7 +37,7 @@ TEST(Recover, EveryNewMemberHasAllData) {
         EXPECT_EQ(read_tree(old.storage, "/old"), before);
         if (log != LogLayout::no_snapshot) {
             const state::State state = load_snapshot_state(files, *snapshot::inspect_data_dir(files, "/new/m2/data"));
-            EXPECT_NE(state.find("job"), nullptr) << "producers are preserved";
+            EXPECT_NE(state.producers().find("job"), nullptr) << "producers are preserved";
             EXPECT_EQ(state.retention().cursors().size(), 6u) << "later cursors appear when the log is applied";
         }
         // The result is an ordinary data directory, so it can be recovered again.
@@ -300,7 +300,7 @@ TEST(Recover, TargetInsideFirstBatchOfTheLogKeepsTheSnapshot) {
         ASSERT_TRUE(genesis) << genesis.error().message;
         const state::State state = replay_recovered(files);
         EXPECT_EQ(state.point(), old.at);
-        EXPECT_NE(state.find("job"), nullptr);
+        EXPECT_NE(state.producers().find("job"), nullptr);
         EXPECT_FALSE(state.retention().policy().is_bounded());
     }
 }

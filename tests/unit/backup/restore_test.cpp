@@ -216,7 +216,7 @@ TEST(Restore, RemembersThatArchivesWereTrimmed) {
 TEST(Restore, RestorePointMarksDroppedProducerNamesIncomplete) {
     for (const bool has_names : {true, false}) {
         RestoreRig rig;
-        rig.cluster.apply_entry(rig.cluster.log.close_producer(rig.cluster.state.find("job")->id, 1));
+        rig.cluster.apply_entry(rig.cluster.log.close_producer(rig.cluster.state.producers().find("job")->id, 1));
         rig.cluster.apply_entry(rig.cluster.log.open_producer());
         rig.make_backup([&](StateKeys& keys) {
             if (!has_names) {
@@ -226,9 +226,9 @@ TEST(Restore, RestorePointMarksDroppedProducerNamesIncomplete) {
         ASSERT_TRUE(rig.set_restore_point(rig.last_lsn()));
         auto state = rig.restore_and_load();
         ASSERT_TRUE(state) << state.error().message;
-        EXPECT_EQ(state->producer_count(), 0u);
-        EXPECT_EQ(state->evicted_producers().find("job"), nullptr);
-        EXPECT_EQ(state->evicted_producers().is_incomplete(), has_names);
+        EXPECT_EQ(state->producers().count(), 0u);
+        EXPECT_EQ(state->producers().evicted().find("job"), nullptr);
+        EXPECT_EQ(state->producers().evicted().is_incomplete(), has_names);
     }
 }
 

@@ -32,10 +32,10 @@ TEST(Restore, PreservesRecordsProducersCursorsAndCheckpoints) {
         state::State state = load_snapshot_state(files, dir);
         const state::State& source_state = backup_source().state;
         EXPECT_EQ(state.point(), dir.base);
-        ASSERT_NE(state.find("job"), nullptr);
-        EXPECT_EQ(state.find("job")->last_sequence, source_state.find("job")->last_sequence);
-        EXPECT_EQ(state.find("job")->records, source_state.find("job")->records);
-        EXPECT_NE(state.find("job")->result_of(1), nullptr);
+        ASSERT_NE(state.producers().find("job"), nullptr);
+        EXPECT_EQ(state.producers().find("job")->last_sequence, source_state.producers().find("job")->last_sequence);
+        EXPECT_EQ(state.producers().find("job")->records, source_state.producers().find("job")->records);
+        EXPECT_NE(state.producers().find("job")->result_of(1), nullptr);
         EXPECT_EQ(state.retention().cursors().size(), source_state.retention().cursors().size());
         EXPECT_EQ(state.retention().checkpoints().size(), source_state.retention().checkpoints().size());
         EXPECT_EQ(state.trim_point(), source_state.trim_point());
@@ -112,8 +112,8 @@ TEST(Restore, TargetLsnKeepsOnlyCompleteBatches) {
         ASSERT_EQ(records.size(), kept);
         for (const auto& [lsn, record] : records) EXPECT_EQ(record, backup_source().records.at(lsn).text);
         state::State state = load_snapshot_state(files, dir);
-        EXPECT_EQ(state.producer_count(), 0u);
-        EXPECT_TRUE(state.evicted_producers().is_incomplete()) << "`job` must not restart from its first record";
+        EXPECT_EQ(state.producers().count(), 0u);
+        EXPECT_TRUE(state.producers().evicted().is_incomplete()) << "`job` must not restart from its first record";
         EXPECT_EQ(state.retention().cursors().size(), 0u);
         EXPECT_EQ(state.archives().open_first(), dir.base.index + 1);
         uint64_t bytes = 0;

@@ -115,7 +115,7 @@ inline LoggedEntry random_entry(StateLog& log, const state::State& state, Random
     log.now_ms += random.below(40);
     if (random.below(20) == 0) log.term = log.term + 1;
     auto random_id = [&]() -> uint64_t {
-        const auto& all = state.all_producers();
+        const auto& all = state.producers().all();
         if (all.empty() || random.below(10) == 0) return random.below(raw(log.end.index) + 3);
         auto at = all.begin();
         std::advance(at, static_cast<std::ptrdiff_t>(random.below(all.size())));
@@ -124,14 +124,14 @@ inline LoggedEntry random_entry(StateLog& log, const state::State& state, Random
     if (random.below(6) == 0) return random_retention_entry(log, state, random);
     if (random.below(6) == 0) return random_topic_entry(log, state, random);
     uint64_t id = random_id();
-    const state::Producer* producer = state.find(id);
+    const state::Producer* producer = state.producers().find(id);
     uint32_t epoch = producer != nullptr && random.below(10) != 0 ? producer->epoch : 1;
     switch (random.below(20)) {
         case 0:
             return log.open_producer(random.below(2) == 0 ? "" : "n" + std::to_string(random.below(5)),
-                                     random.below(3) == 0
-                                         ? state.idle_producers({log.time_before(state.limits().producer_idle_ms)}, 3)
-                                         : std::vector<uint64_t>{});
+                                     random.below(3) == 0 ? state.producers().find_idle(
+                                                                {log.time_before(state.limits().producer_idle_ms)}, 3)
+                                                          : std::vector<uint64_t>{});
         case 1: return log.open_producer({}, {}, id);
         case 2: return id == 0 ? log.open_producer() : log.close_producer(id, epoch);
         case 3: return log.change_members({1, 2, 3 + random.below(30)});

@@ -178,8 +178,8 @@ TEST(StateLoad, ProducerAtMaximumEpochCannotBeReopened) {
     Result<state::State> state = state::State::load(filled.limits, filled.store);
     ASSERT_TRUE(state);
     const LoggedEntry entry = filled.log.open_producer("first");
-    EXPECT_EQ(apply(*state, entry).producer, state::ApplyResult::ProducerChange::unknown);
-    EXPECT_EQ(state->find(kId)->epoch, UINT32_MAX);
+    EXPECT_EQ(apply(*state, entry).producer.change, state::ProducerChange::unknown);
+    EXPECT_EQ(state->producers().find(kId)->epoch, UINT32_MAX);
 }
 
 }  // namespace

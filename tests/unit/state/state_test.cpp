@@ -14,14 +14,14 @@
 namespace raftd::daemon {
 namespace {
 
-using ProducerEffect = state::ApplyResult::ProducerChange;
+using ProducerEffect = state::ProducerChange;
 constexpr state::StateLimits kSmallLimits{
     .producers_max = 8, .results_each_max = 5, .results_total_max = 12, .producer_idle_ms = 100};
 
 struct StateFixture {
     explicit StateFixture(const state::StateLimits& limits = kSmallLimits) : state(limits, LogPoint{}, 2) {}
     state::ApplyResult operator()(const LoggedEntry& entry) { return apply(state, entry); }
-    uint64_t open_producer(std::string name = {}) { return (*this)(log.open_producer(std::move(name))).producer_id; }
+    uint64_t open_producer(std::string name = {}) { return (*this)(log.open_producer(std::move(name))).producer.id; }
     StateLog log;
     state::State state;
 };
@@ -36,16 +36,16 @@ TEST(State, ProducerIdIsIndexOfRegistration) {
     StateFixture fixture;
     fixture(fixture.log.add(EntryKind::noop, {}));
     state::ApplyResult effects = fixture(fixture.log.open_producer("jobs"));
-    EXPECT_EQ(effects.producer, ProducerEffect::opened);
-    EXPECT_EQ(effects.producer_id, 2u);
-    const state::Producer* producer = fixture.state.find("jobs");
+    EXPECT_EQ(effects.producer.change, ProducerEffect::opened);
+    EXPECT_EQ(effects.producer.id, 2u);
+    const state::Producer* producer = fixture.state.producers().find("jobs");
     ASSERT_NE(producer, nullptr);
-    EXPECT_EQ(producer, fixture.state.find(2));
+    EXPECT_EQ(producer, fixture.state.producers().find(2));
     EXPECT_EQ(producer->epoch, 1u);
     EXPECT_EQ(producer->last_sequence, 0u);
     EXPECT_EQ(producer->opened_index, 2u);
-    EXPECT_EQ(fixture.state.find(1), nullptr);
-    EXPECT_EQ(fixture.state.find("others"), nullptr);
+    EXPECT_EQ(fixture.state.producers().find(1), nullptr);
+    EXPECT_EQ(fixture.state.producers().find("others"), nullptr);
 }
 
 // An older process with the same name must be fenced, and the new process must resume where it stopped.
@@ -54,16 +54,16 @@ TEST(State, ReopenRaisesEpochAndKeepsSequence) {
     uint64_t id = fixture.open_producer("jobs");
     fixture(fixture.log.batch(id, 1, 1, 10));
     EXPECT_EQ(fixture.open_producer("jobs"), id);
-    EXPECT_EQ(fixture.state.find(id)->epoch, 2u);
-    EXPECT_EQ(fixture.state.find(id)->last_sequence, 1u);
-    EXPECT_EQ(fixture.state.find(id)->records, 10u);
-    EXPECT_EQ(fixture(fixture.log.batch(id, 1, 2)).producer, ProducerEffect::unknown);
-    EXPECT_EQ(fixture.state.find(id)->last_sequence, 1u);
-    EXPECT_EQ(fixture(fixture.log.batch(id, 2, 2)).producer, ProducerEffect::none);
-    EXPECT_EQ(fixture.state.find(id)->last_sequence, 2u);
-    EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, id)).producer_id, id);
-    EXPECT_EQ(fixture.state.find(id)->epoch, 3u);
-    EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, 999)).producer, ProducerEffect::unknown);
+    EXPECT_EQ(fixture.state.producers().find(id)->epoch, 2u);
+    EXPECT_EQ(fixture.state.producers().find(id)->last_sequence, 1u);
+    EXPECT_EQ(fixture.state.producers().find(id)->records, 10u);
+    EXPECT_EQ(fixture(fixture.log.batch(id, 1, 2)).producer.change, ProducerEffect::unknown);
+    EXPECT_EQ(fixture.state.producers().find(id)->last_sequence, 1u);
+    EXPECT_EQ(fixture(fixture.log.batch(id, 2, 2)).producer.change, ProducerEffect::none);
+    EXPECT_EQ(fixture.state.producers().find(id)->last_sequence, 2u);
+    EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, id)).producer.id, id);
+    EXPECT_EQ(fixture.state.producers().find(id)->epoch, 3u);
+    EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, 999)).producer.change, ProducerEffect::unknown);
 }
 
 // An evicted name resumes its history however long ago it was evicted. Once names beyond the limit are
@@ -79,37 +79,38 @@ TEST(State, EvictedNameResumesOrHasUnknownHistory) {
         fixture(fixture.log.batch(ids.back(), 1, 2, 5));
     }
     fixture(fixture.log.open_producer({}, {ids[0], ids[1]}));
-    EXPECT_EQ(fixture.state.find("b"), nullptr);
+    EXPECT_EQ(fixture.state.producers().find("b"), nullptr);
     const uint64_t reopened = fixture.open_producer("b");
     EXPECT_NE(reopened, ids[1]) << "a delayed append with the old id would commit";
-    EXPECT_EQ(fixture.state.find(reopened)->records, 15u);
-    EXPECT_FALSE(fixture.state.find(fixture.open_producer("new"))->history_unknown) << "all names are known";
+    EXPECT_EQ(fixture.state.producers().find(reopened)->records, 15u);
+    EXPECT_FALSE(fixture.state.producers().find(fixture.open_producer("new"))->history_unknown)
+        << "all names are known";
     fixture(fixture.log.open_producer({}, {reopened, ids[2]}));
-    EXPECT_TRUE(fixture.state.find(fixture.open_producer("a"))->history_unknown);
-    EXPECT_TRUE(fixture.state.find(fixture.open_producer("another"))->history_unknown)
+    EXPECT_TRUE(fixture.state.producers().find(fixture.open_producer("a"))->history_unknown);
+    EXPECT_TRUE(fixture.state.producers().find(fixture.open_producer("another"))->history_unknown)
         << "indistinguishable from the forgotten `a`";
-    EXPECT_FALSE(fixture.state.find(fixture.open_producer())->history_unknown);
+    EXPECT_FALSE(fixture.state.producers().find(fixture.open_producer())->history_unknown);
 }
 
 TEST(State, UnnamedProducersAreDistinct) {
     StateFixture fixture;
     EXPECT_NE(fixture.open_producer(), fixture.open_producer());
-    EXPECT_EQ(fixture.state.producer_count(), 2u);
-    EXPECT_EQ(fixture.state.find(""), nullptr);
+    EXPECT_EQ(fixture.state.producers().count(), 2u);
+    EXPECT_EQ(fixture.state.producers().find(""), nullptr);
 }
 
 TEST(State, BatchWithWrongProducerEpochOrSequenceHasNoEffect) {
     StateFixture fixture;
     uint64_t id = fixture.open_producer();
     fixture(fixture.log.batch(id, 1, 1));
-    uint64_t records = fixture.state.find(id)->records;
+    uint64_t records = fixture.state.producers().find(id)->records;
     for (const auto& entry : {std::tuple{id, 1u, 1ul}, {id, 1u, 3ul}, {id, 2u, 2ul}, {id + 50, 1u, 1ul}}) {
         auto [producer, epoch, sequence] = entry;
-        EXPECT_EQ(fixture(fixture.log.batch(producer, epoch, sequence)).producer, ProducerEffect::unknown);
-        EXPECT_EQ(fixture.state.find(id)->last_sequence, 1u);
-        EXPECT_EQ(fixture.state.find(id)->records, records);
+        EXPECT_EQ(fixture(fixture.log.batch(producer, epoch, sequence)).producer.change, ProducerEffect::unknown);
+        EXPECT_EQ(fixture.state.producers().find(id)->last_sequence, 1u);
+        EXPECT_EQ(fixture.state.producers().find(id)->records, records);
     }
-    EXPECT_EQ(fixture(fixture.log.batch(0, 0, 0)).producer, ProducerEffect::none);
+    EXPECT_EQ(fixture(fixture.log.batch(0, 0, 0)).producer.change, ProducerEffect::none);
 }
 
 TEST(State, BatchResultMatchesLogEntry) {
@@ -120,7 +121,7 @@ TEST(State, BatchResultMatchesLogEntry) {
     LoggedEntry first = fixture.log.batch(id, 1, 1, 4), second = fixture.log.batch(id, 1, 2, 2);
     fixture(first);
     fixture(second);
-    const state::BatchResult* response = fixture.state.find(id)->result_of(1);
+    const state::BatchResult* response = fixture.state.producers().find(id)->result_of(1);
     ASSERT_NE(response, nullptr);
     EXPECT_EQ(response->index, first.header.index);
     EXPECT_EQ(response->lsn_first, 1u);
@@ -128,9 +129,9 @@ TEST(State, BatchResultMatchesLogEntry) {
     EXPECT_EQ(response->timestamp_ms, 5000u);
     EXPECT_EQ(response->record_count, 4u);
     EXPECT_EQ(response->body_checksum, first.header.body_checksum);
-    EXPECT_EQ(fixture.state.find(id)->result_of(2)->lsn_first, 5u);
-    EXPECT_EQ(fixture.state.find(id)->result_of(3), nullptr);
-    EXPECT_EQ(fixture.state.find(id)->result_of(0), nullptr);
+    EXPECT_EQ(fixture.state.producers().find(id)->result_of(2)->lsn_first, 5u);
+    EXPECT_EQ(fixture.state.producers().find(id)->result_of(3), nullptr);
+    EXPECT_EQ(fixture.state.producers().find(id)->result_of(0), nullptr);
 }
 
 TEST(State, LimitsResultsPerProducer) {
@@ -138,8 +139,8 @@ TEST(State, LimitsResultsPerProducer) {
     uint64_t id = fixture.open_producer();
     for (uint64_t sequence = 1; sequence <= 9; ++sequence) fixture(fixture.log.batch(id, 1, sequence));
     for (uint64_t sequence = 1; sequence <= 9; ++sequence)
-        EXPECT_EQ(fixture.state.find(id)->result_of(sequence) != nullptr, sequence > 4) << sequence;
-    EXPECT_EQ(fixture.state.result_count(), 5u);
+        EXPECT_EQ(fixture.state.producers().find(id)->result_of(sequence) != nullptr, sequence > 4) << sequence;
+    EXPECT_EQ(fixture.state.producers().result_count(), 5u);
 }
 
 // Results expire in log order, which is the same on every member. Each producer keeps its latest result, so
@@ -148,14 +149,14 @@ TEST(State, OldResultsExpireExceptLatestOfEachProducer) {
     StateFixture fixture;
     uint64_t a = fixture.open_producer(), b = fixture.open_producer();
     for (uint64_t sequence = 1; sequence <= 4; ++sequence) fixture(fixture.log.batch(a, 1, sequence));
-    EXPECT_NE(fixture.state.find(a)->result_of(1), nullptr);
+    EXPECT_NE(fixture.state.producers().find(a)->result_of(1), nullptr);
     for (uint64_t sequence = 1; sequence <= 30; ++sequence) fixture(fixture.log.batch(b, 1, sequence));
-    EXPECT_EQ(fixture.state.find(a)->result_of(3), nullptr);
-    ASSERT_NE(fixture.state.find(a)->result_of(4), nullptr);
-    EXPECT_EQ(fixture.state.find(a)->result_of(4)->index, 6u);
-    EXPECT_EQ(fixture.state.result_count(), 1 + kSmallLimits.results_each_max);
+    EXPECT_EQ(fixture.state.producers().find(a)->result_of(3), nullptr);
+    ASSERT_NE(fixture.state.producers().find(a)->result_of(4), nullptr);
+    EXPECT_EQ(fixture.state.producers().find(a)->result_of(4)->index, 6u);
+    EXPECT_EQ(fixture.state.producers().result_count(), 1 + kSmallLimits.results_each_max);
     fixture(fixture.log.batch(a, 1, 5));
-    EXPECT_EQ(fixture.state.find(a)->result_of(5)->index, 37u);
+    EXPECT_EQ(fixture.state.producers().find(a)->result_of(5)->index, 37u);
 }
 
 TEST(State, FindsRecentResultsOfManyProducers) {
@@ -170,20 +171,20 @@ TEST(State, FindsRecentResultsOfManyProducers) {
         LoggedEntry entry = fixture.log.batch(ids[producer], 1, ++last[producer]);
         fixture(entry);
         index_of[{ids[producer], last[producer]}] = entry.header.index;
-        ASSERT_LE(fixture.state.result_count(), 4000u + 50);
+        ASSERT_LE(fixture.state.producers().result_count(), 4000u + 50);
     }
     uint64_t kept = 0;
     for (size_t producer = 0; producer < 50; ++producer)
         for (uint64_t sequence = 1; sequence <= last[producer]; ++sequence) {
             const uint64_t index = index_of[{ids[producer], sequence}];
             const bool recent = last[producer] - sequence < 300 && index + 3500 > raw(fixture.state.applied());
-            const state::BatchResult* response = fixture.state.find(ids[producer])->result_of(sequence);
+            const state::BatchResult* response = fixture.state.producers().find(ids[producer])->result_of(sequence);
             ASSERT_TRUE(response != nullptr || !recent) << producer << " " << sequence;
             if (response == nullptr) continue;
             ASSERT_EQ(response->index, index);
             ++kept;
         }
-    EXPECT_EQ(kept, fixture.state.result_count());
+    EXPECT_EQ(kept, fixture.state.producers().result_count());
 }
 
 TEST(State, CloseRequiresCurrentEpoch) {
@@ -191,30 +192,30 @@ TEST(State, CloseRequiresCurrentEpoch) {
     uint64_t id = fixture.open_producer("jobs");
     fixture(fixture.log.batch(id, 1, 1));
     fixture.open_producer("jobs");
-    EXPECT_EQ(fixture(fixture.log.close_producer(id, 1)).producer, ProducerEffect::unknown);
-    ASSERT_NE(fixture.state.find(id), nullptr);
-    EXPECT_EQ(fixture(fixture.log.close_producer(id, 2)).producer, ProducerEffect::closed);
-    EXPECT_EQ(fixture.state.find(id), nullptr);
-    EXPECT_EQ(fixture.state.find("jobs"), nullptr);
-    EXPECT_EQ(fixture(fixture.log.batch(id, 2, 2)).producer, ProducerEffect::unknown);
+    EXPECT_EQ(fixture(fixture.log.close_producer(id, 1)).producer.change, ProducerEffect::unknown);
+    ASSERT_NE(fixture.state.producers().find(id), nullptr);
+    EXPECT_EQ(fixture(fixture.log.close_producer(id, 2)).producer.change, ProducerEffect::closed);
+    EXPECT_EQ(fixture.state.producers().find(id), nullptr);
+    EXPECT_EQ(fixture.state.producers().find("jobs"), nullptr);
+    EXPECT_EQ(fixture(fixture.log.batch(id, 2, 2)).producer.change, ProducerEffect::unknown);
     EXPECT_NE(fixture.open_producer("jobs"), id);  // a zombie process must not match the new producer
-    EXPECT_EQ(fixture.state.find("jobs")->last_sequence, 0u);
+    EXPECT_EQ(fixture.state.producers().find("jobs")->last_sequence, 0u);
 }
 
 TEST(State, FullTableRejectsOpenWithoutEvictions) {
     StateFixture fixture;
     std::vector<uint64_t> ids;
     for (int i = 0; i < 8; ++i) ids.push_back(fixture.open_producer());
-    EXPECT_EQ(fixture(fixture.log.open_producer()).producer, ProducerEffect::full);
-    EXPECT_EQ(fixture.state.producer_count(), 8u);
+    EXPECT_EQ(fixture(fixture.log.open_producer()).producer.change, ProducerEffect::full);
+    EXPECT_EQ(fixture.state.producers().count(), 8u);
     state::ApplyResult effects = fixture(fixture.log.open_producer("jobs", {ids[3], 777, ids[5]}));
-    EXPECT_EQ(effects.producer, ProducerEffect::opened);
-    EXPECT_EQ(effects.evicted, (std::vector<uint64_t>{ids[3], ids[5]}));
-    EXPECT_EQ(fixture.state.producer_count(), 7u);
-    EXPECT_EQ(fixture.state.find(ids[3]), nullptr);
+    EXPECT_EQ(effects.producer.change, ProducerEffect::opened);
+    EXPECT_EQ(effects.producer.evicted, (std::vector<uint64_t>{ids[3], ids[5]}));
+    EXPECT_EQ(fixture.state.producers().count(), 7u);
+    EXPECT_EQ(fixture.state.producers().find(ids[3]), nullptr);
     // Reopening a known name needs no free slot.
     fixture.open_producer();
-    EXPECT_EQ(fixture(fixture.log.open_producer("jobs")).producer, ProducerEffect::opened);
+    EXPECT_EQ(fixture(fixture.log.open_producer("jobs")).producer.change, ProducerEffect::opened);
 }
 
 // No leader creates such an entry. If it were applied, the long name would produce a state that cannot be
@@ -225,8 +226,8 @@ TEST(State, OpenExceedingLimitsHasNoEffect) {
     for (const LoggedEntry& entry :
          {fixture.log.open_producer(std::string(state::kProducerNameBytesMax + 1, 'x')),
           fixture.log.open_producer("jobs", std::vector<uint64_t>(state::kEvictionsPerCommandMax + 1, id))}) {
-        EXPECT_EQ(fixture(entry).producer, ProducerEffect::none);
-        EXPECT_NE(fixture.state.find(id), nullptr);
+        EXPECT_EQ(fixture(entry).producer.change, ProducerEffect::none);
+        EXPECT_NE(fixture.state.producers().find(id), nullptr);
     }
 }
 
@@ -240,11 +241,12 @@ TEST(State, OrdersIdleProducersUnnamedFirstThenByLogTime) {
     fixture(fixture.log.batch(first, 1, 1));
     fixture.log.now_ms = 1050;
     uint64_t fresh = fixture.open_producer();
-    EXPECT_TRUE(fixture.state.idle_producers({LogTime{1000}}, 10).empty());
-    EXPECT_EQ(fixture.state.idle_producers({LogTime{1021}}, 10), (std::vector<uint64_t>{second, first, named}));
-    EXPECT_EQ(fixture.state.idle_producers({LogTime{1021}}, 1), (std::vector<uint64_t>{second}));
-    EXPECT_EQ(fixture.state.idle_producers({LogTime{9000}}, 10), (std::vector<uint64_t>{second, first, fresh, named}));
-    EXPECT_TRUE(fixture.state.idle_producers({LogTime{}}, 10).empty());
+    EXPECT_TRUE(fixture.state.producers().find_idle({LogTime{1000}}, 10).empty());
+    EXPECT_EQ(fixture.state.producers().find_idle({LogTime{1021}}, 10), (std::vector<uint64_t>{second, first, named}));
+    EXPECT_EQ(fixture.state.producers().find_idle({LogTime{1021}}, 1), (std::vector<uint64_t>{second}));
+    EXPECT_EQ(fixture.state.producers().find_idle({LogTime{9000}}, 10),
+              (std::vector<uint64_t>{second, first, fresh, named}));
+    EXPECT_TRUE(fixture.state.producers().find_idle({LogTime{}}, 10).empty());
 }
 
 TEST(State, KeepsAllUsedIdsAndLatestConfigurations) {
@@ -308,7 +310,7 @@ TEST(State, DigestIsUnchangedByReloadAtAnyPoint) {
                 restarted = reload_state(limits, store);
             }
             ASSERT_EQ(continuous.digest(), restarted.digest()) << seed << " " << i;
-            ASSERT_EQ(continuous.result_count(), restarted.result_count());
+            ASSERT_EQ(continuous.producers().result_count(), restarted.producers().result_count());
             ASSERT_LE(continuous.memory_bytes(), state::State::memory_bytes_max(limits));
             ASSERT_EQ(continuous.applied(), log.end.index);
         }
@@ -341,9 +343,9 @@ TEST(State, LoadingCorruptStoreNeverCrashes) {
     StateFixture fixture(limits);
     auto has_every_kind = [&] {
         const state::RetentionState& retained = fixture.state.retention();
-        return fixture.state.producer_count() > 1 && fixture.state.result_count() > 3 &&
+        return fixture.state.producers().count() > 1 && fixture.state.producers().result_count() > 3 &&
                retained.cursors().size() > 2 && retained.checkpoints().size() > 1 &&
-               fixture.state.evicted_producers().size() > 1 && fixture.state.archives().marks().size() > 3;
+               fixture.state.producers().evicted().size() > 1 && fixture.state.archives().marks().size() > 3;
     };
     for (int i = 0; i < 1200 || (i < 20'000 && !has_every_kind()); ++i)
         fixture(random_entry(fixture.log, fixture.state, random));
@@ -390,7 +392,7 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     for (uint64_t i = 0; i < limits.producers_max; ++i) {
         std::string name = std::to_string(i);
         name.insert(0, state::kProducerNameBytesMax - name.size(), 'p');
-        ids.push_back(apply(*state, log.open_producer(name)).producer_id);
+        ids.push_back(apply(*state, log.open_producer(name)).producer.id);
     }
     EntryHeader header{};
     header.kind = EntryKind::batch;
@@ -401,11 +403,11 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
         header.lsn_first = raw(state->point().lsn_next);
         header.producer = ids[i % ids.size()];
         header.sequence = i / ids.size() + 1;
-        ASSERT_EQ(state->apply(header, {}).producer, ProducerEffect::none);
+        ASSERT_EQ(state->apply(header, {}).producer.change, ProducerEffect::none);
     }
-    EXPECT_EQ(state->producer_count(), limits.producers_max);
-    EXPECT_GE(state->result_count(), limits.results_total_max * 7 / 8);
-    EXPECT_LE(state->result_count(), limits.results_total_max + limits.producers_max);
+    EXPECT_EQ(state->producers().count(), limits.producers_max);
+    EXPECT_GE(state->producers().result_count(), limits.results_total_max * 7 / 8);
+    EXPECT_LE(state->producers().result_count(), limits.results_total_max + limits.producers_max);
     EXPECT_LE(state->memory_bytes(), state::State::memory_bytes_max(limits));
     EXPECT_LE(state::State::memory_bytes_max(limits), 153u << 20);
     struct mallinfo2 after = mallinfo2();
@@ -433,7 +435,7 @@ TEST(State, MemoryOfIdleProducersIsReused) {
         const uint64_t id = fixture.open_producer();
         for (uint64_t sequence = 1; sequence <= 300; ++sequence) fixture(fixture.log.batch(id, 1, sequence));
         uint64_t slots = 0;
-        for (const auto& [each, producer] : fixture.state.all_producers()) {
+        for (const auto& [each, producer] : fixture.state.producers().all()) {
             slots += producer.results.capacity();
             for (uint64_t sequence = 301 - producer.results.size(); sequence <= 300; ++sequence)
                 ASSERT_EQ(producer.result_of(sequence)->sequence_low, sequence);
@@ -454,20 +456,22 @@ TEST(State, MemoryOfProxiedProducersStaysWithinItsBound) {
     state::State state(limits, LogPoint{}, kFirstFeatureLevel);
     [[maybe_unused]] const struct mallinfo2 before = mallinfo2();
     for (uint64_t i = 0; i < limits.proxied_max; ++i, log.now_ms += 1000) {
-        const uint64_t id = apply(state, log.open_proxied(fmt::format("{:0128}", i))).producer_id;
+        const uint64_t id = apply(state, log.open_proxied(fmt::format("{:0128}", i))).producer.id;
         for (uint64_t sequence = 1; sequence <= 7; ++sequence) apply(state, log.batch(id, 1, sequence));
     }
 #ifndef RAFTD_SANITIZED  // mallinfo2() does not see a sanitizer's allocator
     const struct mallinfo2 after = mallinfo2();
     EXPECT_LE(after.uordblks + after.hblkhd - before.uordblks - before.hblkhd, bytes_max);
 #endif
-    EXPECT_EQ(apply(state, log.open_proxied("one more")).producer, ProducerEffect::full);
+    EXPECT_EQ(apply(state, log.open_proxied("one more")).producer.change, ProducerEffect::full);
     snapshot::MemoryStore store;
     store.write(state.encode()).value();
     const state::State loaded = reload_state(limits, store);
     EXPECT_EQ(loaded.digest(), state.digest());
-    EXPECT_EQ(loaded.count_active_proxied({log.time_before(limits.proxied_idle_ms)}), 300u);
-    EXPECT_EQ(loaded.find_idle_proxied({log.time_before(limits.proxied_idle_ms)}, [](uint64_t) { return true; }), 1u);
+    EXPECT_EQ(loaded.producers().count_active_proxied({log.time_before(limits.proxied_idle_ms)}), 300u);
+    EXPECT_EQ(
+        loaded.producers().find_idle_proxied({log.time_before(limits.proxied_idle_ms)}, [](uint64_t) { return true; }),
+        1u);
 }
 
 TEST(EvictedProducers, AFullTableDropsTheNamesOfTheLargestHolder) {

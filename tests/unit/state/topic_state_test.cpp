@@ -126,7 +126,7 @@ TEST_F(TopicState, SurvivesSavingAndLoading) {
     EXPECT_EQ(loaded.digest(), state.digest());
     EXPECT_EQ(next_positions(loaded), (Positions{{"orders", 41}, {"users", 1}}));
     for (uint64_t sequence = 1; sequence <= 140; ++sequence)
-        EXPECT_EQ(loaded.find(producer)->result_of(sequence)->position,
+        EXPECT_EQ(loaded.producers().find(producer)->result_of(sequence)->position,
                   Position{sequence > 100 && sequence % 2 == 0 ? sequence - 101 : 0});
     EXPECT_EQ(loaded.retention().cursors().at("audit").position, Position{3});
     EXPECT_EQ(loaded.retention().cursors(orders).at("audit").position, Position{41});

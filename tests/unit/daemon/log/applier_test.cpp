@@ -113,7 +113,7 @@ TEST_F(ApplierTest, LogsOutOfOrderBatchAndContinues) {
     propose(log.batch(1, 1, 3));
     applier->turn(propose(log.batch(1, 1, 2)));
     EXPECT_TRUE(has_logged("error producer_order index=3 producer=1 epoch=1 sequence=3")) << logged;
-    EXPECT_EQ(applier->state().find(1)->last_sequence, 2u);
+    EXPECT_EQ(applier->state().producers().find(1)->last_sequence, 2u);
 }
 
 // The leader chose the producer to evict before it had applied the close.
@@ -125,7 +125,7 @@ TEST_F(ApplierTest, ToleratesEvictionOfClosedProducer) {
     propose(log.close_producer(1, 1));
     const Index last = propose(log.open_producer("new", {1}));
     EXPECT_TRUE(rig.world->machine().run([&] { applier->turn(last); })) << rig.failure_message();
-    EXPECT_NE(applier->state().find("new"), nullptr);
+    EXPECT_NE(applier->state().producers().find("new"), nullptr);
 }
 
 TEST_F(ApplierTest, DiscardsEntriesReadBeforeSnapshotInstall) {
@@ -137,7 +137,7 @@ TEST_F(ApplierTest, DiscardsEntriesReadBeforeSnapshotInstall) {
     applier->replace(std::move(installed));
     ASSERT_TRUE(rig.world->machine().run([&] { run(); })) << rig.failure_message();
     EXPECT_EQ(applier->state().point(), end);
-    EXPECT_EQ(applier->state().producer_count(), 1u);
+    EXPECT_EQ(applier->state().producers().count(), 1u);
 }
 
 // The saved state file would overwrite the file that the installer has put in place.

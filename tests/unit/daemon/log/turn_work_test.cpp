@@ -19,10 +19,10 @@ struct WorkCounter : LogListener {
 void expect_full(const state::State& state) {
     const state::StateLimits& limits = state.limits();
     EXPECT_EQ(state.topics().size(), limits.topics.topics_max);
-    EXPECT_EQ(state.producer_count(), limits.producers_max);
-    EXPECT_EQ(state.producer_count(true), limits.proxied_max);
-    EXPECT_EQ(state.evicted_producers().size(), limits.evicted_max);
-    EXPECT_GT(state.result_count(), limits.results_total_max * 7 / 8 - 1);
+    EXPECT_EQ(state.producers().count(), limits.producers_max);
+    EXPECT_EQ(state.producers().count(true), limits.proxied_max);
+    EXPECT_EQ(state.producers().evicted().size(), limits.evicted_max);
+    EXPECT_GT(state.producers().result_count(), limits.results_total_max * 7 / 8 - 1);
     EXPECT_EQ(state.retention().offset_count(), limits.retention.offsets_max);
     EXPECT_EQ(state.retention().cursor_count(), limits.retention.cursors_max + limits.retention.offsets_max);
     EXPECT_EQ(state.retention().checkpoints().size(), limits.retention.checkpoints_max + limits.retention.uploads_max);
@@ -113,7 +113,7 @@ TEST(TurnWork, InstalledSnapshotDiscardsPartlyAppliedRead) {
     parts.applier->replace(std::move(installed));
     ASSERT_TRUE(parts.rig.world->machine().run([&] { parts.run(); })) << parts.rig.failure_message();
     EXPECT_EQ(parts.applier->state().point(), parts.end);
-    EXPECT_EQ(parts.applier->state().producer_count(), 1u);
+    EXPECT_EQ(parts.applier->state().producers().count(), 1u);
 }
 
 // The state must not change between the steps, or the snapshot would mix two states.

@@ -85,7 +85,7 @@ struct ReferenceTable {
     std::map<std::pair<uint64_t, uint64_t>, std::pair<Index, uint64_t>> batches;  // (id, sequence) -> index, checksum
     explicit ReferenceTable(const TableFixture& fixture) : state(fixture.limits, LogPoint{}, 2) {
         for (const auto& [header, body] : fixture.log) {
-            const state::Producer* before = state.find(header.producer);
+            const state::Producer* before = state.producers().find(header.producer);
             bool is_applied = header.kind == EntryKind::batch && before != nullptr &&
                               before->epoch == header.producer_epoch && before->last_sequence + 1 == header.sequence;
             state.apply(header, header.kind == EntryKind::batch ? ByteView{} : ByteView(body));
@@ -93,18 +93,18 @@ struct ReferenceTable {
         }
     }
     uint64_t evicted_last_sequence(const std::string& name) const {
-        const state::EvictedProducer* evicted = state.evicted_producers().find(name);
+        const state::EvictedProducer* evicted = state.producers().evicted().find(name);
         return evicted == nullptr ? 0 : evicted->last_sequence;
     }
     VerdictKind expected_verdict(const TableFixture& fixture, uint64_t id, uint32_t epoch, uint64_t sequence,
                                  uint64_t checksum) const {
-        const state::Producer* producer = state.find(id);
+        const state::Producer* producer = state.producers().find(id);
         if (producer == nullptr) return VerdictKind::expired;
         if (producer->epoch != epoch) return VerdictKind::fenced;
         if (sequence == producer->last_sequence + 1) return VerdictKind::next;
         if (sequence == 0 || sequence > producer->last_sequence) return VerdictKind::out_of_order;
         if (!batches.contains({id, sequence})) {  // appended under the same name before eviction
-            const state::Producer* known = fixture.state.find(id);
+            const state::Producer* known = fixture.state.producers().find(id);
             const state::BatchResult* response = known != nullptr ? known->result_of(sequence) : nullptr;
             return response != nullptr && response->body_checksum != checksum ? VerdictKind::sequence_reused
                                                                               : VerdictKind::duplicate;
@@ -112,7 +112,7 @@ struct ReferenceTable {
         auto [index, sum] = batches.at({id, sequence});
         if (index > fixture.state.applied())
             return sum == checksum ? VerdictKind::pending : VerdictKind::sequence_reused;
-        const state::BatchResult* response = fixture.state.find(id)->result_of(sequence);
+        const state::BatchResult* response = fixture.state.producers().find(id)->result_of(sequence);
         return response != nullptr && sum != checksum ? VerdictKind::sequence_reused : VerdictKind::duplicate;
     }
 };
@@ -140,7 +140,7 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
                 }
                 case 2:
                     if (uint64_t id = any_id()) {
-                        const state::Producer* known = before.state.find(id);
+                        const state::Producer* known = before.state.producers().find(id);
                         fixture.close(id, known != nullptr && random.chance(0.8) ? known->epoch : 7);
                     }
                     break;
@@ -156,7 +156,7 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
                     if (random.chance(0.1)) fixture.table.reset();
                     break;
                 default:
-                    for (const auto& [id, producer] : before.state.all_producers())
+                    for (const auto& [id, producer] : before.state.producers().all())
                         if (random.chance(0.5))
                             fixture.batch(id, producer.epoch, producer.last_sequence + 1, random.below(3));
             }
@@ -165,11 +165,11 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
             fixture.push_all();
             ASSERT_EQ(fixture.table.last_index(), fixture.end());
             ReferenceTable reference(fixture);
-            ASSERT_EQ(fixture.table.producer_count(), reference.state.producer_count())
+            ASSERT_EQ(fixture.table.producer_count(), reference.state.producers().count())
                 << "seed " << seed << " step " << step;
             for (int lookup = 0; lookup < 20; ++lookup) {
                 uint64_t id = any_id();
-                const state::Producer* known = reference.state.find(id);
+                const state::Producer* known = reference.state.producers().find(id);
                 uint32_t epoch = known != nullptr && random.chance(0.8) ? known->epoch : 1;
                 uint64_t last = known != nullptr ? known->last_sequence : 0;
                 uint64_t sequence = last + 2 - std::min<uint64_t>(random.below(8), last + 2);
@@ -197,7 +197,8 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
             for (const char* name : {"a", "b"}) {
                 pb::OpenProducer open;
                 open.set_name(name);
-                ASSERT_EQ(fixture.table.would_register(open), reference.state.find(std::string_view(name)) == nullptr);
+                ASSERT_EQ(fixture.table.would_register(open),
+                          reference.state.producers().find(std::string_view(name)) == nullptr);
                 if (fixture.table.would_register(open)) {
                     ASSERT_EQ(fixture.table.evicted_last_sequence(name), reference.evicted_last_sequence(name))
                         << seed << " " << step;
@@ -253,7 +254,7 @@ TEST(ProducerTable, FollowsAStateThatIsAhead) {
 TEST(ProducerTable, OpenExceedingLimitsHasNoEffect) {
     StateLog log;
     state::State state({}, LogPoint{}, kFirstFeatureLevel);
-    const uint64_t id = apply(state, log.open_producer()).producer_id;
+    const uint64_t id = apply(state, log.open_producer()).producer.id;
     ProducerTable table(state);
     for (const LoggedEntry& entry :
          {log.open_producer(std::string(state::kProducerNameBytesMax + 1, 'x')),
@@ -266,7 +267,7 @@ TEST(ProducerTable, OpenExceedingLimitsHasNoEffect) {
 TEST(ProducerTable, ProducerAtMaximumEpochCannotBeReopened) {
     StateLog log;
     state::State original({}, LogPoint{}, kFirstFeatureLevel, StateLog::configuration({1}));
-    const uint64_t id = apply(original, log.open_producer("jobs")).producer_id;
+    const uint64_t id = apply(original, log.open_producer("jobs")).producer.id;
     apply(original, log.batch(id, 1, 1));
     snapshot::MemoryStore store;
     store.write(original.encode()).value();

@@ -30,7 +30,7 @@ struct ReplicatedRequestsTest : RequestFixture, testing::Test {
         for (int i = 0; i < 20; ++i) ids.push_back(rpc(open_request("p" + std::to_string(i))).producer().id());
         return ids;
     }
-    bool has_producer(uint64_t id) const { return harness.node().state().find(id) != nullptr; }
+    bool has_producer(uint64_t id) const { return harness.node().state().producers().find(id) != nullptr; }
 };
 
 TEST_F(ReplicatedRequestsTest, StoppingLeaderRejectsRequests) {
@@ -247,7 +247,7 @@ TEST_F(ReplicatedRequestsTest, InFlightLimitLeavesCapacityForAdminSocket) {
     EXPECT_TRUE(is_error(wait_for_response(refused), Errc::unavailable, "busy"));
     hold_acks(false);
     EXPECT_TRUE(wait_for_response(accepted).has_producer());
-    EXPECT_EQ(harness.node().state().producer_count(), 8193u);
+    EXPECT_EQ(harness.node().state().producers().count(), 8193u);
     // Computing the digest of such a large state would block the event loop.
     pb::VerifyProgress verify_progress;
     ASSERT_TRUE(harness.run_until([&] {
