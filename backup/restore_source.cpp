@@ -355,7 +355,7 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
     retention.first_lsn = replayed.trim_point();
     retention.gapless_lsn = replayed.gapless_lsn();
     retention.policy = replayed.retention().policy();
-    for (const auto& [name, cursor] : replayed.retention().cursors())
+    for (const auto& [name, cursor] : replayed.retention().cursors().of_log())
         if (cursor.hold) retention.holds.emplace(name, cursor);
     retention.has_earlier_records = state::has_earlier_records(replayed.topics(), replayed.trim_point());
     retention.needs_pause = replayed.topic_retention().can_remove_records(replayed.topics());

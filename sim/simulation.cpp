@@ -534,13 +534,13 @@ void Simulation::check_cleaning(const std::set<uint32_t>& all) {
 void Simulation::remove_obstacles() {
     const RetentionChecker& model = *cluster_->checker().retention;
     std::vector<pb::Request> requests;
-    for (const auto& [name, cursor] : model.replayed().retention().cursors()) {
+    for (const auto& [name, cursor] : model.replayed().retention().cursors().of_log()) {
         if (!cursor.hold) continue;
         pb::CursorChange& change = *requests.emplace_back().mutable_change_cursor();
         change.set_op(pb::CursorChange::REMOVE);
         change.set_name(name);
     }
-    for (const auto& [id, checkpoint] : model.replayed().retention().checkpoints())
+    for (const auto& [id, checkpoint] : model.replayed().retention().checkpoints().all())
         requests.emplace_back().mutable_delete_checkpoint()->set_id(id);
     for (const pb::Request& request : requests) call(request, "cannot execute " + request.ShortDebugString());
 }

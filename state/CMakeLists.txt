@@ -1,11 +1,13 @@
 raftd_add_library(raftd_state PCH raftd_fmt_pch
     SOURCES
         archive_bounds.cpp
+        checkpoint_catalog.cpp
         cleaning.cpp
         cleaning_plan.cpp
         clock_history.cpp
         cluster_config.cpp
         command.cpp
+        cursor_table.cpp
         deleted_topics.cpp
         evicted_producers.cpp
         gateway_registry.cpp

@@ -42,6 +42,10 @@ pb::Command command_of(const pb::Request& request) {
     return command;
 }
 
+ChangeId change_id_of(const EntryHeader& header, const pb::Command& command) {
+    return {header.term, command.precondition_serial() != 0 ? command.precondition_serial() : UINT64_MAX};
+}
+
 pb::Command decode_command(ByteView body) {
     pb::Command command;
     if (!command.ParseFromArray(body.data(), static_cast<int>(body.size()))) command.Clear();

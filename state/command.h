@@ -33,6 +33,8 @@ struct ChangeId {
 
 /// Returns the command for `request`, without the fields that only the leader evaluates.
 pb::Command command_of(const pb::Request& request);
+/// Returns the ID of the change that the entry makes.
+ChangeId change_id_of(const EntryHeader& header, const pb::Command& command);
 /// Decodes the body of a command entry. Returns an empty, unsupported command if the body is malformed.
 pb::Command decode_command(ByteView body);
 /// Returns true if this version can apply `command`. A member must stop at an unsupported command, because

@@ -55,7 +55,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     CHECK_EQ(header.index, raw(point_.index) + 1);
     ApplyResult effects;
     effects.work = header.kind == EntryKind::batch ? kEntryWork : command_work(body.size());
-    const uint64_t results_before = producers_.result_count(), cursors_before = retention_.cursor_count();
+    const uint64_t results_before = producers_.result_count(), cursors_before = retention_.cursors().count();
     if (header.kind == EntryKind::batch) apply_batch(header, effects);
     if (header.kind == EntryKind::membership) apply_membership(header, body);
     if (header.kind == EntryKind::command)
@@ -64,7 +64,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
         apply_command(header, pb::Command::default_instance(), effects);
     point_ = point_after(header);
     effects.work += producers_.finish_entry(point_.index, results_before);
-    effects.work += (cursors_before - std::min(cursors_before, retention_.cursor_count())) * kCursorWork;
+    effects.work += (cursors_before - std::min(cursors_before, retention_.cursors().count())) * kCursorWork;
     const bool is_open_archive_trimmed = trim_point() == point_.lsn_next && archives_.open_records(point_) != 0;
     effects.ends_archive = archives_.add(header, body, point_);
     if (effects.ends_archive && is_open_archive_trimmed) note_death(header);
@@ -128,7 +128,7 @@ void State::apply_retention(const EntryHeader& header, const pb::Command& comman
     effects.retention = retention_.apply(header, command, archives_, point_, topics_);
     const RetentionResult& result = *effects.retention;
     if (command.request().has_trim() || command.request().keep().has_advance())
-        effects.work += retention_.cursors().size() * kCursorWork;
+        effects.work += retention_.cursors().of_log().size() * kCursorWork;
     if (result.has_advanced) {
         archives_.ignore_early_before(retention_.advanced_to().first);
         effects.work += archives_.marks().size();
@@ -145,7 +145,7 @@ void State::apply_retention(const EntryHeader& header, const pb::Command& comman
 void State::apply_topic_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::Request& request = command.request();
     if (request.has_change_rule()) {
-        const ChangeId id = retention_.change_id_of(header, command);
+        const ChangeId id = change_id_of(header, command);
         effects.topic_retention = topic_retention_.change_rule(id, request.change_rule(), trim_point(), topics_);
     } else if (request.has_change_settings()) {
         effects.topic_retention = change_settings(Index{header.index}, command);
@@ -321,10 +321,9 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
         if (const NamedTopic topic = *topics_.describe(id); topic.details.end_lsn != Lsn{})
             with_records.push_back(
                 {std::string(topic.name), topic.details.begin_lsn, topic.details.end_lsn, Index{header.index}});
-    effects.work += retention_.record_deletions(std::move(with_records));
+    effects.work += retention_.delete_topics(effects.deleted_topics, std::move(with_records));
     for (TopicId id : ids) texts_.release(topics_.find_details(id)->texts);
     effects.work += topics_.remove(effects.deleted_topics);
-    for (TopicId id : ids) retention_.remove_cursors_of(id);
     for (TopicId id : ids) topic_retention_.marks().remove(id);
 }
 
@@ -437,11 +436,11 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
                 store(std::string(kClockHistoryKey), std::move(clocks));
             topic_retention_.marks().encode(store);
             encoding.next_part = Part::cursors;
-            return (topic_retention_.memory_bytes() + retention_.metadata_bytes()) / kEncodedBytesPerWork;
+            return (topic_retention_.memory_bytes() + retention_.cursors().metadata_bytes()) / kEncodedBytesPerWork;
         case Part::cursors:
-            encoding.next_cursor = retention_.encode_cursors(content, encoding.next_cursor, kCursorsPerStep);
+            encoding.next_cursor = retention_.cursors().encode(content, encoding.next_cursor, kCursorsPerStep);
             if (encoding.next_cursor.empty()) encoding.next_part = Part::evicted;
-            return std::min(retention_.cursor_count(), kCursorsPerStep) * 2 * kKeyWork;
+            return std::min(retention_.cursors().count(), kCursorsPerStep) * 2 * kKeyWork;
         case Part::evicted:
             producers_.evicted().encode_into(content);
             encoding.next_part = Part::setting_texts;

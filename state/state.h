@@ -111,7 +111,7 @@ struct StateEncoding {
     };
     StoreBatch content;
     Part next_part = Part::header;
-    std::string next_cursor;     // see RetentionState::encode_cursors()
+    std::string next_cursor;     // see CursorTable::encode()
     uint64_t next_producer = 0;  // the lowest ID that may remain to be encoded
     bool is_complete() const { return next_part == Part::none; }
 };

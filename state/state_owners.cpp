@@ -13,10 +13,12 @@ Holding State::holding_of(SharedTable table, uint64_t owner, uint32_t topics_max
     const RetentionLimits& cursors = limits_.retention;
     const TopicLimits& topics = limits_.topics;
     switch (table) {
-        case SharedTable::cursors: return default_holding(retention_.tallies().cursors, cursors.consumer_cursors_max());
-        case SharedTable::kafka_offsets: return default_holding(retention_.tallies().offsets, cursors.offsets_max);
+        case SharedTable::cursors:
+            return default_holding(retention_.cursors().tallies().cursors, cursors.consumer_cursors_max());
+        case SharedTable::kafka_offsets:
+            return default_holding(retention_.cursors().tallies().offsets, cursors.offsets_max);
         case SharedTable::kafka_offset_metadata_bytes:
-            return default_holding(retention_.tallies().metadata_bytes, cursors.metadata_bytes_max);
+            return default_holding(retention_.cursors().tallies().metadata_bytes, cursors.metadata_bytes_max);
         case SharedTable::topics:
             return {topics_.count_tally().of(owner), topics_max != 0 ? topics_max : table_share(topics.topics_max)};
         case SharedTable::topic_name_bytes: {

@@ -43,9 +43,9 @@ Permission required_permission(proto::FrameType type) {
 
 // Cursors without a hold are harmless. Releasing a hold lets the retention policy trim records immediately,
 // so without the admin permission a client may only advance the held cursor that bears its own name.
-Permission required_permission(const pb::CursorChange& change, const state::RetentionState& retention,
+Permission required_permission(const pb::CursorChange& change, const state::CursorTable& cursors,
                                std::string_view client) {
-    const state::Cursor* cursor = retention.find_cursor(TopicId{change.topic()}, change.name());
+    const state::Cursor* cursor = cursors.find(TopicId{change.topic()}, change.name());
     const bool has_hold = cursor != nullptr && cursor->hold;
     if (change.op() == pb::CursorChange::ADVANCE)
         return has_hold && change.name() != client ? Permission::admin : Permission::cursor;

@@ -12,7 +12,7 @@ class CursorChange;
 }
 
 namespace raftd::state {
-class RetentionState;
+class CursorTable;
 }
 
 namespace raftd::daemon {
@@ -23,7 +23,7 @@ Permission required_permission(proto::FrameType type);
 /// Returns the permission that the client named `client` needs for `change`. This is `admin` if the cursor
 /// has or gains a hold, which protects records from trimming, unless the client only advances the cursor that
 /// has the client's own name. Otherwise it is `cursor`.
-Permission required_permission(const pb::CursorChange& change, const state::RetentionState& retention,
+Permission required_permission(const pb::CursorChange& change, const state::CursorTable& cursors,
                                std::string_view client);
 
 /// Returns the Errc::denied error for a client that lacks the permission `needed` on `subject`.

@@ -74,11 +74,11 @@ uint64_t LimitMonitor::count_active_proxied() const {
 
 /// Returns the use of the limit that causes the rejection `limit`, or std::nullopt if no limit causes it.
 std::optional<uint64_t> LimitMonitor::usage_of(Rejection limit) const {
-    const state::RetentionState& retention = state_.retention();
+    const state::CursorTable& cursors = state_.retention().cursors();
     switch (limit) {
-        case Rejection::full: return retention.cursor_count() - retention.offset_count();
-        case Rejection::offsets_full: return retention.offset_count();
-        case Rejection::metadata_full: return retention.metadata_bytes();
+        case Rejection::full: return cursors.count() - cursors.offset_count();
+        case Rejection::offsets_full: return cursors.offset_count();
+        case Rejection::metadata_full: return cursors.metadata_bytes();
         default: return std::nullopt;
     }
 }

@@ -109,7 +109,7 @@ Applier::~Applier() = default;
 
 std::optional<uint64_t> Applier::state_digest() const {
     const uint64_t keyed_items =
-        state_.producers().count() + state_.producers().count(true) + state_.retention().offset_count();
+        state_.producers().count() + state_.producers().count(true) + state_.retention().cursors().offset_count();
     if (state_.memory_bytes() + keyed_items * kProducerKeyBytes > kStateBytesMax) return std::nullopt;
     return state_.digest();
 }

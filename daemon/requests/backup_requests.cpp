@@ -124,7 +124,7 @@ bool BackupRequests::has_current_commit() const {
 /// may not have set its hold yet.
 bool BackupRequests::was_removed(const Saver& saver) const {
     if (is_recent(saver.reported_at) || saver.hold.empty()) return false;
-    return state_.retention().find_cursor(TopicId{}, saver.hold) == nullptr;
+    return state_.retention().cursors().find(TopicId{}, saver.hold) == nullptr;
 }
 
 void BackupRequests::add_alarms(std::vector<std::string>& alarms) const {

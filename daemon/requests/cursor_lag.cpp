@@ -142,12 +142,11 @@ void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
         refresh_scan(id, cursor);
     }
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
-    const state::RetentionState& retention = state_.retention();
+    const state::CursorTable& cursors = state_.retention().cursors();
     // The sample of an existing cursor stays, because it may be the only evidence of a loss.
-    const uint64_t obsolete_max = std::min<uint64_t>(retention.cursor_count(), state_.limits().retention.cursors_max);
-    if (samples_.size() > retention.cursor_count() + obsolete_max)
-        std::erase_if(samples_,
-                      [&](const auto& item) { return !retention.find_cursor(item.first.topic, item.first.name); });
+    const uint64_t obsolete_max = std::min<uint64_t>(cursors.count(), state_.limits().retention.cursors_max);
+    if (samples_.size() > cursors.count() + obsolete_max)
+        std::erase_if(samples_, [&](const auto& item) { return !cursors.find(item.first.topic, item.first.name); });
     Sample& sample = samples_[id];
     if (context_.now < sample.requested_at + kLagReadInterval) return;
     if (!needs_lookup(id.topic, sample, cursor.position)) return;
@@ -164,7 +163,7 @@ void CursorLag::refresh_final_gap(const CursorId& id, const state::Cursor& curso
 
 /// Visits the topics of `pattern`, unless that was done within the last second or this turn has visited too many.
 void CursorLag::refresh_loss(const std::string& pattern) {
-    if (losses_.size() > 2 * state_.retention().cursor_count()) losses_.clear();
+    if (losses_.size() > 2 * state_.retention().cursors().count()) losses_.clear();
     Loss& loss = losses_[pattern];
     if (lookups_in_turn_ >= kQueuedLagReadsMax || context_.now < loss.found_at + kLagReadInterval) return;
     const PatternExtent extent = find_extent(state_, Pattern::parse(pattern).value(), state_.trim_point());
@@ -177,8 +176,9 @@ void CursorLag::refresh_scan(const CursorId& id, const state::Cursor& cursor) {
     const Lsn at = as_lsn(cursor.position);
     if (at < state_.gapless_lsn() || !is_before_loss_end(cursor) || is_trimmed(id, cursor)) return;
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax) return;
-    if (scans_.size() > 2 * state_.retention().cursor_count())
-        std::erase_if(scans_, [&](auto& item) { return !state_.retention().find_cursor(kNoTopic, item.first.name); });
+    if (scans_.size() > 2 * state_.retention().cursors().count())
+        std::erase_if(scans_,
+                      [&](auto& item) { return !state_.retention().cursors().find(kNoTopic, item.first.name); });
 
     Scan& scan = scans_[id];
     if (scan.is_running() || context_.now < scan.due_at) return;
@@ -254,7 +254,7 @@ void CursorLag::read_next() {
             read_scan(id, scan->second);
             continue;
         }
-        const state::Cursor* cursor = state_.retention().find_cursor(id.topic, id.name);
+        const state::Cursor* cursor = state_.retention().cursors().find(id.topic, id.name);
         if (cursor == nullptr || !needs_sample(id.topic, *cursor)) continue;
         is_reading_ = true;
         lsn_min_ = {};
@@ -419,8 +419,8 @@ std::vector<CursorLag::Candidate> CursorLag::find_trimmed(const std::vector<Cand
 /// Examines all cursors.
 CursorLag::Survey CursorLag::survey_cursors() {
     std::vector<Candidate> all;
-    all.reserve(state_.retention().cursor_count());
-    for (const auto& [topic, cursors] : state_.retention().all_cursors()) {
+    all.reserve(state_.retention().cursors().count());
+    for (const auto& [topic, cursors] : state_.retention().cursors().all()) {
         const bool exists = state_.topics().find(topic) != nullptr;
         const Position intact_from = exists ? start_of(topic).first_max : Position{UINT64_MAX};
         for (const auto& [name, cursor] : cursors) {
@@ -445,21 +445,21 @@ CursorLag::Survey CursorLag::survey_cursors() {
 }
 
 void CursorLag::add_cursors(pb::Status& status) {
-    const state::RetentionState& retention = state_.retention();
-    const bool is_cheap = retention.cursor_count() <= state_.limits().retention.cursors_max;
+    const state::CursorTable& cursors = state_.retention().cursors();
+    const bool is_cheap = cursors.count() <= state_.limits().retention.cursors_max;
     if (is_cheap || context_.now >= surveyed_at_ + kCursorSurveyInterval) {
         survey_ = survey_cursors();
         surveyed_at_ = is_cheap ? kDistantPast : context_.now;
     }
 
     for (const CursorId& id : survey_.slowest)
-        if (const state::Cursor* cursor = retention.find_cursor(id.topic, id.name)) {
+        if (const state::Cursor* cursor = cursors.find(id.topic, id.name)) {
             refresh(id, *cursor);
             describe(id, *cursor, *status.add_slowest_cursors());
         }
 
     for (const CursorId& id : survey_.trimmed) {
-        const state::Cursor* cursor = retention.find_cursor(id.topic, id.name);
+        const state::Cursor* cursor = cursors.find(id.topic, id.name);
         if (cursor != nullptr && is_trimmed(id, *cursor)) describe(id, *cursor, *status.add_trimmed_cursors());
     }
     status.set_trimmed_cursor_count(survey_.trimmed_count);

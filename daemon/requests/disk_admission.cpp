@@ -12,17 +12,17 @@ using proto::DiskUse;
 
 /// Returns true if `command` would remove something from `state`, or release records that a hold keeps.
 bool frees_space(const state::State& state, const pb::Request& command) {
-    const state::RetentionState& retention = state.retention();
+    const state::CursorTable& cursors = state.retention().cursors();
     if (command.has_change_cursor()) {
         const pb::CursorChange& change = command.change_cursor();
-        const state::Cursor* cursor = retention.find_cursor(TopicId{change.topic()}, change.name());
+        const state::Cursor* cursor = cursors.find(TopicId{change.topic()}, change.name());
         if (cursor == nullptr) return false;
         return change.op() == pb::CursorChange::REMOVE || (cursor->hold && Position{change.lsn()} > cursor->position);
     }
     if (command.has_commit_offsets()) {
         const pb::CommitOffsets& commit = command.commit_offsets();
         const auto removes_offset = [&](const pb::CommitOffsets::Cursor& change) {
-            return change.lsn() == 0 && retention.find_cursor(TopicId{change.topic()}, commit.name()) != nullptr;
+            return change.lsn() == 0 && cursors.find(TopicId{change.topic()}, commit.name()) != nullptr;
         };
         return state.can_commit(commit) && std::ranges::all_of(commit.cursors(), removes_offset);
     }
@@ -36,7 +36,7 @@ bool frees_space(const state::State& state, const pb::Request& command) {
 /// Returns true if `command` moves a hold or takes it off its cursor, other than by the progress of its consumer.
 bool overrides_hold(const state::State& state, const pb::Request& command) {
     const pb::CursorChange& change = command.change_cursor();
-    const state::Cursor* cursor = state.retention().find_cursor(TopicId{change.topic()}, change.name());
+    const state::Cursor* cursor = state.retention().cursors().find(TopicId{change.topic()}, change.name());
     return cursor != nullptr && cursor->hold && change.op() == pb::CursorChange::SET;
 }
 

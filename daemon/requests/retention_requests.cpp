@@ -91,7 +91,7 @@ std::string subject_of(const pb::CursorChange& change) {
 
 /// Returns the cursor that `change` refers to, or a cursor at position 0 if that cursor does not exist.
 state::Cursor cursor_or_default(const state::State& state, const pb::CursorChange& change) {
-    const state::Cursor* cursor = state.retention().find_cursor(TopicId{change.topic()}, change.name());
+    const state::Cursor* cursor = state.retention().cursors().find(TopicId{change.topic()}, change.name());
     return cursor == nullptr ? state::Cursor{} : *cursor;
 }
 
@@ -137,32 +137,35 @@ Error RetentionRequests::error_of(Rejection rejection, const CursorId& cursor) c
                                "run raftctl checkpoint put again");
         case Rejection::no_topic: return deleted_topic_error({});
         case Rejection::full:
-            return error(Errc::unavailable, Reason::cursor_limit,
-                         fmt::format("all cursor slots are in use: the cluster has {} cursors",
-                                     state_.retention().cursor_count() - state_.retention().offset_count()),
-                         "raftctl cursor delete NAME");
+            return error(
+                Errc::unavailable, Reason::cursor_limit,
+                fmt::format("all cursor slots are in use: the cluster has {} cursors",
+                            state_.retention().cursors().count() - state_.retention().cursors().offset_count()),
+                "raftctl cursor delete NAME");
         case Rejection::offsets_full:
-            return error(Errc::conflict, Reason::cursor_limit,
-                         fmt::format("Kafka groups have {} committed offsets, and the limit is {}",
-                                     state_.retention().offset_count(), state_.limits().retention.offsets_max),
-                         "raftctl group delete GROUP");
+            return error(
+                Errc::conflict, Reason::cursor_limit,
+                fmt::format("Kafka groups have {} committed offsets, and the limit is {}",
+                            state_.retention().cursors().offset_count(), state_.limits().retention.offsets_max),
+                "raftctl group delete GROUP");
         case Rejection::metadata_full:
             return error(Errc::conflict, Reason::too_large,
                          fmt::format("the committed offsets have {} bytes of metadata, and the limit is {}",
-                                     state_.retention().metadata_bytes(), state_.limits().retention.metadata_bytes_max),
+                                     state_.retention().cursors().metadata_bytes(),
+                                     state_.limits().retention.metadata_bytes_max),
                          "raftctl group delete GROUP");
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
         case Rejection::other_pattern:
             return proto::other_pattern_error(cursor.name,
-                                              state_.retention().find_cursor(kNoTopic, cursor.name)->read().pattern);
+                                              state_.retention().cursors().find(kNoTopic, cursor.name)->read().pattern);
         case Rejection::trimmed:
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
         case Rejection::unread_deleted:
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("cursor {} has not read the records of a deleted topic before LSN {}", cursor.name,
-                                     state_.retention().find_cursor(kNoTopic, cursor.name)->read().loss.end),
+                                     state_.retention().cursors().find(kNoTopic, cursor.name)->read().loss.end),
                          "to accept the loss, set the cursor instead of advancing it");
         case Rejection::beyond_end:
             return beyond_end_error(cursor.scope(),
@@ -362,7 +365,7 @@ bool RetentionRequests::check_expected_position(const Requester& from, const pb:
 bool RetentionRequests::has_made_last_change(const pb::Request& request) const {
     const pb::CursorChange& params = request.change_cursor();
     if (precondition_of(request).serial == 0) return false;
-    const state::ChangeId last = state_.retention().cursor_changed_by(TopicId{params.topic()}, params.name());
+    const state::ChangeId last = state_.retention().cursors().changed_by(TopicId{params.topic()}, params.name());
     return last == precondition_of(request);
 }
 
@@ -401,7 +404,7 @@ Result<void> RetentionRequests::check_cursor_pattern(const pb::CursorChange& par
     } else if (params.op() == pb::CursorChange::REMOVE) {
         return {};
     }
-    const state::Cursor* cursor = state_.retention().find_cursor(TopicId{params.topic()}, params.name());
+    const state::Cursor* cursor = state_.retention().cursors().find(TopicId{params.topic()}, params.name());
     Result<void> result;
     if (cursor != nullptr && cursor->read().pattern != pattern)
         result = proto::other_pattern_error(params.name(), cursor->read().pattern);
@@ -436,7 +439,7 @@ bool RetentionRequests::check_cursor_permission(const Requester& from, const pb:
         // The cursors of all patterns and of the entire log share their names, and a removal needs no pattern.
         const bool needs_pattern = params.op() != pb::CursorChange::REMOVE || !params.pattern().empty();
         if (needs_pattern && !check_permission(clients_, from, Permission::read, params.pattern())) return false;
-        const state::Cursor* cursor = state_.retention().find_cursor(topic, params.name());
+        const state::Cursor* cursor = state_.retention().cursors().find(topic, params.name());
         if (cursor != nullptr && !is_visible(from, id_of_cursor(params), *cursor))
             return check_permission(clients_, from, Permission::read);  // fails without naming the pattern
         // An unapplied change may give the name to a cursor that the requester may not use.
@@ -445,7 +448,8 @@ bool RetentionRequests::check_cursor_permission(const Requester& from, const pb:
             return false;
         }
     }
-    const bool needs_admin = required_permission(params, state_.retention(), from.caller->name) == Permission::admin;
+    const bool needs_admin =
+        required_permission(params, state_.retention().cursors(), from.caller->name) == Permission::admin;
     return !needs_admin || check_permission(clients_, from, Permission::admin);
 }
 
@@ -474,10 +478,10 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
         return send_error(clients_, from, valid.error());
     const bool remove = params.op() == pb::CursorChange::REMOVE;
     // Reserve some cursors for admins, so that consumers cannot use them all.
-    const uint64_t count = state_.retention().cursor_count() - state_.retention().offset_count();
+    const uint64_t count = state_.retention().cursors().count() - state_.retention().cursors().offset_count();
     // A deleted topic must cause `no_topic` and no other error, because that tells a gateway to replace its cached ID.
     const bool is_new = !remove && !state_.is_deleted(TopicId{params.topic()}) &&
-                        state_.retention().find_cursor(TopicId{params.topic()}, params.name()) == nullptr;
+                        state_.retention().cursors().find(TopicId{params.topic()}, params.name()) == nullptr;
     if (is_new && !is_admin && !state::is_committed_offset(TopicId{params.topic()}, params.name())) {
         const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, error_of(Rejection::full));
@@ -490,7 +494,7 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
     if (!may_change_holds && !has_applied_all_holds()) return send_error(clients_, from, not_applied_error());
     // Compare first, because a request that changes nothing must not invalidate other clients' preconditions.
     if (!check_expected_position(from, request)) return;
-    const state::ChangeId last_change = state_.retention().cursor_changed_by(TopicId{params.topic()}, params.name());
+    const state::ChangeId last_change = state_.retention().cursors().changed_by(TopicId{params.topic()}, params.name());
     if (!pending_.check_precondition(from, request, subject_of(params), last_change)) return;
     auto on_applied = [this, id = id_of_cursor(params), is_hold = params.hold()](const Requester& to,
                                                                                  const state::ApplyResult& effects) {
@@ -518,7 +522,7 @@ void RetentionRequests::unmark_if_applied(const CursorId& cursor) {
 /// Returns true if `commit` would succeed without changing a cursor, even after the entire log has been applied.
 bool RetentionRequests::is_unchanged(const pb::CommitOffsets& commit) const {
     return state_.can_commit(commit) && std::ranges::all_of(commit.cursors(), [&](const auto& change) {
-               const state::Cursor* cursor = state_.retention().find_cursor(TopicId{change.topic()}, commit.name());
+               const state::Cursor* cursor = state_.retention().cursors().find(TopicId{change.topic()}, commit.name());
                return (cursor == nullptr ? 0 : raw(cursor->position)) == change.lsn() &&
                       (cursor == nullptr || (cursor->negative_offset == change.negative_offset() &&
                                              cursor->metadata == change.metadata())) &&
@@ -578,7 +582,7 @@ bool RetentionRequests::is_visible(const Requester& to, const CursorId& id, cons
 
 /// Returns the cursor, or nullptr if it does not exist or is not visible to the requester.
 const state::Cursor* RetentionRequests::find_visible(const Requester& to, const CursorId& id) const {
-    const state::Cursor* cursor = state_.retention().find_cursor(id.topic, id.name);
+    const state::Cursor* cursor = state_.retention().cursors().find(id.topic, id.name);
     return cursor != nullptr && is_visible(to, id, *cursor) ? cursor : nullptr;
 }
 
@@ -593,7 +597,7 @@ void RetentionRequests::send_cursor(const Requester& to, const CursorId& id) con
 /// next page starts at a topic or at a visible cursor,
 uint64_t RetentionRequests::add_cursor_page(const Requester& to, const pb::CursorRequest& query,
                                             pb::RetentionInfo& page) {
-    const auto& all = state_.retention().all_cursors();
+    const auto& all = state_.retention().cursors().all();
     const TopicId only{query.in_all_topics() ? 0 : query.topic()};
     const state::CursorKey first = state::parse_cursor_key(query.page()).value_or(state::CursorKey{});
     uint64_t examined = 0, metadata_bytes = 0;
@@ -655,7 +659,7 @@ void RetentionRequests::handle_put_checkpoint(const Requester& from, const pb::R
     auto on_applied = [this, params = without_data(chunk)](const Requester& to, const state::ApplyResult& effects) {
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, error_of_complete_reader(effects.retention->rejection));
-        send_checkpoints(to, state_.retention().checkpoint_id_of(params));
+        send_checkpoints(to, state_.retention().checkpoints().id_of(params));
     };
     pending_.propose(from, command, on_applied);
 }
@@ -671,14 +675,14 @@ void RetentionRequests::handle_delete_checkpoint(const Requester& from, const pb
 
 void RetentionRequests::send_checkpoints(const Requester& to, uint64_t only_id) const {
     pb::Response response = make_response();
-    for (const auto& [id, checkpoint] : state_.retention().checkpoints())
+    for (const auto& [id, checkpoint] : state_.retention().checkpoints().all())
         if (only_id == 0 || id == only_id) describe_checkpoint(id, *response.mutable_retained()->add_checkpoints());
     send_response(clients_, to, response);
 }
 
 /// Describes the checkpoint or upload `id`, which must exist.
 void RetentionRequests::describe_checkpoint(uint64_t id, pb::CheckpointInfo& info) const {
-    const state::Checkpoint& checkpoint = state_.retention().checkpoints().at(id);
+    const state::Checkpoint& checkpoint = state_.retention().checkpoints().all().at(id);
     info.set_id(id);
     info.set_upto(raw(checkpoint.upto));
     info.set_size(checkpoint.size);

@@ -297,7 +297,7 @@ void RetentionRequests::describe_erasure(Lsn before, pb::RetentionInfo& info) co
     // A checkpoint keeps its archives until a trim passes the record that follows the checkpoint.
     Lsn end = obstacles.archive_end;
     for (const uint64_t id : obstacles.checkpoints)
-        end = std::max(end, state_.retention().checkpoints().at(id).upto + 2);
+        end = std::max(end, state_.retention().checkpoints().all().at(id).upto + 2);
     info.set_erasable_before(raw(end));
 }
 

@@ -306,7 +306,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
     // With a plan, the kept files have the live records before the archives.
     status.set_first_lsn(
         raw(state.has_plan() ? state.trim_point() : std::max(reader_.base().lsn_next, state.trim_point())));
-    status.set_cursors(state.retention().cursor_count());
+    status.set_cursors(state.retention().cursors().count());
     status.set_topics(state.topics().size());
     status.set_has_paused_limits(state.topic_retention().is_paused() &&
                                  state.topic_retention().can_remove_records(state.topics()));
@@ -461,9 +461,9 @@ std::string StatusRequests::dump_text() const {
     line("state_used_ids", state.used_ids().size());
     line("state_first_index", raw(state.gapless_index()));
     line("state_first_lsn", raw(state.trim_point()));
-    line("state_cursors", state.retention().cursor_count());
+    line("state_cursors", state.retention().cursors().count());
     line("state_topics", state.topics().size());
-    line("state_checkpoints", state.retention().checkpoints().size());
+    line("state_checkpoints", state.retention().checkpoints().all().size());
     line("state_archives", state.archives().marks().size());
     line("state_bytes", state.memory_bytes());
     for (const std::string& alarm : context_.alarms()) line("alarm", alarm);

@@ -93,7 +93,7 @@ private:
 
     void add_cursor(TopicId topic, std::string_view name, uint64_t metadata_bytes) {
         if (state_.is_deleted(topic)) return;
-        const state::Cursor* existing = state_.retention().find_cursor(topic, name);
+        const state::Cursor* existing = state_.retention().cursors().find(topic, name);
         const bool was_own = existing != nullptr && existing->owner == owner_;
         const bool is_own = state::owner_after_write(existing, metadata_bytes, owner_) == owner_;
         const uint64_t held_bytes = was_own ? std::min<uint64_t>(existing->metadata.size(), metadata_bytes) : 0;

@@ -161,7 +161,7 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const state::ApplyResult
         context_.log(LogLevel::warn, "hold_expired")("others", holds.size() - kLoggedHoldsMax)(
             "hint", "raftctl cursor list shows all holds that exceed their limits");
 
-    if (const state::Checkpoint* newest = state_.retention().latest_checkpoint())
+    if (const state::Checkpoint* newest = state_.retention().checkpoints().latest())
         if (newest->committed == Index{header.index})
             context_.log(LogLevel::info, "checkpoint")("upto", raw(newest->upto))("bytes", newest->size);
 }

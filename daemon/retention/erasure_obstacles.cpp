@@ -123,8 +123,8 @@ LogObstacles find_log_obstacles(const state::State& state, Lsn before) {
     const state::Boundary end = is_open ? state::Boundary{state.applied() + 1, before} : after->boundary();
 
     const state::RetentionState& retention = state.retention();
-    for (const auto& [id, checkpoint] : retention.checkpoints())
-        if (state.has_plan() ? retention.is_checkpoint_in_the_way(id, end) : Index{id} < end.first)
+    for (const auto& [id, checkpoint] : retention.checkpoints().all())
+        if (state.has_plan() ? retention.checkpoints().is_in_the_way(id, end) : Index{id} < end.first)
             found.checkpoints.push_back(id);
 
     if (state.has_plan()) {
@@ -140,7 +140,7 @@ LogObstacles find_log_obstacles(const state::State& state, Lsn before) {
 uint64_t add_log_obstacles(const state::State& state, Lsn before, pb::Erasure& erasure) {
     const LogObstacles log = find_log_obstacles(state, before);
     for (const uint64_t id : log.checkpoints)
-        add_obstacle(erasure, describe_checkpoint(state, state.retention().checkpoints().at(id)));
+        add_obstacle(erasure, describe_checkpoint(state, state.retention().checkpoints().all().at(id)));
     if (!log.hold.empty()) add_obstacle(erasure, describe_hold(log.hold));
     if (log.archive_end != Lsn{}) add_obstacle(erasure, describe_shared_archive(log.archive_end));
 

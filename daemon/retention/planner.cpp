@@ -239,7 +239,7 @@ std::optional<pb::Command> Planner::advance() {
     const state::Advance possible = retention.plan_advance(first, state_.archives());
     if (!possible.hold.empty()) findings_.held_alarm = format_held_alarm("cursor", possible.hold);
     if (possible.checkpoint != 0) {
-        const Lsn upto = retention.checkpoints().at(possible.checkpoint).upto;
+        const Lsn upto = retention.checkpoints().all().at(possible.checkpoint).upto;
         findings_.held_alarm = format_held_alarm("checkpoint", std::to_string(raw(upto)));
     }
     if (possible.to == retention.advanced_to()) return std::nullopt;

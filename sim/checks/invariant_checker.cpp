@@ -254,7 +254,7 @@ void InvariantChecker::check_size_limit(uint32_t number, const state::State& sta
     const state::ArchiveLimits& limits = state.limits().archive;
     const uint64_t parts = std::max<uint64_t>((limits.marks_max - limits.marks_max / 64 - 3) / 2, 1);
     uint64_t excess_max = std::max(limits.bytes + entry_bytes_max_, retained_bytes_max_ / parts);
-    for (const auto& [id, checkpoint] : policy_state.checkpoints()) excess_max += checkpoint.received;
+    for (const auto& [id, checkpoint] : policy_state.checkpoints().all()) excess_max += checkpoint.received;
 
     // Too little would mean the loss of records that the policy promises, and too much would fill the disk. Less
     // than the limit is correct only if nothing is dropped.

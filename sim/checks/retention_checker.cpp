@@ -20,7 +20,7 @@ RetentionChecker::Points points_of(const state::State& state) {
 /// Returns the first entry and the last LSN of the newest complete checkpoint, if there is one.
 std::optional<std::pair<Index, Lsn>> find_newest_checkpoint(const state::State& state) {
     std::optional<std::pair<Index, Lsn>> newest;
-    for (const auto& [id, checkpoint] : state.retention().checkpoints())
+    for (const auto& [id, checkpoint] : state.retention().checkpoints().all())
         if (checkpoint.is_complete() && (!newest || checkpoint.upto > newest->second))
             newest.emplace(Index{id}, checkpoint.upto);
     return newest;
@@ -323,7 +323,7 @@ void RetentionChecker::follow_points(const EntryHeader& header, const pb::Comman
 
     // A hold promises its consumer every record. A hold with a size limit is exempt, because it gives way at that
     // limit.
-    for (const auto& [name, cursor] : replayed_.retention().cursors())
+    for (const auto& [name, cursor] : replayed_.retention().cursors().of_log())
         if (cursor.hold && cursor.hold_bytes_max == 0 && cursor.held_from() < after.gapless_lsn)
             fail_run("entry {} raises the gapless LSN to {}, but cursor {} has a hold at LSN {}", committed(),
                      after.gapless_lsn, name, cursor.held_from());

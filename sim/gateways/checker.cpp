@@ -249,7 +249,7 @@ void GatewayChecker::on_applied(const state::State& state) {
         coverage_.hit(CoveragePoint::coordinator_moved, epoch_starts_.size() > 1);
 
     for (auto& [name, serial] : applied_commits_) {
-        const auto* cursor = state.retention().find_cursor(log_.topics->find(kMarkTopic), name);
+        const auto* cursor = state.retention().cursors().find(log_.topics->find(kMarkTopic), name);
         if (cursor == nullptr || static_cast<uint64_t>(to_offset(cursor->position)) == serial) continue;
         const uint64_t previous = std::exchange(serial, static_cast<uint64_t>(to_offset(cursor->position)));
         check_applied_commit(name, serial, previous);

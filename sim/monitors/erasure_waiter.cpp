@@ -83,9 +83,9 @@ bool ErasureWaiter::exists(const pb::Erasure::Obstacle& obstacle, const std::set
     const std::string &kind = obstacle.kind(), &subject = obstacle.subject();
 
     if (kind == proto::kObstacleHold)
-        return retention.cursors().contains(subject) && retention.cursors().at(subject).hold;
+        return retention.cursors().of_log().contains(subject) && retention.cursors().of_log().at(subject).hold;
     if (kind == proto::kObstacleCheckpoint || kind == proto::kObstacleUpload)
-        return std::ranges::any_of(retention.checkpoints(),
+        return std::ranges::any_of(retention.checkpoints().all(),
                                    [&](const auto& item) { return std::to_string(raw(item.second.upto)) == subject; });
     if (kind == proto::kObstacleSharedArchive) {
         const RetentionChecker::Points& points = model.points(model.committed());

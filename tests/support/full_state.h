@@ -228,7 +228,7 @@ private:
         rule.mutable_change_rule()->set_pattern("*"), rule.mutable_change_rule()->set_tombstone_ms(1);
         emit_(log_.add_request(rule));
         for (state::TopicRecord& topic : topics_) emit_(log_.topic_records(topic, 1)), ++topic.next_position;
-        for (const auto& [id, checkpoint] : state().retention().checkpoints()) {
+        for (const auto& [id, checkpoint] : state().retention().checkpoints().all()) {
             pb::Request request;
             request.mutable_delete_checkpoint()->set_id(id);
             emit_(log_.add_request(request));

@@ -210,10 +210,10 @@ private:
             const EntryHeader& header = *cursor.next();
             expected.apply(header, cursor.body());
         }
-        if (member.state().retention().all_cursors() != expected.retention().all_cursors() ||
+        if (member.state().retention().cursors().all() != expected.retention().cursors().all() ||
             member.state().trim_point() != expected.trim_point())
             fail_run("the cursors or the trim point differ from those at entry {}", end);
-        reached["start with cursors"] += expected.retention().cursor_count() != 0;
+        reached["start with cursors"] += expected.retention().cursors().count() != 0;
     }
 
     /// Requires that the member serves exactly the records that were live at the end of `source`. Inside a snapshot,

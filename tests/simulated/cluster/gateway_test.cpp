@@ -289,7 +289,7 @@ TEST(SimGateway, InterruptedCheckpointUploadIsUnknownAndResumes) {
     GatewayWorld world(1);
     world.request_until_ok("POST", "/v1/records", "record");
     const std::string data = checkpoint_data(2, 300'000);
-    const auto& catalog = world.state(world.leader()).retention().checkpoints();
+    const auto& catalog = world.state(world.leader()).retention().checkpoints().all();
     const io::HttpId id = world.gateway->send("PUT", "/v1/checkpoints/1", data);
     for (int step = 0; step < 500'000 && catalog.empty(); ++step) world.run_for(microseconds(10));
     world.block_responses(true);
@@ -334,7 +334,7 @@ TEST(SimGateway, ARetryDoesNotOverwriteANewerChange) {
     world.block_responses(false);
     world.run_until([&] { return world.gateway->response(older).is_finished(); });
     EXPECT_EQ(world.gateway->response(older).status, 424) << world.gateway->response(older).body;
-    EXPECT_TRUE(retention.cursors().at("audit").hold);
+    EXPECT_TRUE(retention.cursors().of_log().at("audit").hold);
 }
 
 // All streams of a gateway depend on its connections to the members. Bounded streams have their own tails.

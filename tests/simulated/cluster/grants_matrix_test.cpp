@@ -321,7 +321,7 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
                                 topic.details.first_position, topic.details.rule,
                                 topic.details.settings == state::TopicSettings{});
         });
-        for (const auto& [topic, cursors] : now.retention().all_cursors())
+        for (const auto& [topic, cursors] : now.retention().cursors().all())
             for (const auto& [name, cursor] : cursors) {
                 const std::string_view scope = topic == kNoTopic ? cursor.read().pattern : now.topics().name_of(topic);
                 if (scope.starts_with("shop") && name.find("shop.") != std::string::npos) continue;
@@ -331,7 +331,7 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
             text += fmt::format("producer {} {}\n", producer->epoch, producer->last_sequence);
         return text + fmt::format("log {} {} {} {} {} {}", now.trim_point(), has_log_end ? now.point().lsn_next : Lsn{},
                                   now.retention().policy().records, now.topic_retention().rules().size(),
-                                  now.retention().checkpoints().size(), shared_state().tokens().version());
+                                  now.retention().checkpoints().all().size(), shared_state().tokens().version());
     }
     /// Returns the names and records of `bank` that `credential` must not learn.
     static std::vector<std::string> secrets_from(const Credential& credential) {

@@ -279,8 +279,8 @@ TEST_F(SimKafkaOffsets, MetadataIsStoredWithinItsLimits) {
     const state::State& stored = state(leader());
     snapshot::MemoryStore store;
     store.write(stored.encode()).value();
-    EXPECT_EQ(state::State::load(stored.limits(), store).value().retention().all_cursors(),
-              stored.retention().all_cursors());
+    EXPECT_EQ(state::State::load(stored.limits(), store).value().retention().cursors().all(),
+              stored.retention().cursors().all());
 
     EXPECT_EQ(commit("h", "t", {longest}), Errors{offset_metadata_too_large});
     EXPECT_EQ(client.committed("h", "t").offset, -1);
@@ -288,7 +288,7 @@ TEST_F(SimKafkaOffsets, MetadataIsStoredWithinItsLimits) {
     EXPECT_EQ(client.committed("g", "t").metadata, "");
     EXPECT_EQ(commit("h", "t", {longest}), Errors{none});
     EXPECT_EQ(client.call(kDeleteTopics, {{"t"}}).results.at(0).error, none);
-    EXPECT_EQ(state(leader()).retention().metadata_bytes(), 0u);
+    EXPECT_EQ(state(leader()).retention().cursors().metadata_bytes(), 0u);
 }
 
 // Each of these offsets takes a command of its own, and the cluster has room for the metadata of two.
@@ -298,7 +298,7 @@ TEST_F(SimKafkaOffsets, APartlyStoredCommitReportsEachPartition) {
     ASSERT_EQ(commit("g", "t", {longest}), Errors{none});
     EXPECT_EQ(commit("h", "t", {longest, longest}), (Errors{none, offset_metadata_too_large}));
     EXPECT_EQ(client.committed("h", "t").metadata, longest);
-    EXPECT_EQ(state(leader()).retention().metadata_bytes(), 2 * longest.size());
+    EXPECT_EQ(state(leader()).retention().cursors().metadata_bytes(), 2 * longest.size());
 }
 
 // A page has three cursors here, and pages end both within a topic and between topics.
@@ -318,7 +318,7 @@ TEST_F(SimKafkaOffsets, OffsetsHaveTheirOwnLimitAndAreListedInPages) {
     EXPECT_EQ(client.call(kDescribeGroups, {{"h9"}}).groups.at(0).state, "Empty");
     for (const char* group : {"g", "h9"}) EXPECT_EQ(client.call(kDeleteGroups, {{group}}).results.at(0).error, none);
     EXPECT_EQ(client.call(kDeleteGroups, {{"g"}}).results.at(0).error, group_id_not_found);
-    EXPECT_EQ(state(leader()).retention().offset_count(), 9u);
+    EXPECT_EQ(state(leader()).retention().cursors().offset_count(), 9u);
 }
 
 TEST_F(SimKafkaOffsets, TopicMayStartWithUnderscores) {

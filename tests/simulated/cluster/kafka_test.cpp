@@ -208,7 +208,7 @@ TEST_F(SimKafka, PartitionsAreCreatedAndDeletedByOneCommand) {
     EXPECT_EQ(client.call(kDeleteTopics, {{"wide"}}).results.at(0).error, none);
     EXPECT_EQ(cluster.checker().committed(), committed + 1);
     EXPECT_EQ(state(leader()).topics().size(), 2u);
-    EXPECT_EQ(state(leader()).retention().cursor_count(), 0u);
+    EXPECT_EQ(state(leader()).retention().cursors().count(), 0u);
 
     pb::Request creation;
     creation.mutable_create_topics()->add_names("gap:2");
@@ -303,7 +303,7 @@ TEST_F(SimKafka, CommitStoresAnyOffsetAndWritesOnlyChanges) {
         }
     EXPECT_EQ(client.committed("other", "t").offset, -1);
     EXPECT_EQ(client.commit({"g"}, "t", -2), none);
-    EXPECT_EQ(state(leader()).retention().find_cursor(state(leader()).topics().find("t")->id, "kafka/g")->position,
+    EXPECT_EQ(state(leader()).retention().cursors().find(state(leader()).topics().find("t")->id, "kafka/g")->position,
               Position{1});
     EXPECT_EQ(client.commit({"g"}, "t", -1), none);
     EXPECT_EQ(client.committed("g", "t").offset, -1);

@@ -67,7 +67,7 @@ struct World : SimFixture {
         return gateways().table().epoch();
     }
     Position cursor(TopicId owner = kNoTopic, std::string_view name = "c") {
-        const state::Cursor* found = current().retention().find_cursor(owner, name);
+        const state::Cursor* found = current().retention().cursors().find(owner, name);
         return found != nullptr ? found->position : Position{};
     }
 };
@@ -131,12 +131,12 @@ const Command kCommands[] = {
      },
      [](World& world) { return world.current().cleaning().erasure().erase_requested != Index{}; }},
     {"PutCheckpoint", [](World&, pb::Request& request) { request = World::upload(1); },
-     [](World& world) { return world.current().retention().latest_checkpoint() != nullptr; }},
+     [](World& world) { return world.current().retention().checkpoints().latest() != nullptr; }},
     {"DeleteCheckpoint",
      [](World& world, pb::Request& request) {
          request.mutable_delete_checkpoint()->set_id(world.other.checkpoints().value().front().id);
      },
-     [](World& world) { return world.current().retention().checkpoints().empty(); }},
+     [](World& world) { return world.current().retention().checkpoints().all().empty(); }},
     {"SetCursor", [](World&, pb::Request& request) { change_cursor(request, pb::CursorChange::SET, 2); },
      has_moved_cursor},
     {"AdvanceCursor", [](World&, pb::Request& request) { change_cursor(request, pb::CursorChange::ADVANCE, 2); },

@@ -374,8 +374,8 @@ TEST_F(RetentionTest, CheckpointUploadSurvivesCrashes) {
     });
     EXPECT_EQ(read_back, content);
     expect_all_equal();
-    ASSERT_NE(state(1).retention().latest_checkpoint(), nullptr);
-    EXPECT_EQ(state(1).retention().latest_checkpoint()->upto, Lsn{20});
+    ASSERT_NE(state(1).retention().checkpoints().latest(), nullptr);
+    EXPECT_EQ(state(1).retention().checkpoints().latest()->upto, Lsn{20});
 }
 
 }  // namespace

@@ -38,7 +38,8 @@ TEST(Recover, EveryNewMemberHasAllData) {
         if (log != LogLayout::no_snapshot) {
             const state::State state = load_snapshot_state(files, *snapshot::inspect_data_dir(files, "/new/m2/data"));
             EXPECT_NE(state.producers().find("job"), nullptr) << "producers are preserved";
-            EXPECT_EQ(state.retention().cursors().size(), 6u) << "later cursors appear when the log is applied";
+            EXPECT_EQ(state.retention().cursors().of_log().size(), 6u)
+                << "later cursors appear when the log is applied";
         }
         // The result is an ordinary data directory, so it can be recovered again.
         RestoredCluster next = restore_plan(1);
@@ -101,7 +102,7 @@ TEST(Recover, RefusesEarlierPointIfCheckpointArchiveWasDeleted) {
     cluster.apply_entry(cluster.log.trim(first));
     cluster.apply_entry(cluster.log.take_snapshot());
     const StoppedMember old(LogLayout::after_archives, {1, 2, 3}, std::move(cluster));
-    ASSERT_EQ(old.cluster.state.retention().checkpoints().size(), 1u);
+    ASSERT_EQ(old.cluster.state.retention().checkpoints().all().size(), 1u);
     for (const bool released : {false, true}) {
         sim::SimStorage storage = old.storage;
         sim::SimFiles files(storage);

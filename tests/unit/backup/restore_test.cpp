@@ -235,12 +235,12 @@ TEST(Restore, RestorePointMarksDroppedProducerNamesIncomplete) {
 // The state does not record how much of an upload had arrived at the restore point.
 TEST(Restore, RestorePointKeepsCheckpointsAndDropsUploads) {
     RestoreRig rig;
-    const size_t complete_count = rig.cluster.state.retention().checkpoints().size();
+    const size_t complete_count = rig.cluster.state.retention().checkpoints().all().size();
     rig.cluster.apply_entry(rig.cluster.log.put_checkpoint(rig.last_lsn(), 3, 0, 1));
     rig.make_backup();
-    EXPECT_EQ(rig.restore_and_load().value().retention().checkpoints().size(), complete_count + 1);
+    EXPECT_EQ(rig.restore_and_load().value().retention().checkpoints().all().size(), complete_count + 1);
     ASSERT_TRUE(rig.set_restore_point(rig.last_lsn()));
-    EXPECT_EQ(rig.restore_and_load().value().retention().checkpoints().size(), complete_count);
+    EXPECT_EQ(rig.restore_and_load().value().retention().checkpoints().all().size(), complete_count);
 }
 
 void edit_state_header(StateKeys& keys, void (*change)(state::StateHeader&)) {

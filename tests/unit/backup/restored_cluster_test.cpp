@@ -36,8 +36,8 @@ TEST(Restore, PreservesRecordsProducersCursorsAndCheckpoints) {
         EXPECT_EQ(state.producers().find("job")->last_sequence, source_state.producers().find("job")->last_sequence);
         EXPECT_EQ(state.producers().find("job")->records, source_state.producers().find("job")->records);
         EXPECT_NE(state.producers().find("job")->result_of(1), nullptr);
-        EXPECT_EQ(state.retention().cursors().size(), source_state.retention().cursors().size());
-        EXPECT_EQ(state.retention().checkpoints().size(), source_state.retention().checkpoints().size());
+        EXPECT_EQ(state.retention().cursors().of_log().size(), source_state.retention().cursors().of_log().size());
+        EXPECT_EQ(state.retention().checkpoints().all().size(), source_state.retention().checkpoints().all().size());
         EXPECT_EQ(state.trim_point(), source_state.trim_point());
         EXPECT_EQ(state.archives().marks(), source_state.archives().marks());
         ASSERT_EQ(state.configs().size(), 1u) << "only the new configuration remains";
@@ -114,12 +114,13 @@ TEST(Restore, TargetLsnKeepsOnlyCompleteBatches) {
         state::State state = load_snapshot_state(files, dir);
         EXPECT_EQ(state.producers().count(), 0u);
         EXPECT_TRUE(state.producers().evicted().is_incomplete()) << "`job` must not restart from its first record";
-        EXPECT_EQ(state.retention().cursors().size(), 0u);
+        EXPECT_EQ(state.retention().cursors().of_log().size(), 0u);
         EXPECT_EQ(state.archives().open_first(), dir.base.index + 1);
         uint64_t bytes = 0;
         for (const auto& archive : dir.current.snapshot->archives) bytes += archive.content_bytes;
         EXPECT_EQ(state.archives().bytes_total(), bytes);
-        for (const auto& [id, checkpoint] : state.retention().checkpoints()) EXPECT_LE(raw(checkpoint.upto), kept);
+        for (const auto& [id, checkpoint] : state.retention().checkpoints().all())
+            EXPECT_LE(raw(checkpoint.upto), kept);
         if (HasFailure()) return;
     }
 }

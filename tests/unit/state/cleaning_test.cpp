@@ -89,7 +89,7 @@ TEST_F(CleaningState, NewestCheckpointAndUploadsLimitTheAdvance) {
     append("t");
     EXPECT_EQ(state.retention().plan_advance(state.archives().open_first(), state.archives()).checkpoint, newest);
     EXPECT_EQ(advance(), 11u);
-    EXPECT_FALSE(state.retention().checkpoints().contains(older));
+    EXPECT_FALSE(state.retention().checkpoints().all().contains(older));
     apply(fmt::format("delete_checkpoint {{ id: {} }}", newest));
     EXPECT_EQ(advance(), 21u);
     EXPECT_EQ(apply(log.put_checkpoint(19, 1, 0, 1)).retention->rejection, Rejection::trimmed);

@@ -14,9 +14,9 @@ inline LoggedEntry random_retention_entry(StateLog& log, const state::State& sta
     const uint64_t lsn = first + random.below(end - first + 3);
     const std::string name = "c" + std::to_string(random.below(6));
     const state::Checkpoint* upload = nullptr;
-    if (!retained.checkpoints().empty() && random.below(8) != 0) {
-        auto at = retained.checkpoints().begin();
-        std::advance(at, static_cast<std::ptrdiff_t>(random.below(retained.checkpoints().size())));
+    if (!retained.checkpoints().all().empty() && random.below(8) != 0) {
+        auto at = retained.checkpoints().all().begin();
+        std::advance(at, static_cast<std::ptrdiff_t>(random.below(retained.checkpoints().all().size())));
         upload = &at->second;
     }
     switch (random.below(12)) {
@@ -92,7 +92,7 @@ inline LoggedEntry random_topic_entry(StateLog& log, const state::State& state, 
         case 5: request.mutable_erase()->set_before(lsn); break;
         case 6: request.mutable_keep()->mutable_end_purge()->set_purged_at(index); break;
         case 7: {
-            const auto& checkpoints = state.retention().checkpoints();
+            const auto& checkpoints = state.retention().checkpoints().all();
             request.mutable_delete_checkpoint()->set_id(checkpoints.empty() ? index : checkpoints.rbegin()->first);
             break;
         }

@@ -178,7 +178,7 @@ TEST(OtherEntries, CurrentCheckpointDoesNotDisplaceRecords) {
     small.add(small.log.records(2));
     for (uint64_t offset = 0; offset < 50'000; offset += 5000)
         small.add(small.log.put_checkpoint(1, 50'000, offset, 5000));
-    ASSERT_NE(small.state.retention().latest_checkpoint(), nullptr);
+    ASSERT_NE(small.state.retention().checkpoints().latest(), nullptr);
     EXPECT_EQ(small.state.trim_point(), Lsn{1});
     for (int i = 0; i < 6; ++i) small.add(small.log.records(1, 1000));
     EXPECT_GT(small.state.trim_point(), Lsn{1});

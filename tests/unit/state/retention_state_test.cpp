@@ -69,12 +69,14 @@ TEST(RetentionState, CursorSetMovesBothWaysButAdvanceOnlyForward) {
     fixture.append_records(10);
     fixture(fixture.log.set_cursor("a", 5, true, 777));
     fixture(fixture.log.advance_cursor("a", 3));
-    EXPECT_EQ(fixture.state.retention().cursors().at("a").position, Position{5});
+    EXPECT_EQ(fixture.state.retention().cursors().of_log().at("a").position, Position{5});
     fixture(fixture.log.advance_cursor("a", 6));
     const state::ChangeId id{raw(fixture.log.end.term), UINT64_MAX};
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (state::Cursor{Position{6}, true, 777, LogTime{1000}, id}));
+    EXPECT_EQ(fixture.state.retention().cursors().of_log().at("a"),
+              (state::Cursor{Position{6}, true, 777, LogTime{1000}, id}));
     fixture(fixture.log.set_cursor("a", 2));
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (state::Cursor{Position{2}, false, 0, LogTime{1000}, id}));
+    EXPECT_EQ(fixture.state.retention().cursors().of_log().at("a"),
+              (state::Cursor{Position{2}, false, 0, LogTime{1000}, id}));
     fixture(fixture.log.trim(4));
     EXPECT_EQ(fixture(fixture.log.set_cursor("a", 3)).rejection, Refused::trimmed);
     EXPECT_EQ(fixture(fixture.log.advance_cursor("a", 3)).rejection, Refused::trimmed);
@@ -83,7 +85,7 @@ TEST(RetentionState, CursorSetMovesBothWaysButAdvanceOnlyForward) {
     fixture(fixture.log.advance_cursor("b", 11));
     fixture(fixture.log.advance_cursor("c", 11));
     EXPECT_EQ(fixture(fixture.log.advance_cursor("d", 11)).rejection, Refused::full);
-    EXPECT_EQ(fixture.state.retention().cursors().size(), 3u);
+    EXPECT_EQ(fixture.state.retention().cursors().of_log().size(), 3u);
 }
 
 // A cursor update from a killed consumer can arrive after its successor has started. The successor's updates
@@ -93,9 +95,9 @@ TEST(RetentionState, AdvanceBehindCursorSucceedsWithoutEffect) {
     fixture.append_records(10);
     fixture(fixture.log.set_cursor("a", 8, true, 777));
     fixture(fixture.log.trim(8));
-    const state::Cursor before = fixture.state.retention().cursors().at("a");
+    const state::Cursor before = fixture.state.retention().cursors().of_log().at("a");
     EXPECT_EQ(fixture(fixture.log.advance_cursor("a", 3)).rejection, Refused::none);
-    EXPECT_EQ(fixture.state.retention().cursors().at("a"), before);
+    EXPECT_EQ(fixture.state.retention().cursors().of_log().at("a"), before);
 }
 
 TEST(RetentionState, HoldIsIgnoredOnceItExceedsItsLimit) {
@@ -141,14 +143,14 @@ TEST(RetentionState, CheckpointCompletesWithLastByte) {
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 20, 5)).rejection, Refused::chunk_gap);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 10, 16)).rejection, Refused::malformed);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 10, 0)).rejection, Refused::malformed);
-    ASSERT_EQ(fixture.state.retention().checkpoints().size(), 1u);
-    EXPECT_EQ(fixture.state.retention().checkpoints().begin()->second.received, 10u);
+    ASSERT_EQ(fixture.state.retention().checkpoints().all().size(), 1u);
+    EXPECT_EQ(fixture.state.retention().checkpoints().all().begin()->second.received, 10u);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 5, 10)).rejection,
               Refused::none);  // restarted with other chunk boundaries
-    EXPECT_EQ(fixture.state.retention().latest_checkpoint(), nullptr);
+    EXPECT_EQ(fixture.state.retention().checkpoints().latest(), nullptr);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 15, 10)).rejection, Refused::none);
-    ASSERT_NE(fixture.state.retention().latest_checkpoint(), nullptr);
-    EXPECT_EQ(fixture.state.retention().latest_checkpoint()->upto, Lsn{10});
+    ASSERT_NE(fixture.state.retention().checkpoints().latest(), nullptr);
+    EXPECT_EQ(fixture.state.retention().checkpoints().latest()->upto, Lsn{10});
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 15, 10)).rejection,
               Refused::none);  // retry after a lost response
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 5, 0, 5)).rejection, Refused::stale_checkpoint);
@@ -167,8 +169,8 @@ TEST(RetentionState, MalformedCursorOrCheckpointHasNoEffect) {
           fixture.log.set_cursor("audit", 1, false, 0, static_cast<pb::CursorChange::Op>(77)),
           fixture.log.put_checkpoint(0, 1, 0, 1), fixture.log.add_request(short_hash)})
         EXPECT_EQ(fixture(entry).rejection, Refused::malformed) << entry.header.index;
-    EXPECT_TRUE(fixture.state.retention().cursors().empty());
-    EXPECT_TRUE(fixture.state.retention().checkpoints().empty());
+    EXPECT_TRUE(fixture.state.retention().cursors().of_log().empty());
+    EXPECT_TRUE(fixture.state.retention().checkpoints().all().empty());
 }
 
 // A reader could not resume from the checkpoint because the next record is trimmed.
@@ -190,7 +192,7 @@ TEST(RetentionState, DistinguishesUploadsByHash) {
     other.mutable_put_checkpoint()->set_sha256(std::string(32, 'x'));
     other.mutable_put_checkpoint()->set_offset(1);
     EXPECT_EQ(fixture(fixture.log.add_request(other)).rejection, Refused::not_found);
-    EXPECT_EQ(fixture.state.retention().latest_checkpoint(), nullptr);
+    EXPECT_EQ(fixture.state.retention().checkpoints().latest(), nullptr);
 }
 
 // Log lines use these names for the limit that caused a trim.
@@ -211,7 +213,7 @@ TEST(RetentionState, RejectsCheckpointOlderThanLatest) {
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 2, 1, 1)).rejection, Refused::stale_checkpoint);
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 2, 1, 1)).rejection,
               Refused::stale_checkpoint);  // retry
-    EXPECT_EQ(fixture.state.retention().latest_checkpoint()->upto, Lsn{6});
+    EXPECT_EQ(fixture.state.retention().checkpoints().latest()->upto, Lsn{6});
 }
 
 TEST(RetentionState, ATrimPastACheckpointDropsIt) {
@@ -224,7 +226,7 @@ TEST(RetentionState, ATrimPastACheckpointDropsIt) {
     EXPECT_EQ(fixture(fixture.log.trim(7)).dropped, std::vector<uint64_t>{id});
     EXPECT_EQ(fixture(fixture.log.trim(9)).dropped, std::vector<uint64_t>{upload});
     EXPECT_EQ(fixture(fixture.log.put_checkpoint(6, 100, 1, 1)).rejection, Refused::not_found);
-    EXPECT_TRUE(fixture.state.retention().checkpoints().empty());
+    EXPECT_TRUE(fixture.state.retention().checkpoints().all().empty());
 }
 
 TEST(RetentionState, DropsExcessCheckpointsAndAbandonedUploads) {
@@ -285,7 +287,7 @@ struct BatchModel {
         uint64_t bound = policy.records != 0 && end > policy.records ? end - policy.records : 1;
         uint64_t record_bytes = 0, other_bytes = 0;
         for (auto batch = batches.rbegin(); batch != batches.rend() && policy.bytes != 0; ++batch) {
-            const auto& checkpoints = state.retention().checkpoints();
+            const auto& checkpoints = state.retention().checkpoints().all();
             if (batch->records != 0)
                 record_bytes += batch->bytes;
             else
@@ -349,7 +351,7 @@ TEST(RetentionState, PolicyKeepsAtLeastItsLimitAndLittleMore) {
             const bool stale = random.below(4) == 0;
             const state::TrimTarget trim = stale ? before : due();
             const uint64_t bound = model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms);
-            const auto cursors = state.retention().cursors();
+            const auto cursors = state.retention().cursors().of_log();
             if (raw(trim.before) <= first) continue;
             const state::RetentionResult effects =
                 *model.add(state, log.trim(raw(trim.before), trim.reason, cutoff())).retention;
@@ -389,7 +391,7 @@ struct EntryModel {
         for (const Entry& entry : entries) {
             if (entry.index >= first) return;
             ASSERT_LE(entry.lsn_first + entry.records, raw(state.trim_point())) << entry.index;
-            ASSERT_FALSE(state.retention().checkpoints().contains(entry.checkpoint_id)) << entry.index;
+            ASSERT_FALSE(state.retention().checkpoints().all().contains(entry.checkpoint_id)) << entry.index;
         }
     }
 };
@@ -426,8 +428,9 @@ TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
                 case 6:
                 case 7:
                 case 8: {
-                    auto iter = state.retention().checkpoints().find(upload);
-                    bool is_uploading = iter != state.retention().checkpoints().end() && !iter->second.is_complete();
+                    auto iter = state.retention().checkpoints().all().find(upload);
+                    bool is_uploading =
+                        iter != state.retention().checkpoints().all().end() && !iter->second.is_complete();
                     entry = is_uploading ? log.put_checkpoint(upto, 40, iter->second.received, 10) : log.records(1);
                     if (is_uploading) checkpoint_id = upload;
                     break;
@@ -438,7 +441,7 @@ TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
                                      entry.header.kind == EntryKind::batch ? entry.header.record_count : 0,
                                      checkpoint_id});
             const Index before = state.gapless_index();
-            const auto cursors = state.retention().cursors();
+            const auto cursors = state.retention().cursors().of_log();
             state::ApplyResult effects = apply(state, entry);
             ASSERT_GE(state.gapless_index(), before);
             ASSERT_GE(raw(state.trim_point()), first);
@@ -454,7 +457,7 @@ TEST(RetentionState, NeverFreesEntryThatIsStillNeeded) {
             trims += effects.retention->trimmed_to != Lsn{};
             held += !effects.retention->limit.cursor.empty();
             dropped += effects.retention->dropped.size();
-            const state::Checkpoint* newest = state.retention().latest_checkpoint();
+            const state::Checkpoint* newest = state.retention().checkpoints().latest();
             completed += newest != nullptr && newest->committed == Index{entry.header.index};
         }
     }

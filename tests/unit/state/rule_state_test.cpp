@@ -60,7 +60,7 @@ TEST_F(RuleState, CursorKeepsTheLossOfADeletedTopicUntilItIsReadOrAccepted) {
     for (const char* name : {"t1", "t2", "t3"}) append(name);
     const auto change = [&](const std::string& name, const std::string& fields) {
         apply(fmt::format("change_cursor {{ name: '{}' pattern: 't*' {} }}", name, fields));
-        const state::Cursor& cursor = *state.retention().find_cursor(kNoTopic, name);
+        const state::Cursor& cursor = *state.retention().cursors().find(kNoTopic, name);
         return fmt::format("{} {}", cursor.position, cursor.read().loss.end);
     };
     for (const char* name : {"reads", "accepts", "resets"}) change(name, "lsn: 12");

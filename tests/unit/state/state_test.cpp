@@ -344,7 +344,7 @@ TEST(State, LoadingCorruptStoreNeverCrashes) {
     auto has_every_kind = [&] {
         const state::RetentionState& retained = fixture.state.retention();
         return fixture.state.producers().count() > 1 && fixture.state.producers().result_count() > 3 &&
-               retained.cursors().size() > 2 && retained.checkpoints().size() > 1 &&
+               retained.cursors().of_log().size() > 2 && retained.checkpoints().all().size() > 1 &&
                fixture.state.producers().evicted().size() > 1 && fixture.state.archives().marks().size() > 3;
     };
     for (int i = 0; i < 1200 || (i < 20'000 && !has_every_kind()); ++i)

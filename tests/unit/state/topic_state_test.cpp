@@ -107,10 +107,10 @@ TEST_F(TopicState, AppliesAllOfAGroupsCommitOrNothing) {
     cluster.limits.retention.offsets_max = 1;
     state = std::move(state::State::load(cluster.limits, save()).value());
     EXPECT_EQ(commit(coordinator, {{orders, 1}, {users, 1}}), Rejection::offsets_full);
-    EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->position, Position{7});
+    EXPECT_EQ(state.retention().cursors().find(orders, "kafka/g")->position, Position{7});
     EXPECT_EQ(commit(coordinator, {{orders, 2}}), Rejection::none);
     EXPECT_EQ(commit(coordinator - 1, {{orders, 3}}), std::nullopt);
-    EXPECT_EQ(state.retention().find_cursor(orders, "kafka/g")->position, Position{2});
+    EXPECT_EQ(state.retention().cursors().find(orders, "kafka/g")->position, Position{2});
 }
 
 TEST_F(TopicState, SurvivesSavingAndLoading) {
@@ -128,13 +128,13 @@ TEST_F(TopicState, SurvivesSavingAndLoading) {
     for (uint64_t sequence = 1; sequence <= 140; ++sequence)
         EXPECT_EQ(loaded.producers().find(producer)->result_of(sequence)->position,
                   Position{sequence > 100 && sequence % 2 == 0 ? sequence - 101 : 0});
-    EXPECT_EQ(loaded.retention().cursors().at("audit").position, Position{3});
-    EXPECT_EQ(loaded.retention().cursors(orders).at("audit").position, Position{41});
-    EXPECT_EQ(loaded.retention().cursor_count(), state.retention().cursor_count());
+    EXPECT_EQ(loaded.retention().cursors().of_log().at("audit").position, Position{3});
+    EXPECT_EQ(loaded.retention().cursors().of(orders).at("audit").position, Position{41});
+    EXPECT_EQ(loaded.retention().cursors().count(), state.retention().cursors().count());
 
     remove(orders);
     EXPECT_NE(state.digest(), loaded.digest());
-    EXPECT_EQ(state.retention().cursor_count(), loaded.retention().cursor_count() - 1);
+    EXPECT_EQ(state.retention().cursors().count(), loaded.retention().cursors().count() - 1);
     EXPECT_TRUE(state::State::load(cluster.limits, save()));
 }
 

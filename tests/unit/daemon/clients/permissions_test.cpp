@@ -227,7 +227,7 @@ TEST_F(PermissionsTest, OnlyAdminCreatesOrRemovesHold) {
     EXPECT_FALSE(is_denied(kReadOnly, cursor_request(Op::SET, "mine", false)));
     EXPECT_FALSE(is_denied(kReadOnly, cursor_request(Op::REMOVE, "mine", false)));
     EXPECT_TRUE(is_denied(kAppendOnly, cursor_request(Op::ADVANCE, "backup", false)));
-    EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
+    EXPECT_TRUE(harness.node().state().retention().cursors().of_log().at("backup").hold);
 }
 
 TEST_F(PermissionsTest, OnlyAGatewayMayNameItsCaller) {
@@ -257,8 +257,9 @@ TEST_F(PermissionsTest, InFlightHoldCannotBeBypassed) {
                     false);
     const pb::Response response = harness.rpc(cursor_request(pb::CursorChange::SET, "backup", false));
     EXPECT_EQ(static_cast<Errc>(response.error().code()), Errc::unavailable);
-    EXPECT_TRUE(harness.run_until([&] { return harness.node().state().retention().cursors().contains("backup"); }));
-    EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
+    EXPECT_TRUE(
+        harness.run_until([&] { return harness.node().state().retention().cursors().of_log().contains("backup"); }));
+    EXPECT_TRUE(harness.node().state().retention().cursors().of_log().at("backup").hold);
 }
 
 TEST_F(PermissionsTest, InFlightHoldCannotBeBypassedThroughAGatewayWithoutTls) {
@@ -272,7 +273,7 @@ TEST_F(PermissionsTest, InFlightHoldCannotBeBypassedThroughAGatewayWithoutTls) {
     EXPECT_EQ(static_cast<Errc>(harness.rpc(release).error().code()), Errc::unavailable);
     ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.contains(9999); }));
     EXPECT_EQ(static_cast<Errc>(harness.rpc(release).error().code()), Errc::denied);
-    EXPECT_TRUE(harness.node().state().retention().cursors().at("backup").hold);
+    EXPECT_TRUE(harness.node().state().retention().cursors().of_log().at("backup").hold);
 }
 
 TEST_F(PermissionsTest, RejectsForeignOrMemberCertificateAsClient) {

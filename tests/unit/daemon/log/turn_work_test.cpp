@@ -23,9 +23,10 @@ void expect_full(const state::State& state) {
     EXPECT_EQ(state.producers().count(true), limits.proxied_max);
     EXPECT_EQ(state.producers().evicted().size(), limits.evicted_max);
     EXPECT_GT(state.producers().result_count(), limits.results_total_max * 7 / 8 - 1);
-    EXPECT_EQ(state.retention().offset_count(), limits.retention.offsets_max);
-    EXPECT_EQ(state.retention().cursor_count(), limits.retention.cursors_max + limits.retention.offsets_max);
-    EXPECT_EQ(state.retention().checkpoints().size(), limits.retention.checkpoints_max + limits.retention.uploads_max);
+    EXPECT_EQ(state.retention().cursors().offset_count(), limits.retention.offsets_max);
+    EXPECT_EQ(state.retention().cursors().count(), limits.retention.cursors_max + limits.retention.offsets_max);
+    EXPECT_EQ(state.retention().checkpoints().all().size(),
+              limits.retention.checkpoints_max + limits.retention.uploads_max);
     EXPECT_GT(state.archives().marks().size(), limits.archive.marks_max - 10);
 }
 

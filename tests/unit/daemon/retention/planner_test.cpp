@@ -110,12 +110,12 @@ TEST_F(Planning, HoldAndCheckpointKeepDeadRecordsAndRaiseAnAlarm) {
     harness.run_for(seconds(2));
     EXPECT_TRUE(has_held_alarm("cursor=reader"));
     rpc(fmt::format("put_checkpoint {{ upto: 2 size: 1 sha256: '{}' data: 'x' }}", std::string(32, 'h')));
-    ASSERT_EQ(state().retention().checkpoints().size(), 1u);
+    ASSERT_EQ(state().retention().checkpoints().all().size(), 1u);
     rpc("change_cursor { op: REMOVE name: 'reader' }");
     harness.run_for(seconds(2));
     EXPECT_TRUE(has_held_alarm("checkpoint=2"));
     EXPECT_EQ(state().gapless_lsn(), Lsn{1});
-    rpc(fmt::format("delete_checkpoint {{ id: {} }}", state().retention().checkpoints().begin()->first));
+    rpc(fmt::format("delete_checkpoint {{ id: {} }}", state().retention().checkpoints().all().begin()->first));
     harness.run_for(seconds(2));
     EXPECT_FALSE(has_held_alarm("checkpoint=2"));
     EXPECT_EQ(state().gapless_lsn(), Lsn{9});

@@ -1,0 +1,360 @@
+#include "state/cursor_table.h"
+
+#include "base/check.h"
+#include "base/codec.h"
+#include "base/pattern.h"
+#include "proto/control.pb.h"
+#include "state/state_format.h"
+
+namespace raftd::state {
+namespace {
+
+using Rejection = RetentionResult::Rejection;
+
+constexpr uint64_t kPatternReadBytes = sizeof(PatternRead) + 32;  // with the shared pointer's counts
+// Costs in the unit of ApplyResult::work.
+constexpr uint64_t kPatternCursorWork = 6, kMatchesPerWork = 4;
+
+CursorRecord record_of(const Cursor& cursor) {
+    return {raw(cursor.position), cursor.hold_bytes_max, raw(cursor.updated_ms), cursor.hold, 0,
+            cursor.changed_by,    cursor.negative_offset};
+}
+
+/// Returns true if `change` sets or advances a cursor, and has a hold or a pattern only where one is allowed.
+bool is_well_formed(const pb::CursorChange& change) {
+    if (change.op() != pb::CursorChange::SET && change.op() != pb::CursorChange::ADVANCE) return false;
+    const std::string_view pattern = change.pattern();
+    if (Scope(TopicId{change.topic()}).is_topic()) return !change.hold() && pattern.empty();
+    if (pattern.empty()) return true;
+    return !change.hold() && Scope(pattern).is_pattern() && Pattern::parse(pattern).has_value();
+}
+
+/// Returns what the cursor of a pattern stores once `change` has moved it from `previous` to `next`, in a log that ends
+/// before `end`. Returns nullptr if the change is an advance that passes lost records, although its sender has not
+/// checked for deletions.
+std::shared_ptr<const PatternRead> change_read(const PatternRead& previous, const pb::CursorChange& change, Lsn next,
+                                               Lsn end) {
+    const bool is_set = change.op() == pb::CursorChange::SET;
+    PatternRead read{change.pattern(), std::min(Lsn{change.accepted_loss()}, end)};
+    if (!is_set) read.accepted_loss = std::max(read.accepted_loss, previous.accepted_loss);
+    const bool starts_afresh =
+        is_set && (Index{change.as_of()} >= previous.loss.deleted_at || read.pattern != previous.pattern);
+    if (!starts_afresh && previous.loss.end > read.accepted_loss) {
+        if (previous.loss.end > next)
+            read.loss = previous.loss;
+        else if (!is_set && change.as_of() == 0)
+            return nullptr;
+    }
+    return std::make_shared<const PatternRead>(std::move(read));
+}
+
+}  // namespace
+
+const PatternRead& Cursor::read() const {
+    static const PatternRead kNone{};
+    return pattern_read ? *pattern_read : kNone;
+}
+
+Position end_of(const Scope& scope, Lsn lsn_next, const TopicTable& topics) {
+    if (!scope.is_topic()) return as_position(lsn_next);
+    const TopicRecord* topic = topics.find(scope.id());
+    return topic != nullptr ? topic->next_position : Position{};
+}
+
+Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command& command, const TopicTable& topics,
+                                    const CursorFloors& floors) {
+    const pb::CursorChange& change = command.request().change_cursor();
+    const ChangeId id = change_id_of(header, command);
+    const std::string& name = change.name();
+    const Scope scope(TopicId{change.topic()});
+    const Position position{change.lsn()};
+    if (name.empty() || name.size() > kCursorNameBytesMax) return Rejection::malformed;
+    const Position end = end_of(scope, Lsn{header.lsn_first}, topics);
+    if (end == Position{}) return Rejection::no_topic;
+    const Cursor* existing = find(scope.id(), name);
+    if (change.op() == pb::CursorChange::REMOVE) {
+        if (existing == nullptr) return Rejection::not_found;
+        remove(scope.id(), name, id);
+        return Rejection::none;
+    }
+    const bool is_set = change.op() == pb::CursorChange::SET;
+    if (!is_well_formed(change)) return Rejection::malformed;
+    const std::string_view pattern = change.pattern();
+    const bool advances_existing = !is_set && existing != nullptr;
+    if (advances_existing && existing->read().pattern != pattern) return Rejection::other_pattern;
+    const Position first = scope.is_topic() || !pattern.empty() ? Position{1} : as_position(floors.without_hold);
+    // Ignore an outdated advance, which comes from a slower consumer or is a delayed request.
+    if (advances_existing && position < first && position <= existing->position) return Rejection::none;
+    if (position < first) return Rejection::trimmed;
+    if (is_set && change.hold() && as_lsn(position) < floors.with_hold) return Rejection::trimmed;
+    if (position > end) return Rejection::beyond_end;
+    const bool is_offset = is_committed_offset(scope.id(), name);
+    if (const Rejection room = check_room(!is_offset, is_offset, limits_.cursors_max);
+        existing == nullptr && room != Rejection::none)
+        return room;
+    Cursor cursor{position, is_set && change.hold(), is_set && change.hold() ? change.hold_bytes_max() : 0};
+    if (advances_existing)
+        cursor = {.position = std::max(existing->position, position),
+                  .hold = existing->hold,
+                  .hold_bytes_max = existing->hold_bytes_max};
+    cursor.updated_ms = LogTime{header.timestamp_ms};
+    cursor.changed_by = id;
+    cursor.owner = owner_after_write(existing, 0, command.owner());
+    if (!pattern.empty()) {
+        cursor.pattern_read = change_read(existing != nullptr ? existing->read() : PatternRead{}, change,
+                                          as_lsn(cursor.position), as_lsn(end));
+        if (!cursor.pattern_read) return Rejection::unread_deleted;
+    }
+    put(scope.id(), name, std::move(cursor));
+    return Rejection::none;
+}
+
+Rejection CursorTable::apply_commit(const EntryHeader& header, const pb::Command& command, const TopicTable& topics) {
+    const pb::CommitOffsets& commit = command.request().commit_offsets();
+    const ChangeId id = change_id_of(header, command);
+    const std::string& name = commit.name();
+    if (!name.starts_with(kGroupCursorPrefix) || name.size() > kCursorNameBytesMax) return Rejection::malformed;
+    std::map<TopicId, Cursor> changes;
+    for (const pb::CommitOffsets::Cursor& change : commit.cursors())
+        if (const TopicId topic{change.topic()}; topic == kNoTopic || topics.find(topic) != nullptr)
+            changes[topic] = {.position = Position{change.lsn()},
+                              .updated_ms = LogTime{header.timestamp_ms},
+                              .changed_by = id,
+                              .negative_offset = change.negative_offset(),
+                              .metadata = change.lsn() != 0 ? change.metadata() : ""};
+    uint64_t new_cursors = 0, new_offsets = 0, metadata_bytes = metadata_bytes_;
+    for (const auto& [topic, cursor] : changes) {
+        const Cursor* existing = find(topic, name);
+        if (existing != nullptr && existing->hold) return Rejection::held;
+        if (cursor.metadata.size() > kCommitMetadataBytesMax) return Rejection::malformed;
+        const bool is_new = existing == nullptr && cursor.position != Position{};
+        if (is_committed_offset(topic, name))
+            new_offsets += is_new;
+        else
+            new_cursors += is_new;
+        metadata_bytes += cursor.metadata.size() - (existing != nullptr ? existing->metadata.size() : 0);
+    }
+    if (const Rejection room = check_room(new_cursors, new_offsets, limits_.consumer_cursors_max());
+        room != Rejection::none)
+        return room;
+    if (metadata_bytes > limits_.metadata_bytes_max) return Rejection::metadata_full;
+    for (auto& [topic, cursor] : changes) {
+        cursor.owner = owner_after_write(find(topic, name), cursor.metadata.size(), command.owner());
+        if (cursor.position != Position{})
+            put(topic, name, std::move(cursor));
+        else if (find(topic, name) != nullptr)
+            remove(topic, name, id);
+    }
+    return Rejection::none;
+}
+
+uint64_t CursorTable::record_losses(std::span<const DeletedTopic> topics) {
+    if (topics.empty() || pattern_cursor_count_ == 0) return 0;
+
+    // Each distinct pattern visits only the names that start with its literal, and a name has at most 256 prefixes.
+    std::map<std::string, Lsn> ends;
+    uint64_t matches = 0;
+    const auto find_end = [&](const Pattern& pattern) {
+        Lsn end{};
+        auto topic = std::ranges::lower_bound(topics, pattern.literal(), std::less<>(), &DeletedTopic::name);
+        for (; topic != topics.end() && topic->name.starts_with(pattern.literal()); ++topic, ++matches)
+            if (pattern.covers(topic->name)) end = std::max(end, topic->end);
+        return end;
+    };
+
+    for (auto& [name, cursor] : cursors_.at(kNoTopic)) {
+        if (!cursor.pattern_read) continue;
+        const auto [known, is_new] = ends.try_emplace(cursor.read().pattern);
+        if (is_new) known->second = find_end(Pattern::parse(cursor.read().pattern).value());
+        if (!cursor.would_lose(known->second)) continue;
+        PatternRead read = cursor.read();
+        if (!cursor.has_loss()) read.loss.deleted_at = topics.front().deleted_at;
+        read.loss.end = std::max(read.loss.end, known->second);
+        cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
+    }
+    return (of_log().size() + ends.size()) * kPatternCursorWork + matches / kMatchesPerWork;
+}
+
+/// Checks that the given numbers of new cursors and new committed offsets fit.
+Rejection CursorTable::check_room(uint64_t cursors, uint64_t offsets, uint64_t cursors_max) const {
+    if (cursors != 0 && count_ - offset_count() + cursors > cursors_max) return Rejection::full;
+    return offsets != 0 && offset_count_ + offsets > limits_.offsets_max ? Rejection::offsets_full : Rejection::none;
+}
+
+/// Creates or replaces a cursor.
+void CursorTable::put(TopicId topic, std::string_view name, Cursor cursor) {
+    const auto [stored, is_new] = cursors_[topic].try_emplace(std::string(name));
+    if (!is_new) count_removal(topic, name, stored->second);
+    ++count_;
+    pattern_cursor_count_ += !cursor.read().pattern.empty();
+    offset_count_ += is_committed_offset(topic, name);
+    name_bytes_ += name.size();
+    metadata_bytes_ += cursor.metadata.size();
+    Tally& slots = is_committed_offset(topic, name) ? tallies_.offsets : tallies_.cursors;
+    slots.add(cursor.owner);
+    tallies_.metadata_bytes.add(cursor.owner, cursor.metadata.size());
+    stored->second = std::move(cursor);
+    stored->second.metadata.shrink_to_fit();  // the assignment may have kept a larger buffer
+}
+
+void CursorTable::count_removal(TopicId topic, std::string_view name, const Cursor& cursor) {
+    --count_;
+    pattern_cursor_count_ -= !cursor.read().pattern.empty();
+    offset_count_ -= is_committed_offset(topic, name);
+    name_bytes_ -= name.size();
+    metadata_bytes_ -= cursor.metadata.size();
+    Tally& slots = is_committed_offset(topic, name) ? tallies_.offsets : tallies_.cursors;
+    slots.subtract(cursor.owner);
+    tallies_.metadata_bytes.subtract(cursor.owner, cursor.metadata.size());
+}
+
+void CursorTable::remove(TopicId topic, const std::string& name, ChangeId id) {
+    removed_by_ = std::max(removed_by_, id);
+    CursorMap& owner = cursors_.at(topic);
+    count_removal(topic, name, owner.extract(name).mapped());
+    if (owner.empty()) cursors_.erase(topic);
+}
+
+void CursorTable::remove_all_of(TopicId topic) {
+    for (const auto& [name, cursor] : of(topic)) count_removal(topic, name, cursor);
+    cursors_.erase(topic);
+}
+
+void CursorTable::clear() {
+    CursorTable empty(limits_);
+    empty.removed_by_ = removed_by_;
+    *this = std::move(empty);
+}
+
+ChangeId CursorTable::changed_by(TopicId topic, std::string_view name) const {
+    const Cursor* cursor = find(topic, name);
+    return cursor != nullptr ? cursor->changed_by : removed_by_;
+}
+
+const CursorMap& CursorTable::of(TopicId topic) const {
+    static const CursorMap kNone;
+    const auto found = cursors_.find(topic);
+    return found == cursors_.end() ? kNone : found->second;
+}
+
+const Cursor* CursorTable::find(TopicId topic, std::string_view name) const {
+    const CursorMap& candidates = of(topic);
+    const auto found = candidates.find(name);
+    return found == candidates.end() ? nullptr : &found->second;
+}
+
+bool CursorTable::is_within_limits() const {
+    if (count_ - offset_count_ > limits_.cursors_max || offset_count_ > limits_.offsets_max) return false;
+    return metadata_bytes_ <= limits_.metadata_bytes_max;
+}
+
+bool CursorTable::check_invariants() const {
+    CHECK(is_within_limits());
+    CHECK(pattern_cursor_count_ <= of_log().size());
+    CHECK(of_log().size() + offset_count_ <= count_);
+    CHECK(cursors_.size() <= count_ && count_ <= name_bytes_);
+    CHECK(tallies_.offsets.amounts().empty() == (offset_count_ == 0));
+    CHECK(tallies_.metadata_bytes.amounts().empty() == (metadata_bytes_ == 0));
+    if (cursors_.empty()) CHECK(name_bytes_ == 0 && metadata_bytes_ == 0);
+    return true;
+}
+
+uint64_t CursorTable::memory_bytes() const {
+    uint64_t pattern_bytes = pattern_cursor_count_ * kPatternReadBytes;
+    for (const auto& [name, cursor] : of_log()) pattern_bytes += cursor.read().pattern.size();
+    return count_ * (sizeof(Cursor) + kMapNodeBytes) + cursors_.size() * kMapNodeBytes + name_bytes_ + pattern_bytes +
+           metadata_bytes_;
+}
+
+uint64_t CursorTable::memory_bytes_max(const RetentionLimits& limits) {
+    // A cursor of a topic may need a node for that topic, and only the other cursors can have a pattern.
+    constexpr uint64_t kCursor = sizeof(Cursor) + kMapNodeBytes + kCursorNameBytesMax +
+                                 std::max<uint64_t>(kMapNodeBytes, kPatternReadBytes + kTopicNameBytesMax);
+    constexpr uint64_t kOffset = sizeof(Cursor) + 2 * kMapNodeBytes + kCursorNameBytesMax;
+    return limits.cursors_max * kCursor + limits.offsets_max * kOffset + limits.metadata_bytes_max;
+}
+
+std::string CursorTable::encode(StoreBatch& content, std::string_view from, uint64_t count_max) const {
+    const CursorKey first = parse_cursor_key(from).value_or(CursorKey{});
+    for (auto entry = cursors_.lower_bound(first.topic); entry != cursors_.end(); ++entry) {
+        const auto& [topic, named] = *entry;
+        for (auto at = topic == first.topic ? named.lower_bound(first.name) : named.begin(); at != named.end(); ++at) {
+            const auto& [name, cursor] = *at;
+            if (count_max == 0) return cursor_key(name, topic);
+            --count_max;
+            content.keys[cursor_key(name, topic)] =
+                encode_cursor_record(record_of(cursor), cursor.metadata, cursor.owner);
+            if (cursor.read().pattern.empty()) continue;
+            const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.read().accepted_loss, 1)));
+            content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.read().pattern;
+            if (cursor.has_loss())
+                content.keys[std::string(kCursorLossPrefix) + name] =
+                    as_text(std::as_bytes(std::span(&cursor.read().loss, 1)));
+        }
+    }
+    return {};
+}
+
+bool CursorTable::owns_key(std::string_view key) {
+    return parse_cursor_key(key) || key.starts_with(kCursorPatternPrefix) || key.starts_with(kCursorLossPrefix);
+}
+
+/// Relies on the key of a cursor sorting before the key of its pattern.
+bool CursorTable::decode_pattern(std::string_view name, std::string_view value) {
+    if (find(kNoTopic, name) == nullptr) return false;
+    Cursor& cursor = cursors_.at(kNoTopic).find(name)->second;
+    ByteReader reader(as_bytes(value));
+    const Lsn accepted_loss = reader.get<Lsn>();
+    cursor.pattern_read =
+        std::make_shared<const PatternRead>(PatternRead{std::string(as_text(reader.remaining())), accepted_loss});
+    ++pattern_cursor_count_;
+    return !cursor.hold && Scope(cursor.read().pattern).is_pattern() && Pattern::parse(cursor.read().pattern);
+}
+
+/// Relies on the key of a cursor's pattern sorting before the key of its loss.
+bool CursorTable::decode_loss(std::string_view name, std::string_view value) {
+    if (find(kNoTopic, name) == nullptr) return false;
+    Cursor& cursor = cursors_.at(kNoTopic).find(name)->second;
+    ByteReader reader(as_bytes(value));
+    PatternRead read = cursor.read();
+    read.loss = reader.get<DeletionLoss>();
+    cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
+    return reader.is_at_end() && !cursor.read().pattern.empty() && cursor.would_lose(cursor.read().loss.end);
+}
+
+bool CursorTable::decode_entry(std::string_view key, std::string_view value) {
+    if (key.starts_with(kCursorPatternPrefix)) return decode_pattern(key.substr(kCursorPatternPrefix.size()), value);
+    if (key.starts_with(kCursorLossPrefix)) return decode_loss(key.substr(kCursorLossPrefix.size()), value);
+    const std::optional<CursorKey> parsed = parse_cursor_key(key);
+    if (!parsed) return false;
+
+    auto record = decode_cursor_record(value);
+    const CursorSuffix suffix = cursor_suffix_of(value);
+    const auto [name, topic] = *parsed;
+    const bool has_valid_name = !name.empty() && name.size() <= kCursorNameBytesMax;
+    if (!record || !has_valid_name || find(topic, name) != nullptr) return false;
+    put(topic, name,
+        {Position{record->lsn},
+         record->hold != 0,
+         record->hold_bytes_max,
+         LogTime{record->updated_ms},
+         record->changed_by,
+         record->negative_offset,
+         {},
+         std::string(suffix.metadata),
+         suffix.owner});
+    return topic == kNoTopic || record->hold == 0;
+}
+
+bool CursorTable::is_consistent(Lsn lsn_next, const TopicTable& topics) const {
+    if (!is_within_limits()) return false;
+    for (const auto& [id, named] : cursors_) {
+        const Position end = end_of(Scope(id), lsn_next, topics);
+        // A consumer group may commit an offset beyond the end, but only in a topic that exists.
+        for (const auto& [name, cursor] : named)
+            if (cursor.position > end && (end == Position{} || !name.starts_with(kGroupCursorPrefix))) return false;
+    }
+    return true;
+}
+
+}  // namespace raftd::state
