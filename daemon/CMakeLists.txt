@@ -31,8 +31,10 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         requests/append_service.cpp
         requests/append_window.cpp
         requests/backup_requests.cpp
+        requests/checkpoint_requests.cpp
         requests/client_dispatcher.cpp
         requests/cursor_lag.cpp
+        requests/cursor_requests.cpp
         requests/deferred_refusals.cpp
         requests/disk_admission.cpp
         requests/fault_requests.cpp
@@ -45,10 +47,11 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         requests/producer_service.cpp
         requests/producer_table.cpp
         requests/progress_reporter.cpp
+        requests/record_sizes.cpp
         requests/request_router.cpp
         requests/responses.cpp
         requests/retention_requests.cpp
-        requests/rule_requests.cpp
+        requests/retention_responses.cpp
         requests/snapshot_requests.cpp
         requests/status_requests.cpp
         requests/table_shares.cpp

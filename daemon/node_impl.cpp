@@ -255,7 +255,7 @@ bool Node::Impl::check_invariants() const {
     CHECK(reader.check_invariants());
     CHECK(appends.check_invariants());
     CHECK(pump.check_invariants());
-    CHECK(retention_requests.check_invariants());
+    CHECK(cursor_requests.check_invariants());
 
     const raft::Core& core = replica.core();
     CHECK_LE(context.committed.index, core.last());

@@ -78,8 +78,10 @@ struct Node::Impl {
     Eraser eraser{context, replica, applier, *wal, snapshot_files, wal_limiter, installer, repair};
     ErasureJudge erasure_judge{context, replica, applier.state(), peers, expirer, cleaner, planner};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
-    RetentionRequests retention_requests{context, replica,    applier.state(), clients, pending,
-                                         reader,  cursor_lag, trim_finder,     ages,    erasure_judge};
+    RetentionRequests retention_requests{context,     replica, applier.state(), clients, pending, reader,
+                                         trim_finder, ages,    erasure_judge};
+    CursorRequests cursor_requests{context, replica, applier.state(), clients, pending, cursor_lag};
+    CheckpointRequests checkpoint_requests{context, applier.state(), clients, pending};
     SnapshotRequests snapshot_requests{context, replica, clients,     pending,       reader,
                                        applier, ages,    snapshotter, snapshot_files};
     BackupRequests backup_requests{context, replica,     clients,        applier.state(),
@@ -94,11 +96,12 @@ struct Node::Impl {
                                    disk,       appends,        follower_latencies,
                                    cursor_lag, limits,         backup_requests,
                                    gateways,   eraser,         tails};
-    RequestRouter router{context,
-                         replica,
-                         clients,
-                         {status_requests, member_requests, producers, feature_requests, fault_requests,
-                          retention_requests, snapshot_requests, verify_requests, backup_requests, topics, gateways}};
+    RequestRouter router{
+        context,
+        replica,
+        clients,
+        {status_requests, member_requests, producers, feature_requests, fault_requests, retention_requests,
+         cursor_requests, checkpoint_requests, snapshot_requests, verify_requests, backup_requests, topics, gateways}};
     ClientDispatcher dispatcher{context, replica, clients, appends, tails, router};
     Shutdown shutdown{context, replica, peers, pump, appends};
     bool closing = false, stopped = false;

@@ -1,6 +1,6 @@
 // The metadata of the applications' checkpoints and of their uploads, which is part of RetentionState
 // (state/retention.h). The data of a checkpoint stays in the log entries that carried its chunks. Performs no I/O. Not
-// thread-safe. Read next: daemon/requests/retention_requests.h, which proposes the chunks.
+// thread-safe. Read next: daemon/requests/checkpoint_requests.h, which proposes the chunks.
 #pragma once
 
 #include <array>

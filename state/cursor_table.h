@@ -1,6 +1,6 @@
 // The consumers' stored positions, which are part of RetentionState (state/retention.h): the cursors of the entire log,
 // of patterns and of topics, and the committed offsets of Kafka groups. Performs no I/O. Not thread-safe. Read next:
-// daemon/requests/retention_requests.h, which proposes the changes.
+// daemon/requests/cursor_requests.h, which proposes the changes.
 #pragma once
 
 #include <algorithm>

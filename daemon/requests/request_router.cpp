@@ -84,20 +84,19 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kChangeSettings, Permission::admin, RunsOn::leader,
      dispatch<&RetentionRequests::handle_change_settings>, Sender::any},
     {ControlRequest::kErase, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_erase>},
-    {ControlRequest::kCursors, Permission::cursor, RunsOn::leader, dispatch<&RetentionRequests::handle_list_cursors>,
-     Sender::any},
+
+    {ControlRequest::kCursors, Permission::cursor, RunsOn::leader, dispatch<&CursorRequests::handle_list>, Sender::any},
     // The handler also requires the admin permission if a hold is involved.
-    {ControlRequest::kChangeCursor, Permission::cursor, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_change_cursor>, Sender::any},
-    {ControlRequest::kCommitOffsets, Permission::read, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_commit_offsets>, Sender::any},
-    {ControlRequest::kCheckpoints, Permission::read, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_list_checkpoints>},
+    {ControlRequest::kChangeCursor, Permission::cursor, RunsOn::leader, dispatch<&CursorRequests::handle_change>,
+     Sender::any},
+    {ControlRequest::kCommitOffsets, Permission::read, RunsOn::leader, dispatch<&CursorRequests::handle_commit_offsets>,
+     Sender::any},
+
+    {ControlRequest::kCheckpoints, Permission::read, RunsOn::leader, dispatch<&CheckpointRequests::handle_list>},
     // Applications restore from the latest checkpoint, and a new checkpoint can evict the oldest.
-    {ControlRequest::kPutCheckpoint, Permission::admin, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_put_checkpoint>},
+    {ControlRequest::kPutCheckpoint, Permission::admin, RunsOn::leader, dispatch<&CheckpointRequests::handle_put>},
     {ControlRequest::kDeleteCheckpoint, Permission::admin, RunsOn::leader,
-     dispatch<&RetentionRequests::handle_delete_checkpoint>},
+     dispatch<&CheckpointRequests::handle_delete>},
 
     {ControlRequest::kGatewayHeartbeat, Permission::any, RunsOn::leader, dispatch<&GatewayService::handle_heartbeat>,
      Sender::gateway},

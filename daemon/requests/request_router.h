@@ -6,6 +6,8 @@
 #include <tuple>
 
 #include "daemon/requests/backup_requests.h"
+#include "daemon/requests/checkpoint_requests.h"
+#include "daemon/requests/cursor_requests.h"
 #include "daemon/requests/fault_requests.h"
 #include "daemon/requests/feature_requests.h"
 #include "daemon/requests/gateway_service.h"
@@ -20,9 +22,9 @@
 namespace raftd::daemon {
 
 /// The objects that handle control requests.
-using Handlers =
-    std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&, RetentionRequests&,
-               SnapshotRequests&, VerifyRequests&, BackupRequests&, TopicService&, GatewayService&>;
+using Handlers = std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&,
+                            RetentionRequests&, CursorRequests&, CheckpointRequests&, SnapshotRequests&,
+                            VerifyRequests&, BackupRequests&, TopicService&, GatewayService&>;
 
 /// Parses and authorizes control requests and calls their handlers.
 class RequestRouter {

@@ -2,7 +2,6 @@
 
 #include "base/format.h"
 #include "base/uuid.h"
-#include "daemon/requests/retention_requests.h"
 #include "proto/control.pb.h"
 #include "proto/serialize.h"
 

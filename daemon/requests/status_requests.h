@@ -11,8 +11,8 @@
 #include "daemon/requests/backup_requests.h"
 #include "daemon/requests/cursor_lag.h"
 #include "daemon/requests/gateway_service.h"
+#include "daemon/requests/record_sizes.h"
 #include "daemon/requests/responses.h"
-#include "daemon/requests/retention_requests.h"
 #include "daemon/retention/eraser.h"
 #include "daemon/tails/tail_service.h"
 
