@@ -62,7 +62,7 @@ public:
         const bool is_expected = !snapshot_ || snapshot_->needs_file(name) || name == snapshot_->genesis_name;
         if (!is_expected || bytes > snapshot::backup_file_bytes_max(name) || files_.contains(name_))
             return invalid_download_error(name_);
-        saver_.fetched_archives_ += snapshot::is_archive_name(name);
+        saver_.totals_.fetched_archives += snapshot::is_archive_name(name);
         return {};
     }
 
@@ -466,7 +466,7 @@ Result<void> BucketSaver::save_entries() {
         std::string content = compress_entries(entries);
         object.set_content(content);
         TRY_VOID(checker_.store_log(object, std::move(content), end));
-        written_bytes_ += object.info.bytes;
+        totals_.written_bytes += object.info.bytes;
         position_ = end;
         log_bytes_ += entries.size();
     }
@@ -706,7 +706,7 @@ Result<void> BucketSaver::check_deleted(const std::set<std::string>& names, Inde
     TRY(contents, bucket_.get(std::span(listed).first(std::min(listed.size(), kDeletionsPerCall))));
     if (std::ranges::none_of(contents, [](const auto& content) { return content.has_value(); })) return {};
 
-    deleted_objects_ -= listed.size();
+    totals_.deleted_objects -= listed.size();
     const Error failure =
         error(Errc::unavailable,
               fmt::format("{} still has expired objects, although the server has accepted their deletion",
@@ -776,7 +776,7 @@ Result<void> BucketSaver::remove(const BaseEvidence& base, std::span<const std::
     for (size_t count = 0; !names.empty(); names = names.subspan(count)) {
         count = std::min(names.size(), count_per_call);
         TRY_VOID(bucket_.remove(names.first(count)));
-        deleted_objects_ += count;
+        totals_.deleted_objects += count;
         TRY_VOID(keep_up());
     }
     return {};
@@ -784,7 +784,7 @@ Result<void> BucketSaver::remove(const BaseEvidence& base, std::span<const std::
 
 Result<void> BucketSaver::put(std::span<const Bucket::Upload> objects) {
     TRY_VOID(checker_.store(objects));
-    for (const Bucket::Upload& object : objects) written_bytes_ += object.content.size();
+    for (const Bucket::Upload& object : objects) totals_.written_bytes += object.content.size();
     return {};
 }
 

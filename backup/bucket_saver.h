@@ -105,9 +105,11 @@ public:
     /// lacks.
     Result<void> flush();
 
-    uint64_t fetched_archives() const { return fetched_archives_; }
-    uint64_t written_bytes() const { return written_bytes_; }
-    uint64_t deleted_objects() const { return deleted_objects_; }
+    /// What this saver has done since it was created.
+    struct Totals {
+        uint64_t fetched_archives = 0, written_bytes = 0, deleted_objects = 0;
+    };
+    const Totals& totals() const { return totals_; }
 
 private:
     class SnapshotUpload;
@@ -187,7 +189,7 @@ private:
     Instant failed_at_{};  // This is the time of the last failure of load() or maintain().
     Duration retry_delay_{};
     bool has_cold_objects_ = false;  // This is true if the last load() has listed a cold part or manifest.
-    uint64_t fetched_archives_ = 0, written_bytes_ = 0, deleted_objects_ = 0;
+    Totals totals_;
 };
 
 }  // namespace raftd::backup

@@ -207,15 +207,15 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
     origin.report_stored(saved.evidence);
 
     Json json = backup_to_json(bucket->location(), saved.info, saved.info.bytes());
-    json.add("fetched_archives", saver.fetched_archives()).add("written_bytes", saver.written_bytes());
-    json.add("deleted_objects", saver.deleted_objects());
+    json.add("fetched_archives", saver.totals().fetched_archives).add("written_bytes", saver.totals().written_bytes);
+    json.add("deleted_objects", saver.totals().deleted_objects);
     json.add("checked_bytes", saved.content.checked_bytes()).add("total_bytes", saved.content.total_bytes());
     json.add("damage", Json::string_array(saved.content.damage()));
     warn_of_older_damage(saved.content.damage(), bucket->location());
     return Report(json).summary(fmt::format(
         "{}\nfetched {}, wrote {}, deleted {}\n{}\n", format_backup(bucket->location(), saved.info, saved.info.bytes()),
-        format_count(saver.fetched_archives(), "archive"), format_bytes(saver.written_bytes()),
-        format_count(saver.deleted_objects(), "object"), format_check(saved.content)));
+        format_count(saver.totals().fetched_archives, "archive"), format_bytes(saver.totals().written_bytes),
+        format_count(saver.totals().deleted_objects, "object"), format_check(saved.content)));
 }
 
 /// Downloads the snapshot of `session` into the open `file`, completes the file and tells the member.

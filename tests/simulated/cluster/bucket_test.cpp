@@ -515,16 +515,16 @@ TEST_F(BucketBackup, IgnoredDeletionIsReportedUntilItSucceeds) {
         else
             objects[name] = stored_once.at(name);
     };
-    const uint64_t deleted = process->saver.deleted_objects();
+    const uint64_t deleted = process->saver.totals().deleted_objects;
     append(70);
     const Result<Duration> ignored = follow_for(seconds(20));
     ASSERT_FALSE(ignored);
     EXPECT_NE(ignored.error().message.find("still has expired objects"), std::string::npos);
-    EXPECT_EQ(process->saver.deleted_objects(), deleted);
+    EXPECT_EQ(process->saver.totals().deleted_objects, deleted);
     EXPECT_EQ(process->restorable(), committed());
     bucket.on_changed = [](const std::string&, bool) {};
     follow_for(seconds(10)).value();
-    EXPECT_GT(process->saver.deleted_objects(), deleted);
+    EXPECT_GT(process->saver.totals().deleted_objects, deleted);
 }
 
 TEST_F(BucketBackup, FailingTaskIsReportedAndStopsNoOther) {
