@@ -22,6 +22,9 @@ namespace {
 
 // Limits the size of the certificate chain that an unauthenticated peer may send.
 constexpr long kCertificateBytesMax = 16 << 10;
+constexpr size_t kCertificatesMax = 10;  // parsing takes about 0.4 ms for each, however small it is
+// SSL_OP_NO_RX_CERTIFICATE_COMPRESSION, which the library can have (from 3.2 on) although the headers do not.
+constexpr uint64_t kNoCompressedCertificates = uint64_t{1} << 33;
 constexpr const char* kTlsInitHint = "raftctl tls init creates the missing files";
 constexpr const char* kExternalFilesHint =
     "provide the certificate and its intermediates in tls.crt, its unencrypted key in tls.key, and the CAs in ca.crt";
@@ -261,6 +264,45 @@ int client_hello_callback(SSL* ssl, int* /*alert*/, void* /*argument*/) {
     return has_only_fast_shares({shares, bytes}) ? SSL_CLIENT_HELLO_SUCCESS : SSL_CLIENT_HELLO_RETRY;
 }
 
+/// Returns why the Certificate message `chain` would take too long to parse, or an empty string if it would not.
+std::string check_parsing_cost(std::string_view chain) {
+    // A key can define its own curve, on which decompressing a point takes 50 ms. RFC 5480 forbids such keys. Each of
+    // them contains the object identifier of a prime field or a binary field.
+    for (const char* field_type : {"\x2a\x86\x48\xce\x3d\x01\x01", "\x2a\x86\x48\xce\x3d\x01\x02"})
+        if (chain.find(field_type) != std::string_view::npos)
+            return "its certificate chain has a key with explicit curve parameters";
+
+    // After 8 bytes of headers, each entry has a certificate with a length of 3 bytes, and extensions with a length of
+    // 2 bytes (RFC 8446, section 4.4.2).
+    size_t at = 8;
+    const auto skip_field = [&](size_t length_bytes) {
+        size_t length = 0;
+        for (const char byte : chain.substr(at, length_bytes)) length = length << 8 | static_cast<uint8_t>(byte);
+        at = std::min(at + length_bytes + length, chain.size());
+    };
+    for (size_t count = 0; at < chain.size(); ++count) {
+        if (count == kCertificatesMax) return "its certificate chain is too long";
+        skip_field(3);
+        skip_field(2);
+    }
+    return {};
+}
+
+/// Fails the handshake before OpenSSL parses a costly chain, which it would do in one step and before any verification.
+void message_callback(int is_sent, int /*version*/, int type, const void* data, size_t bytes, SSL* ssl, void*) {
+    if (is_sent != 0 || type != SSL3_RT_HANDSHAKE || bytes <= SSL3_HM_HEADER_LENGTH) return;
+    const std::string_view message(static_cast<const char*>(data), bytes);
+    if (message[0] != SSL3_MT_CERTIFICATE) return;
+
+    std::string rejection = check_parsing_cost(message);
+    if (rejection.empty()) return;
+    static_cast<TlsPeer*>(SSL_get_app_data(ssl))->rejection = std::move(rejection);
+
+    // No other callback runs between decrypting and parsing, and this one cannot return an error. `data` is the buffer
+    // that OpenSSL parses next, so erasing the body makes the message malformed.
+    std::memset(const_cast<char*>(message.data()) + SSL3_HM_HEADER_LENGTH, 0, bytes - SSL3_HM_HEADER_LENGTH);
+}
+
 /// Creates a context for both incoming and outgoing connections. Session resumption is disabled so that every
 /// connection presents its current certificates.
 Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Certificate>& authorities) {
@@ -270,12 +312,14 @@ Result<SslContext> make_ssl_context(const TlsFiles& files, const std::vector<Cer
 
     SSL_CTX_set_min_proto_version(raw, TLS1_3_VERSION);
     SSL_CTX_set_options(raw, SSL_OP_NO_TICKET);
+    SSL_CTX_set_options(raw, kNoCompressedCertificates);  // they would bypass message_callback()
     SSL_CTX_set_num_tickets(raw, 0);
     SSL_CTX_set_session_cache_mode(raw, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(raw, SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_clear_mode(raw, SSL_MODE_AUTO_RETRY);  // read() counts records without data
     SSL_CTX_set_max_cert_list(raw, kCertificateBytesMax);
     SSL_CTX_set_verify(raw, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback);
+    SSL_CTX_set_msg_callback(raw, message_callback);
     SSL_CTX_set_client_hello_cb(raw, client_hello_callback, nullptr);
     SSL_CTX_set_default_passwd_cb(raw, [](char*, int, int, void*) { return 0; });  // never prompt
 

@@ -17,7 +17,7 @@ import ssl
 import subprocess
 import unittest
 
-from tests.harness.authority import unfinished_handshake
+from tests.harness.authority import requires_openssl, unfinished_handshake
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, is_sanitized, main, suspend, until
 from tests.harness.tiers import long_tier
 
@@ -217,11 +217,16 @@ class HostileClients(GatewayCase):
         hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, 8192), hard_limit))
 
-    def use_padded_chain(self, copies):
-        """Makes new connections present `copies` of a client certificate, all of which OpenSSL parses and keeps."""
+    def use_padded_chain(self, copies, name_parts=0):
+        """Makes new connections present `copies` of a client certificate, and optionally a certificate whose name has
+        `name_parts` parts. OpenSSL parses and keeps all of them."""
         self.cluster.run("tls", "client", "bob", "--permissions", "read")
         chain, key = (self.cluster.dir / "bob-tls" / name for name in ("client.pem", "client.key"))
-        chain.write_text(chain.read_text() * copies)
+        padding = ""
+        if name_parts:
+            padding = subprocess.check_output(["openssl", "req", "-x509", "-key", key, "-subj", "/O=x" * name_parts],
+                                              text=True, timeout=TIMEOUT)
+        chain.write_text(chain.read_text() * copies + padding)
         self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem")
         self.tls.load_cert_chain(chain, key)
 
@@ -265,13 +270,14 @@ class HostileClients(GatewayCase):
             self.send(b"GET / HTTP/1.1\r\n" + (b"X: " + b"x" * 58 + b"\r\n") * 125)
         until(lambda: "tls_memory" in (self.node / "raftgate.log").read_text(), "an eviction")
 
+    @requires_openssl
     def test_caller_with_large_tls_state_displaces_only_itself(self):
         self.start("connections_max = 100\n", tls=True)
         token, idle, plain = self.token("alice"), [], self.tls
         for _ in range(50):
             idle.append(self.connect())
             self.assertEqual(self.request("GET", "/v1/records", None, token, idle[-1])[0], 200)
-        self.use_padded_chain(24)  # about twice the share, but within the limit of one handshake
+        self.use_padded_chain(9, name_parts=150)  # about twice the share, but within the limit of one handshake
         for _ in range(45):
             self.assertEqual(self.request("GET", "/v1/records")[0], 200)
         self.tls = plain

@@ -26,6 +26,7 @@ void add_extension(X509* certificate, X509* issuer, int nid, const std::string& 
 TestCertificate::TestCertificate(const CertificateSpec& spec, const TestCertificate* issuer)
     : key_(EVP_EC_gen("P-256"), EVP_PKEY_free), certificate_(X509_new(), X509_free) {
     static std::atomic<long> serial{1};
+    if (spec.has_explicit_curve) EVP_PKEY_set_utf8_string_param(key_.get(), "encoding", "explicit");
     X509* cert = certificate_.get();
     X509_set_version(cert, 2);
     ASN1_INTEGER_set(X509_get_serialNumber(cert), serial++);

@@ -15,7 +15,8 @@ struct CertificateSpec {
     long not_before_s = -3600, not_after_s = 3600;  // relative to the current time
     bool is_ca = false;                             // can sign other certificates
     std::string second_uri{};
-    std::string host{};  // a DNS name; omitted if empty
+    std::string host{};               // a DNS name; omitted if empty
+    bool has_explicit_curve = false;  // the key has the parameters of its curve instead of the name
 };
 
 class TestCertificate {

@@ -319,6 +319,34 @@ TEST_F(Tls, AcceptsTheUsualKeyExchangesButNoExpensiveOne) {
     }
 }
 
+// Parsing one crafted chain can take seconds. Verification ignores the added certificates, so a refusal shows that the
+// chain was not parsed.
+TEST_F(Tls, CostlyChainsAreRefusedBeforeTheyAreParsed) {
+    const auto server_keys = member_keys(kMember1Uri);
+    const auto refusal_of = [&](const CertificateSpec& added, int copies) {
+        TestCertificate({.uri = kMember2Uri}, &members_ca).write(dir / "chain.pem", dir / "chain.key");
+        TestCertificate(added).write(dir / "added.pem");
+        for (int i = 0; i < copies; ++i)
+            std::ofstream(dir / "chain.pem", std::ios::app) << std::ifstream(dir / "added.pem").rdbuf();
+        const auto keys = TlsKeys::load({dir / "chain.pem", dir / "chain.key", dir / "members-ca.pem", {}});
+
+        TlsSession caller(*keys, TlsSession::Role::connects_as_member);
+        TlsSession server(server_keys, TlsSession::Role::accepts_members);
+        for (int flight = 0; flight < 2; ++flight) {
+            server.feed(caller.pending_output());
+            caller.consume_output(caller.pending_output().size());
+            caller.feed(server.pending_output());
+            server.consume_output(server.pending_output().size());
+        }
+        return server.is_established() ? "accepted" : server.failure_message();
+    };
+
+    EXPECT_EQ(refusal_of({.uri = {}}, 9), "accepted");
+    EXPECT_EQ(refusal_of({.uri = {}}, 10), "its certificate chain is too long");
+    EXPECT_EQ(refusal_of({.uri = {}, .has_explicit_curve = true}, 1),
+              "its certificate chain has a key with explicit curve parameters");
+}
+
 TEST_F(Tls, CostlyHellosWaitForTheOthersEvenAtTheSameAddress) {
     TestWorld server(options_with_tls(member_keys(kMember1Uri)));
     ASSERT_EQ(server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0"), 0);
