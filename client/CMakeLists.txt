@@ -3,6 +3,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
     SOURCES
         backup_fetcher.cpp
         batch.cpp
+        checkpoints.cpp
         client.cpp
         consumer.cpp
         decode.cpp
@@ -25,7 +26,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         session/topic_resolver.cpp
         tail.cpp
         use_check.cpp
-    LINK raftd_proto raftd_io)
+    LINK raftd_proto raftd_io raftd_sha256)
 
 # What only raftctl and the tests need. This library is not part of libraftd.
 raftd_add_library(raftd_client_admin PCH raftd_std_pch SOURCES admin.cpp LINK raftd_client)

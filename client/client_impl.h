@@ -1,8 +1,8 @@
 // The private state of Client and Tail (include/raftd/client.h). A Client is a Session (client/session/session.h) and
 // an event loop, which each blocking call runs on the caller's thread until the session has the result.
 //
-// client.cpp implements appends, tail.cpp reads, requests.cpp the requests to the leader, and consumer.cpp the consumer
-// loop. client/admin.h adds what only raftctl needs.
+// client.cpp implements appends, tail.cpp reads, requests.cpp the requests to the leader, consumer.cpp the consumer
+// loop, and checkpoints.cpp the verified transfer of checkpoints. client/admin.h adds what only raftctl needs.
 #pragma once
 
 #include <algorithm>

@@ -142,7 +142,12 @@ bool Tail::Impl::refill(std::optional<std::chrono::milliseconds> wait) {
 
 std::optional<Error> Tail::Impl::stream_failure() const {
     std::optional<Error> cause = stream->failure();
-    if (cause && cause->reason == Reason::trimmed) cause->hint = "start at From::first() to read what is left";
+    if (cause && cause->reason == Reason::trimmed) {
+        // A replica that skipped the records would have the wrong state. Checkpoints count in LSNs, not in positions.
+        cause->hint = "start at From::first() to read what is left";
+        if (!stream->scope().is_topic())
+            cause->hint = "call load_checkpoint() if a checkpoint covers these records; otherwise " + cause->hint;
+    }
     if (cause && cause->reason == Reason::gap)
         cause->hint = "set allow_gaps to skip deleted records; a cursor with a hold prevents future gaps";
 

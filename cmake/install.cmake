@@ -32,7 +32,7 @@ add_custom_command(OUTPUT ${asio_object} DEPENDS raftd_asio raftd_client_asio CO
 # libraftd.a and libraftd.so contain the same objects. The shared library has the full version in its file name and in
 # its symbol versions (docs/decisions/0020-shared-library.md).
 set(objects "")
-foreach(library raftd_base raftd_raft raftd_io raftd_pb raftd_proto raftd_client)
+foreach(library raftd_base raftd_raft raftd_io raftd_pb raftd_proto raftd_sha256 raftd_client)
     list(APPEND objects $<TARGET_OBJECTS:${library}>)
 endforeach()
 add_library(raftd_archive STATIC ${objects} ${asio_object})

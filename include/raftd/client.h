@@ -285,7 +285,8 @@ public:
     /// records; has_ended() distinguishes the two.
     ///
     /// An error ends the tail. It is returned after all earlier records, and again by every later call:
-    /// - `not_found` with Reason::trimmed if a requested record was trimmed;
+    /// - `not_found` with Reason::trimmed if a requested record was trimmed, even while the tail was running; if a
+    ///   checkpoint covers the record, continue with Client::load_checkpoint();
     /// - `not_found` with Reason::gap if a requested LSN of the entire log has no record; see TailOptions::allow_gaps;
     /// - `not_found` with Reason::beyond_end if a tail without `follow` starts after the next LSN or position;
     /// - `not_found` with Reason::no_topic if the topic is deleted, even if it is created again, or if a tail without
@@ -418,6 +419,12 @@ struct RetentionInfo {
     /// From this LSN on, the log is complete. Between `first_lsn` and this LSN, the records that topics have lost may
     /// be missing, so no hold or checkpoint can start there.
     Lsn gapless_lsn{};
+};
+
+/// The content of a checkpoint, as Client::load_checkpoint() returns it.
+struct CheckpointData {
+    Lsn upto{};             // the last record that the state reflects
+    std::string data = {};  // arbitrary bytes
 };
 
 /// A client of one cluster. The client finds the leader, follows leader changes and reconnects automatically. It is
@@ -589,11 +596,38 @@ public:
     /// Lets the rules of a restored cluster delete records again (see RetentionInfo::is_expiry_paused).
     [[nodiscard]] Result<RetentionInfo> resume_retention_rules();
 
-    /// Uploads a checkpoint of `size` bytes that covers the records through `upto`. Each call to `read` must fill its
-    /// argument with the next bytes of the data, whose hash is `sha256`. `read` must not use this client.
+    /// Stores `data` as a checkpoint: the application's state after the record `upto`. Reads the checkpoint back and
+    /// verifies it, so trim(`upto` + 1) is safe if the call succeeds. An identical call can be repeated, and resumes an
+    /// interrupted upload. docs/guides/cpp.md shows a complete replica.
     ///
     /// A cluster has one series of checkpoints, which all applications and topics share, so only one application per
     /// cluster can use checkpoints.
+    ///
+    /// Fails with `conflict` if another checkpoint for `upto` or a later LSN exists, and with `not_found` if `upto` is
+    /// outside the log, the log has gaps after it, or the checkpoint is dropped before it has been verified. Both are
+    /// normal if another replica is ahead. Fails with `damaged` if the stored bytes differ from `data`.
+    [[nodiscard]] Result<Checkpoint> store_checkpoint(Lsn upto, std::string_view data);
+    /// Stores the content of the file `path` like store_checkpoint(), without holding it in memory. Also fails with
+    /// `io` if the file cannot be read, and with `failed` if it changes during the call.
+    [[nodiscard]] Result<Checkpoint> store_checkpoint_file(Lsn upto, const std::string& path);
+    /// Downloads the newest checkpoint and verifies its SHA-256. Continue with a tail from its `upto` + 1, and load
+    /// again if that tail fails with Reason::trimmed. Returns std::nullopt if there is no checkpoint and the log still
+    /// starts at LSN 1. Starts over if the checkpoint is dropped during the download.
+    ///
+    /// Fails with `not_found` if there is no checkpoint and records were trimmed, with `damaged` if the data is
+    /// corrupt, and with `unavailable` if five checkpoints in a row are dropped. No error has Reason::trimmed.
+    [[nodiscard]] Result<std::optional<CheckpointData>> load_checkpoint();
+    /// Downloads the newest checkpoint like load_checkpoint(), but into the file `path`, which is left alone if there
+    /// is no checkpoint. The data is verified and synced as `PATH.tmp-XXXXXX` with mode 0600, and then renamed. After a
+    /// failure or a crash, `path` is therefore unchanged or complete. Only a crash leaves the temporary file behind.
+    ///
+    /// Also fails with `io` if the file cannot be written, and with `bad_input` if `path` exists and is not a regular
+    /// file, which includes a symbolic link.
+    [[nodiscard]] Result<std::optional<Checkpoint>> load_checkpoint_file(const std::string& path);
+
+    /// Uploads a checkpoint of `size` bytes that covers the records through `upto`. Each call to `read` must fill its
+    /// argument with the next bytes of the data, whose hash is `sha256`. `read` must not use this client. For data in
+    /// a string or a file, use store_checkpoint() or store_checkpoint_file() instead.
     ///
     /// An earlier upload with the same LSN, size and hash is compared with the data and then resumed. Parts from a
     /// concurrent upload are not compared, so verify the result with get_checkpoint() before trimming.
@@ -607,7 +641,7 @@ public:
     [[nodiscard]] Result<std::vector<Checkpoint>> checkpoints();
     /// Downloads a complete checkpoint and passes its bytes to `write` in order. The caller must verify the SHA-256.
     /// Fails with `not_found` if the checkpoint has been dropped, with `damaged` if its data is corrupt, or with the
-    /// error of `write`.
+    /// error of `write`. load_checkpoint() and load_checkpoint_file() are simpler, and verify the data.
     [[nodiscard]] Result<void> get_checkpoint(const Checkpoint& checkpoint,
                                               const std::function<Result<void>(ByteView)>& write);
     /// Removes a checkpoint or an incomplete upload that checkpoints() has returned, so that it no longer keeps deleted
