@@ -8,19 +8,16 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstdlib>
-#include <cstring>
 #include <filesystem>
-#include <memory>
 
-#include "base/checksum.h"
 #include "base/format.h"
-#include "base/sha256.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/framework/data_output.h"
 #include "cli/framework/flags.h"
 #include "cli/records/location_argument.h"
 #include "cli/records/trim_preview.h"
+#include "client/checkpoints.h"
 #include "proto/requests.h"
 #include "snapshot/archive.h"
 
@@ -35,10 +32,9 @@ struct CheckpointOptions {
     ConfirmOptions confirm = {};  // applies to delete and to --trim
 };
 
-struct FileCloser {
-    void operator()(std::FILE* file) const { std::fclose(file); }
-};
-using UniqueFile = std::unique_ptr<std::FILE, FileCloser>;
+using client::HashedFile;
+using client::newest_checkpoint;
+using client::UniqueFile;
 
 Error file_read_error(const std::string& path) {
     const int err = errno;
@@ -84,70 +80,17 @@ Result<UniqueFile> spool_stdin() {
     }
 }
 
-/// A file that is hashed first and then read again. A read fails if the file has changed in between, because
-/// the uploaded checkpoint would not match its SHA-256.
-class HashedFile {
-public:
-    static Result<HashedFile> open(const std::string& path) {
-        HashedFile file(path);
-        if (path == "-") {
-            TRY(copy, spool_stdin());
-            file.file_ = std::move(copy);
-        } else {
-            file.file_.reset(std::fopen(path.c_str(), "rb"));
-        }
-        if (!file.file_) return file_read_error(path);
-
-        // The first pass computes the SHA-256, and a checksum for each block, with which read() detects a change.
-        Sha256Hasher hasher;
-        while (file.read_block()) {
-            hasher.add(file.unread_);
-            file.size_ += file.unread_.size();
-            file.checksums_.push_back(checksum(file.unread_));
-        }
-
-        if (std::ferror(file.file_.get()) != 0 || std::fseek(file.file_.get(), 0, SEEK_SET) != 0)
-            return file_read_error(path);
-        file.sha256_ = hasher.finish();
-        return file;
-    }
-    uint64_t size() const { return size_; }
-    const Sha256& sha256() const { return sha256_; }
-
-    /// Fills `buffer` with the next bytes of the file. The caller must not read more than size() bytes in
-    /// total.
-    Result<void> read(MutableBytes buffer) {
-        while (!buffer.empty()) {
-            if (unread_.empty()) {
-                if (!read_block() || checksum(unread_) != checksums_[next_block_])
-                    return error(Errc::failed, path_ + " changed while it was being read: nothing was stored");
-                ++next_block_;
-            }
-
-            const size_t bytes = std::min(buffer.size(), unread_.size());
-            std::memcpy(buffer.data(), unread_.data(), bytes);
-            buffer = buffer.subspan(bytes);
-            unread_ = unread_.subspan(bytes);
-        }
-        return {};
+/// Opens and hashes the file `path`, or standard input if `path` is `-`.
+Result<HashedFile> open_hashed_input(const std::string& path) {
+    if (path == "-") {
+        TRY(copy, spool_stdin());
+        return HashedFile::hash(std::move(copy), path);
     }
 
-private:
-    explicit HashedFile(const std::string& path) : path_(path) {}
-    bool read_block() {
-        unread_ = ByteView(block_).first(std::fread(block_.data(), 1, block_.size(), file_.get()));
-        return !unread_.empty();
-    }
-
-    std::string path_;
-    UniqueFile file_;
-    uint64_t size_ = 0;
-    Sha256 sha256_{};
-    std::vector<uint64_t> checksums_;  // one per block, from the first pass
-    size_t next_block_ = 0;            // the next block of the second pass
-    std::vector<std::byte> block_ = std::vector<std::byte>(1u << 20);
-    ByteView unread_;  // the unconsumed part of block_
-};
+    UniqueFile file(std::fopen(path.c_str(), "rb"));
+    if (!file) return file_read_error(path);
+    return HashedFile::hash(std::move(file), path);
+}
 
 Json checkpoint_to_json(const Checkpoint& checkpoint) {
     return Json::object()
@@ -158,13 +101,6 @@ Json checkpoint_to_json(const Checkpoint& checkpoint) {
         .add("received", checkpoint.received_bytes)
         .add("complete", checkpoint.is_complete)
         .add("time_ms", checkpoint.time_ms);
-}
-
-const Checkpoint* newest_checkpoint(const std::vector<Checkpoint>& checkpoints) {
-    const Checkpoint* newest = nullptr;
-    for (const Checkpoint& checkpoint : checkpoints)
-        if (checkpoint.is_complete && (newest == nullptr || checkpoint.upto > newest->upto)) newest = &checkpoint;
-    return newest;
 }
 
 /// Adds `added` to `transferred`. For a large checkpoint, prints progress after each percent.
@@ -178,21 +114,12 @@ void report_transfer_progress(const Context& context, uint64_t& transferred, uin
 /// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
 Result<void> download_verified(const Context& context, Client& client, const Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write) {
-    Sha256Hasher hasher;
     uint64_t fetched = 0;
-    TRY_VOID(client.get_checkpoint(checkpoint, [&](ByteView bytes) -> Result<void> {
+    return client::download_verified(client, checkpoint, [&](ByteView bytes) -> Result<void> {
         if (is_interrupted()) return interrupted_error();
         report_transfer_progress(context, fetched, bytes.size(), checkpoint.size);
-        hasher.add(bytes);
         return write(bytes);
-    }));
-
-    if (hasher.finish() == checkpoint.sha256) return {};
-    return error(Errc::damaged,
-                 fmt::format("the checkpoint for LSN {} does not match its SHA-256 checksum: it was "
-                             "corrupted before it was uploaded",
-                             checkpoint.upto),
-                 "store a checkpoint for a later LSN");
+    });
 }
 
 /// Downloads the checkpoint to `path`, or to standard output if `path` is `-`. A file is renamed into place
@@ -254,7 +181,7 @@ Result<Report> trim_covered_records(const Context& context, Client& client, cons
 
 Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& options) {
     TRY(upto, parse_upto(options.upto));
-    TRY(file, HashedFile::open(options.file));
+    TRY(file, open_hashed_input(options.file));
     TRY(connection, connect(context));
     Client& client = connection.client;
 
