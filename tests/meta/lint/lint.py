@@ -75,7 +75,7 @@ HEAVY = {
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "view/record_json.cpp", "daemon/*", "backup/*", "cli/*", "examples/kv/*"],
     "openssl/": ["lib/base/sha256.cpp", "lib/io/asio/tls*", "lib/io/asio/health_probe.cpp", "cli/tls/authority.cpp",
-                 "backup/s3_protocol.cpp", "examples/kv/checkpoint.cpp"],
+                 "backup/s3_protocol.cpp"],
     "curl/": ["backup/s3_bucket.cpp"],
     "leveldb/": ["snapshot/leveldb_store.cpp", "tests/*"],
     "gtest/": ["tests/*"],
