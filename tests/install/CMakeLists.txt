@@ -26,7 +26,11 @@ endif()
 raftd_add_test(install.client fast
     COMMAND ${python} -m tests.install.client_test ${prefix} ${CMAKE_CXX_COMPILER} ${instrumentation}
     PROPERTIES FIXTURES_REQUIRED installed)
-set_tests_properties(install.client PROPERTIES
+# This test compiles checkpoint_calls.cpp and the replica in the C++ guide against the installed library.
+raftd_add_test(install.checkpoint ci
+    COMMAND ${python} -m tests.install.checkpoint_test ${prefix} ${CMAKE_CXX_COMPILER} ${instrumentation}
+    PROPERTIES FIXTURES_REQUIRED installed)
+set_tests_properties(install.client install.checkpoint PROPERTIES
     ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR}")
 
 list(JOIN instrumentation " " instrumentation)

@@ -16,12 +16,16 @@ def output_of(*command, **options):
     return subprocess.run(command, text=True, stdout=subprocess.PIPE, check=True, **options).stdout
 
 
-def main(prefix, *compiler):
+def static_flags(prefix):
+    """Returns the compiler flags for the static library that is installed in `prefix`."""
     environment = dict(os.environ, PKG_CONFIG_PATH=str(next(pathlib.Path(prefix).rglob("pkgconfig"))))
-    flags = output_of("pkg-config", "--cflags", "--libs", "raftd", env=environment).split()
+    return output_of("pkg-config", "--cflags", "--libs", "raftd", env=environment).split()
+
+
+def main(prefix, *compiler):
     with Cluster(1, gateways=0) as cluster:
         program = cluster.work / "append"
-        output_of(*compiler, "-std=c++20", ROOT / "examples/append.cpp", "-o", program, *flags)
+        output_of(*compiler, "-std=c++20", ROOT / "examples/append.cpp", "-o", program, *static_flags(prefix))
         output_of(program, f"127.0.0.1:{BASE_PORT + 100}", "from C++", timeout=TIMEOUT)
         records = cluster.records("n1")
         assert records == [(1, "from C++")], records
