@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <cstring>
 
-#include "base/check.h"
 #include "base/checksum.h"
 #include "base/format.h"
 #include "base/layout.h"
@@ -204,9 +203,11 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
         TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id, retention));
 
-        // All members must get the same genesis, or they would reject each other.
-        CHECK_IMPLIES(!plan.sibling_dir.empty(),
-                      snapshot::genesis_hash(member_genesis) == snapshot::genesis_hash(genesis));
+        // All members must get the same genesis, or they would reject each other. Each member reads the archive with
+        // the restore point again, and another process may have replaced that file.
+        if (!plan.sibling_dir.empty() && snapshot::genesis_hash(member_genesis) != snapshot::genesis_hash(genesis))
+            return error(Errc::damaged, "the source of the restore changed while it was being read",
+                         "stop whatever writes to the source, and restore again");
         genesis = std::move(member_genesis);
         // The next member copies its archives from this one.
         plan.sibling_dir = data;
