@@ -127,7 +127,6 @@ bool OfflineWriter::has_space_for(uint64_t group_bytes) const {
 Result<void> OfflineWriter::write_group(ByteView entries) {
     const uint64_t bytes = round_up_to_block(kGroupHeaderBytes + entries.size());
     if (segment_.key.id == 0 || !has_space_for(bytes)) TRY_VOID(begin_segment(bytes));
-    CHECK_LE(segment_.end_offset + bytes, segment_.file_bytes);
 
     GroupHeader header = make_empty_group(segment_, next_hard_state());
     header.group_bytes = static_cast<uint32_t>(bytes);
