@@ -38,10 +38,12 @@ class Append:
                 raise ValueError("key and headers apply to the data of one record, or to a tombstone without data; "
                                  "pass a NewRecord for each of several records")
             records = (NewRecord(to_bytes(records[0]) if records else b"", key, headers, is_tombstone),)
+
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
         if topic is None and any(isinstance(item, Record) and item.topic for item in records):
             raise ValueError("a Record belongs to a topic, but the append has none; pass topic=, or pass a NewRecord")
+
         self.options = condition_query(topic, expect_lsn, expect_position)
         if expect_lsn == 0:
             raise ValueError("expect_lsn is 0, but LSNs start at 1: pass 1 to append only to an empty log, "
@@ -49,6 +51,7 @@ class Append:
         if expect_position == 0:
             raise ValueError("expect_position is 0, but positions start at 1: pass 1 to append only to an empty topic, "
                              "or None to append without a condition")
+
         self.is_conditional = bool(expect_lsn or expect_position)
         self.format, self.body = encode_records(records)
         self.count = len(records)
@@ -111,6 +114,8 @@ class AppendQueue:
             if batch and (size + len(append.body) > _COMBINED_BYTES_MAX or not append.can_share_batch(batch[0])):
                 break
             pending.popleft()
+
+            # A commit is progress for every append that waits behind it.
             append.deadline, append.offset = append.deadline or fresh, offset
             append.deadline.end = max(append.deadline.end, self._deadline_min.end)
             if self._producer.gateways.is_closed:
@@ -128,9 +133,14 @@ class AppendQueue:
         Each step ends at the first deadline. If the step fails, the appends that have more time continue."""
         body = batch[0].format, b"".join([append.body for append in batch])
         outcome = _attempt(self._producer.append, body, batch[0].options, batch[0].deadline)
+
+        # A refusal that one record may have caused must not fail the other appends, so they are sent again in parts.
         if isinstance(outcome, Refused) and len(batch) > 1 and outcome.code not in TEMPORARY_CODES + _PRODUCER_CODES:
             self._restart_timeouts(batch)
             return batch
+
+        # After a timeout, only the appends whose own time is up get the error. The others are sent again, but not
+        # before the batch is known to have failed.
         while isinstance(outcome, Refused | Unknown) and not self._producer.gateways.is_closed:
             end = max(batch[0].deadline.end, self._producer.clock.get_time())
             self._finish([append for append in batch if append.deadline.end <= end], outcome)
@@ -140,6 +150,7 @@ class AppendQueue:
             outcome = _attempt(self._producer.resolve, outcome, batch[0].deadline)
             if isinstance(outcome, Refused):
                 return batch
+
         if isinstance(outcome, Committed):
             self._deadline_min.restart()
         self._finish(batch, outcome)
@@ -178,6 +189,7 @@ class BlockingAppendQueue(AppendQueue):
         """Returns the result of `append` or raises its error."""
         append.deadline, append.waiter = self._create_deadline(), threading.Lock()
         append.waiter.acquire()
+
         try:
             self._callers.add(threading.get_ident())
             if len(self._callers) == 1 and not self._waiting:  # An interrupted append must not be overtaken.
@@ -190,6 +202,7 @@ class BlockingAppendQueue(AppendQueue):
             self._callers.discard(threading.get_ident())
             append.is_canceled = True
             raise
+
         return append.get_result()
 
     def _work(self):

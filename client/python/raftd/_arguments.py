@@ -22,6 +22,7 @@ def choose_location(at, lsn, topic):
     if lsn is None:
         check_location("at", at)
         return at
+
     if at is not None:
         raise TypeError("pass only one of at and lsn")
     if key_of(topic) != "lsn":
@@ -64,6 +65,7 @@ def condition_query(topic, expect_lsn, expect_position):
         raise ValueError("expect_position requires a topic")
     if expect_position is not None and expect_lsn is not None:
         raise ValueError("expect_lsn and expect_position cannot be combined; pass only one of them")
+
     for name, value in (("expect_lsn", expect_lsn), ("expect_position", expect_position)):
         if value is not None:
             check_number(name, value, minimum=0)

@@ -63,9 +63,11 @@ def _combined(method: Callable[Concatenate[Log, _P], _T]
     async def run(self, *arguments, **options):
         if self._starts:  # Another request has to finish first.
             return await run_separately(self, *arguments, **options)
+
         producer, append = self._log._get_own_producer(), Append(*arguments, **options)
         append.waiter = asyncio.get_running_loop().create_future()
         self._appends = self._appends or AppendQueue(producer, self._log._timeout, self._writer.submit, _wake_tasks)
+
         try:
             self._appends.add(append)
             await append.waiter

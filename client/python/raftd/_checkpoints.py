@@ -46,6 +46,7 @@ class CheckpointMethods:
         """
         check_number("upto", upto)
         data = to_bytes(data)
+
         document = self._get_producer().gateways.change(
             "PUT", f"/v1/checkpoints/{upto}", None, Deadline(self._timeout), data)
         _verify_checkpoint(upto, data, document["sha256"])
@@ -61,12 +62,14 @@ class CheckpointMethods:
         """
         if upto is not None:
             check_number("upto", upto)
+
         try:
             found = self._get(f"/v1/checkpoints/{upto or 'latest'}", read=read_bytes)
         except Refused as refusal:
             if refusal.code == "not_found":
                 return None
             raise
+
         checkpoint = CheckpointData(int(found["headers"]["Raftd-Upto"]), found["data"])
         _verify_checkpoint(checkpoint.upto, checkpoint.data, found["headers"]["Raftd-Sha256"])
         return checkpoint
@@ -80,6 +83,7 @@ class CheckpointMethods:
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
         check_number("upto", upto)
+
         # With the IDs, a retry cannot delete a checkpoint that was stored or completed later.
         selected = [found for found in self._get("/v1/checkpoints")["checkpoints"] if found["upto"] == upto]
         if not selected:

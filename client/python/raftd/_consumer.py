@@ -74,7 +74,10 @@ class Consumer:
     def _read(self):
         if self._follow and is_name(self._topic):
             self._topic = self._log._wait_for_topic(self._topic)
+
         last = self._find_last()
+
+        # Continue at the cursor. The cursor of a pattern also stores which losses its consumer has accepted.
         info = self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic))
         if is_pattern(self._topic):
             self._topic = Pattern(self._topic, info.accepted_loss, info.as_of) if info else Pattern(self._topic)
@@ -82,6 +85,8 @@ class Consumer:
             raise Refused("conflict", f"cursor {self._name} belongs to the pattern {info.topic}", "pass it as topic=")
         self._stored = position_of(info, self._topic) if info else 0
         self._next = self._stored or self._find_new_start()
+
+        # The first commit creates a missing cursor. Each further pass follows a trim that the consumer may skip.
         while True:
             try:
                 self._retry(self._commit)
@@ -94,6 +99,7 @@ class Consumer:
                 if self._stored and not self._skip_trimmed:
                     refusal.add_note("pass skip_trimmed=True to continue with the remaining records")
                     raise
+
                 if is_pattern(self._topic):  # Jumping ahead would skip the records of other topics.
                     self._topic = dataclasses.replace(self._topic, accepted_loss=refusal.details["accepted_loss"])
                 else:
@@ -130,6 +136,7 @@ class Consumer:
                     self._next = item
                     last = self._commit_if_due(last)
                     continue
+
                 pending = collections.deque(item)
                 while pending:
                     gateways = self._log._get_producer().gateways  # raises ValueError once the Log is closed
@@ -152,12 +159,14 @@ class Consumer:
         """Returns `last`, or the current end once the consumer has passed `last`."""
         if not self._is_commit_due(last):
             return last
+
         try:
             self._retry(self._commit)
         except Refused as refusal:
             # The tail may already have received the trimmed records. Otherwise the tail reports the gap.
             if refusal.code != "trimmed" or (self._next > last and not self._follow):
                 raise
+
         self._schedule_commit()
         return self._find_last() if self._next > last else last
 
@@ -179,6 +188,7 @@ class Consumer:
         while self._next > self._stored:
             target, earlier = self._next, set(self._unconfirmed)
             self._unconfirmed.add(target)
+
             try:
                 self._log._change_cursor(gateways, "PUT", self._name, {
                     self._key: target, "advance": "true", f"expect_{self._key}": self._stored,
@@ -188,6 +198,7 @@ class Consumer:
                     self._unconfirmed = earlier
                 if error.code not in ("condition_failed", "unknown_outcome"):
                     raise
+
                 # An attempt that was interrupted or got no response may have moved the cursor.
                 target = self._read_cursor() if self._unconfirmed else None
                 if target not in self._unconfirmed:
@@ -196,6 +207,7 @@ class Consumer:
                     raise Refused(error.code,
                                   f"another process moved cursor {self._name} from {self._unit} {self._stored}",
                                   "run only one consumer per cursor", error.details) from None
+
             self._stored = target
             self._unconfirmed.clear()
 

@@ -84,6 +84,7 @@ def _open_socket(address, timeout, *_):
                 families.setdefault(family, []).append((family, found))
             _addresses[host] = [pair for pairs in itertools.zip_longest(*families.values()) for pair in pairs if pair]
 
+    # getaddrinfo() has no timeout, so it runs in a thread. A lookup that hangs is not started a second time.
     lookup = _lookups.get((os.getpid(), host))
     if lookup is None or not lookup.is_alive():
         lookup = threading.Thread(target=look_up, daemon=True)
@@ -92,6 +93,7 @@ def _open_socket(address, timeout, *_):
     lookup.join(min(timeout, _FRESH_LOOKUP_S if host in _addresses else _LOOKUP_S))
     if host not in _addresses:
         raise OSError(f"cannot resolve {host}" + (": no response from the name server" if lookup.is_alive() else ""))
+
     sock = _connect_to_any([(family, (ip, port, *rest)) for family, (ip, _, *rest) in _addresses[host]], timeout)
     sock.settimeout(timeout)
     with contextlib.suppress(AttributeError, OSError):  # Not every system has this option.
@@ -113,12 +115,14 @@ def _connect_to_any(addresses, timeout):
                         sock.connect(address)
                     selector.register(sock, selectors.EVENT_WRITE)
                     end = time.monotonic() + timeout
+
                 ready = selector.select(min(timeout, _NEXT_ADDRESS_S) if addresses else end - time.monotonic())
                 if ready:
                     sock = selector.unregister(ready[0][0].fileobj).fileobj
                     if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                         raise OSError(code, os.strerror(code))
                     return socket.socket(fileno=sock.detach())  # `sockets` closes the others.
+
             except OSError as reason:
                 if _is_from_signal_handler(reason):
                     raise
@@ -136,10 +140,12 @@ def parse_url(text, headers):
         raise ValueError(f"invalid URL {re.sub('[^/]*@', '', text)!r}: expected a URL like http://127.0.0.1:7301")
     if url.username is None:
         return url, headers
+
     if any(name.lower() == "authorization" for name in headers):
         raise ValueError("a URL with user:password@ cannot be combined with a token or an Authorization header")
     if url.scheme == "http" and not re.fullmatch(r"localhost\.?|::1|127\.[\d.]+", url.hostname):
         raise ValueError(f"refusing to send a password to {url.hostname} unencrypted; use https://")
+
     credentials = urllib.parse.unquote_to_bytes(f"{url.username}:{url.password or ''}")
     return url, {**headers, "Authorization": "Basic " + base64.b64encode(credentials).decode()}
 
@@ -155,8 +161,10 @@ def _read_document(response):
         document = json.loads(body.partition(b"\n")[0])
         if isinstance(document, dict) and "schema" in document and (response.status < 300) != ("error" in document):
             return document
+
     if response.status == 204 or (not body and response.headers.get_content_type() == "application/x-ndjson"):
         return {}
+
     message = f"HTTP status {response.status} {response.reason} from a server that is not a raftd gateway"
     if response.status < 300:
         raise http.client.HTTPException(message)
@@ -235,6 +243,7 @@ class _Transfer:
                 break
             except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as reason:
                 awaited = _TLS_EVENTS.get(type(reason), event)
+
             now, left = time.monotonic(), self._attempt.get_left()
             if left <= 0:
                 raise TimeoutError("timed out")
@@ -242,6 +251,7 @@ class _Transfer:
                 check(now - start)
             _is_ready(self._sock, awaited, now + min(left, _SILENCE_S) - time.monotonic())
             has_waited = True
+
         self._attempt.extend(count)
         if has_waited and count:  # Otherwise the bytes may only have entered or left a buffer.
             _active_at[self._address] = time.monotonic()
@@ -335,6 +345,7 @@ class Gateways:
                 if idle_index == index and not _is_ready(connection.sock):
                     return connection
                 connection.close()
+
         url, timeout = self._targets[index][0], max(timeout, 0.001)
         if url.scheme == "https":
             # A certificate has no trailing dot, but the lookup below needs it.
@@ -342,6 +353,7 @@ class Gateways:
                                                      timeout=timeout, context=self._tls.get())
         else:
             connection = http.client.HTTPConnection(url.hostname, url.port or 80, timeout=timeout)
+
         connection._create_connection = lambda address, *rest: _open_socket((url.hostname, address[1]), *rest)
         connection.connect()
         return connection
@@ -365,9 +377,11 @@ class Gateways:
         connection = self._connect(index, get_timeout())
         try:
             _Transfer(connection.sock, url.netloc, Attempt(get_timeout())).attach(connection)
+
             connection.request("GET", url.path.rstrip("/") + "/healthz", headers=headers)
             with connection.getresponse() as response:  # Any status will do, because a proxy may deny the path.
                 response.read()
+
             self._response_s = time.monotonic() - start
             if not response.will_close and not self.is_closed:
                 self._idle.append((index, connection))
@@ -389,6 +403,7 @@ class Gateways:
             raise ConnectionError("the gateway stopped responding")
         if silence_s < _SILENCE_S:
             return
+
         start = time.monotonic()
         try:
             is_isolated = self._is_isolated(index, self._get_patience, change)
@@ -400,6 +415,7 @@ class Gateways:
                 return
             self._hung.add(index)
             raise
+
         if is_stream and is_isolated:
             raise ConnectionError("the gateway is cut off from the cluster")
 
@@ -439,27 +455,34 @@ class Gateways:
         url, common_headers = self._targets[index]
         connection = sock = response = None
         is_reusable, start = False, time.monotonic()
+
         try:
             connection = self._connect(index, min(attempt.get_left(), self._get_patience()))
             sock = connection.sock
             attempt.restart()
             check = self._choose_check(index, sock, attempt, method, body, is_stream=bool(headers))
             _Transfer(sock, url.netloc, attempt, check).attach(connection)
+
+            # close() ends a read by shutting its socket down. The check comes second, so that no close() is missed.
             if method == "GET":
                 self._reading.add(sock)
                 if self.is_closed:
                     raise OSError("the Log is closed")
+
             connection.request(method, url.path.rstrip("/") + path, body, {**common_headers, **(headers or {})})
             response = connection.getresponse()
             self._response_s = time.monotonic() - start
+
             if response.status < 500:
                 self._shared["target"] = index  # A new reader must not wait for a gateway that is known to hang.
             if cluster := response.headers.get("Raftd-Cluster"):  # Only responses to reads have this header.
                 self.check_cluster(cluster)
+
             yield response
             if response.status >= 500:
                 self._current = (index + 1) % len(self._targets)
             is_reusable = response.isclosed() and not response.will_close and not headers
+
         except (OSError, http.client.HTTPException) as reason:
             if _is_from_signal_handler(reason):
                 raise
@@ -467,6 +490,7 @@ class Gateways:
             if isinstance(reason, TimeoutError):
                 self._response_s = self._get_patience()
             raise _NoResponse(reason, url.netloc.rpartition("@")[2], was_sent=connection is not None) from reason
+
         finally:
             self._reading.discard(sock)
             if is_reusable and not self.is_closed:
@@ -482,6 +506,7 @@ class Gateways:
         lost, slow_failures, pause = 0, 0, PAUSE_MIN_S
         share_s, attempt_s = self.get_share(deadline.get_left()), _ATTEMPT_S
         unextended = Deadline(deadline.get_left())
+
         while True:
             wait, transfer_s = pause, deadline.clock.transfer_s
             attempt = Attempt(min(share_s, attempt_s), deadline, duration_min=0.1)
@@ -490,10 +515,12 @@ class Gateways:
                     status, document = response.status, read(response)
                 if not is_temporary(status):
                     return status, document, lost
+
                 # A proxy may respond with 503 after it has forwarded the request.
                 lost += status >= 500 and not (status in (503, 507) and "schema" in document)
                 if (retry_after := response.headers.get("Retry-After", "")).isdecimal():
                     wait = max(wait, int(retry_after))
+
             except _NoResponse as reason:
                 lost += reason.was_sent
                 if not lost:
@@ -502,9 +529,11 @@ class Gateways:
                     attempt_s *= 2
                 cause = " (the gateway may be down, or the cluster may have no quorum)" if reason.was_sent else ""
                 status, document = 503, _error_document("unavailable", f"no response from {reason}{cause}")
+
             slow_failures += deadline.clock.transfer_s - transfer_s > PAUSE_MAX_S
             if (deadline if slow_failures < _SLOW_FAILURES_MAX else unextended).get_left() <= wait:
                 return status, document, lost
+
             self.sleep(wait)
             if self.is_closed:
                 return status, document, lost
@@ -524,15 +553,18 @@ class Gateways:
         """Like call(), but with a precondition, so that a delayed attempt cannot overwrite a newer change. With
         `is_overwrite`, gives up if another client has made a change after a lost attempt."""
         precondition, lost = "new", 0
+        # The gateway responds to `new` with a precondition and changes nothing, so such an attempt is never lost.
         while True:
             status, document, lost_now = self.call(method, path, {**query, "precondition": precondition}, deadline)
             lost += lost_now if precondition != "new" else 0
             if status != 412 or not document["error"].get("precondition"):
                 return status, document, lost
+
             if lost and is_overwrite and document["error"]["code"] == "superseded":
                 return status, _error_document("superseded", "another client has made a newer change"), lost
             if deadline.get_left() <= 0:
                 return 503, _error_document("unavailable", "the cluster did not accept the change in time"), lost
+
             precondition = document["error"]["precondition"]
             self.check_cluster(precondition)
 
@@ -547,6 +579,7 @@ def stream(gateways, start, last_event_id, deadline=None, query=None):
     transfer_s = deadline.clock.transfer_s
     headers = {"Accept": "text/event-stream", **({"Last-Event-ID": last_event_id} if last_event_id else {})}
     path = "/v1/records?" + urllib.parse.urlencode({"from": start, **(query or {})}, quote_via=urllib.parse.quote)
+
     try:
         with gateways.request("GET", path, None, attempt, headers) as response:
             if response.status != 200:
@@ -556,6 +589,7 @@ def stream(gateways, start, last_event_id, deadline=None, query=None):
                 return
             if response.headers.get_content_type() != "text/event-stream":
                 raise Refused("proxy", "the response is from a server that is not a raftd gateway")
+
             for events in _split_events(response):
                 deadline.clock.transfer_s = transfer_s  # A heartbeat must not extend the wait for a record.
                 for event_id, item in _parse_events(events):
@@ -575,6 +609,7 @@ def _split_events(response):
         pending += block
         if b"\n" not in block:  # A large record must not be searched again for each of its blocks.
             continue
+
         text = pending.replace(b"\r\n", b"\n") if b"\r" in pending else pending
         *events, rest = bytes(text).split(b"\n\n")
         pending = bytearray(rest)
@@ -594,6 +629,7 @@ def _parse_events(events):
             documents = json.loads(b"[%b]" % b",".join([event.partition(b"\ndata: ")[2] for event in run]))
             yield _parse_fields(run[-1])[b"id"].decode(), list(map(parse_record, documents))
             continue
+
         for event in map(_parse_fields, run):
             if event.get(b"") == b"end":
                 yield None, None

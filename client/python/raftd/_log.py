@@ -108,10 +108,12 @@ class Log(CheckpointMethods, RetentionMethods):
             if value is not None:
                 check_text(name, value)
         check_seconds("timeout", timeout)
+
         if isinstance(certificate, str | os.PathLike):
             raise TypeError('certificate must be a pair of paths, like ("app-tls/client.pem", "app-tls/client.key")')
         if (ca is not None or certificate is not None) and any(not url.startswith("https:") for url in urls):
             raise ValueError("ca and certificate apply only to encrypted connections; use https://")
+
         headers = dict(headers or {})
         if token:
             if any(not url.startswith("https:") for url in urls):
@@ -119,6 +121,7 @@ class Log(CheckpointMethods, RetentionMethods):
             if any(name.lower() == "authorization" for name in headers):
                 raise ValueError("a token cannot be combined with an Authorization header")
             headers["Authorization"] = f"Bearer {token.strip()}"  # A token from a file ends with a newline.
+
         self._targets = [parse_url(url, headers) for url in urls]
         self._tls = TlsContext(ca, certificate)
         self._name = producer
@@ -210,6 +213,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, key=key,
                         headers=headers, is_tombstone=is_tombstone)
+
         producer, pid = self._get_own_producer(), os.getpid()
         queue = self._queues.get(pid) or self._queues.setdefault(pid, BlockingAppendQueue(producer, self._timeout))
         return queue.run(append)
@@ -263,10 +267,13 @@ class Log(CheckpointMethods, RetentionMethods):
         self._check_named()
         if is_pattern(topic):
             raise ValueError(f"resume() does not accept a pattern; {_RESUME_HINT}")
+
         # The cluster ignores the condition of a repeated batch. The expected position 2 only keeps the gateway from
         # recreating a deleted topic. With a topic's ID, the comparison would succeed even after the topic's deletion.
         options = condition_query(topic, None, None if topic is None else 2)
         topic_id = options.pop("topic_id", None)
+
+        # The cluster remembers only the latest batches, so the records before them are skipped without a comparison.
         rest = iter(records)
         producer, state, batches = self._with_producer(take_over)
         count = sum(1 for _ in itertools.islice(rest, state["records"] - sum(batch["count"] for batch in batches)))
@@ -275,8 +282,10 @@ class Log(CheckpointMethods, RetentionMethods):
             count += len(part)
             if len(part) < batch["count"]:
                 break
+
             status, document = producer.compare(state, batch["sequence"], encode_records(part), options,
                                                 Deadline(self._timeout))
+
             if status == 200 and topic_id not in (None, document.get("topic_id")):
                 raise Refused("no_topic", f"topic {options['topic']} was deleted and its name was reused")
             if status == 200:
@@ -286,6 +295,7 @@ class Log(CheckpointMethods, RetentionMethods):
             raise Refused("different_input", f"the input differs at record {count - len(part) + 1} from the batch that "
                           f"was committed at LSN {batch['first_lsn']}",
                           f"the topic, keys and headers must also match; {_RESUME_HINT}")
+
         if count < state["records"]:
             raise Refused("different_input", f"the input has {count} records, but {state['records']} were committed")
         return rest
@@ -301,15 +311,18 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         at, query = choose_location(at, lsn, topic), topic_query(topic)
         found = self._get("/v1/records/" + urllib.parse.quote(str(at), safe=""), query, read=read_bytes)
+
         headers, name = found["headers"], query.get("topic")
         number = int(headers["Raftd-Position" if name else "Raftd-Lsn"])
         position = int(headers["Raftd-Position"]) if "Raftd-Position" in headers else None
         if name:
             query["topic_id"] = int(headers["Raftd-Topic-Id"])
             self._topic_ids.remember(name, query["topic_id"])
+
         if "Raftd-Has-Metadata" not in headers and (name or not position):
             return Record(int(headers["Raftd-Lsn"]), int(headers["Raftd-Timestamp-Ms"]), found["data"], name, position,
                           is_tombstone="Raftd-Tombstone" in headers)
+
         # The response lacks the record's key and headers, and the topic's name.
         query.update(gap_query(topic, False))
         if not (document := self._get("/v1/records", {"from": number, "to": number, "bytes": 1, **query})):
@@ -384,6 +397,7 @@ class Log(CheckpointMethods, RetentionMethods):
             raise ValueError("start and last cannot be combined; pass only one of them")
         if start is ...:
             start = 1 if topic is not None and last is None else "first"
+
         check_location("start", start)
         if last is not None:
             check_number("last", last, minimum=0)
@@ -395,11 +409,13 @@ class Log(CheckpointMethods, RetentionMethods):
             raise ValueError("to must be a number, end or a time")
         if to == "end" and follow:
             raise ValueError("to='end' cannot be combined with follow=True")
+
         if timeout is None:
             timeout = math.inf if follow else self._timeout
         check_seconds("timeout", timeout)
         topic_query(topic)  # checks the argument before the first record is requested
         query = gap_query(topic, allow_gaps)
+
         batches = self._until_closed(self._tail(start, follow, to, timeout, last, topic, query), follow)
         next(batches, None)
         return batches
@@ -419,6 +435,7 @@ class Log(CheckpointMethods, RetentionMethods):
                 return self._locate(start, follow, last, topic, query)
             return self._retry(lambda: self._locate(start, follow, last, topic, query), time.monotonic() + timeout)
 
+        # A start that depends on the time of the call is determined before tail() returns.
         located = None
         if last is not None or (isinstance(start, str) and start != "first" and not start.startswith("@")):
             try:
@@ -428,15 +445,19 @@ class Log(CheckpointMethods, RetentionMethods):
                     raise
                 start, last = 1, None  # All records of the topic will be newer than this call.
         yield None
+
         if not located and follow and is_name(topic):
             topic = self._wait_for_topic(topic, time.monotonic() + timeout)
         topic, number, newest = located or locate()
+
         if follow or number is not None:
             stop = min(to if isinstance(to, int) else math.inf, math.inf if follow else newest)
             bound = {"to": to} if isinstance(to, str) and to != "end" else {}
             count = yield from _only_batches(self._read(start, number, stop, follow, timeout, topic, query | bound))
             if follow or to not in (None, "end") or topic is None:
                 return
+
+            # Compaction may have replaced a record with one after `stop` before the read has reached it.
             has_gaps = count <= stop - number or (isinstance(topic, Topic) and topic.has_gaps)
             while has_gaps and (later := self._find_compacted_end(topic, stop)):
                 yield from _only_batches(self._read(None, stop + 1, later, follow, timeout, topic, query))
@@ -447,10 +468,12 @@ class Log(CheckpointMethods, RetentionMethods):
         `stop` with a later one. A read that ended at `stop` would then lack the key. Otherwise returns None."""
         log = self._get("/v1/retention")
         gapless = log["gapless_lsn"]
+
         if is_pattern(topic):
             prefix = topic_query(topic)["topic"].removesuffix("*").removesuffix("@")
             is_overtaken = gapless > stop + 1 and any(each.has_gaps for each in self.topics(prefix))
             return log["last_lsn"] if is_overtaken else None
+
         found = self._get("/v1/records", {"from": stop + 1, "count": 1, "bytes": 1, **topic_query(topic)})
         return self._find_last(topic)[1] if found.get("lsn", gapless) < gapless else None
 
@@ -461,6 +484,7 @@ class Log(CheckpointMethods, RetentionMethods):
             return topic, start, None
         if is_pattern(topic) and not isinstance(start, int):
             return self._locate_in_pattern(start, topic)
+
         topic, newest = self._find_last(topic)
         unit, whole = unit_of(topic), f"topic {topic.name}" if isinstance(topic, Topic) else "the log"
         if isinstance(start, int):
@@ -468,6 +492,7 @@ class Log(CheckpointMethods, RetentionMethods):
                 raise Refused("beyond_end", f"{unit} {start} is beyond the end of {whole}; the last {unit} is {newest}",
                               details={f"last_{key_of(topic)}": newest})
             return topic, start, newest
+
         if last is not None:
             first = self._find_first(topic)
             number, is_clipped = max(first, newest + 1 - last), first > newest + 1 - last
@@ -475,6 +500,7 @@ class Log(CheckpointMethods, RetentionMethods):
             number = self._find_start(start, topic, newest, query)
             first = 1 if start in ("first", "end") else self._find_first(topic)
             is_clipped = first >= (number or newest + 1)
+
         if warns and is_clipped and isinstance(topic, Topic) and topic.has_gaps:  # The topic may start with a gap.
             query = {"from": "first", "count": 1, "bytes": 1, **topic_query(topic)}
             first = int(self._get("/v1/records", query, read=read_bytes)["headers"].get("Raftd-Trimmed-Before", 1))
@@ -498,6 +524,7 @@ class Log(CheckpointMethods, RetentionMethods):
             gateways, retry_at = self._get_producer().gateways, min(time.monotonic() + PAUSE_MAX_S, end)
             if time.monotonic() >= end:
                 raise TimeoutError(f"topic {name} was not created in time")
+
             # The stream's first event reports the creation. If the stream is refused, poll instead.
             events = stream(gateways, "end", None, Deadline(end - time.monotonic()), {"topic": name})
             with contextlib.suppress(Refused), contextlib.closing(events):
@@ -524,11 +551,13 @@ class Log(CheckpointMethods, RetentionMethods):
         event_id, pause, deadline = None, PAUSE_MIN_S, Deadline(timeout)
         has_gaps = is_pattern(topic) and to < math.inf  # The record `to` may not match.
         query = {**({"to": to} if has_gaps else {}), **query, **topic_query(topic)}
+
         while number is None or number <= to:
             gateways, pid = self._get_producer().gateways, os.getpid()
             if deadline.get_left() <= 0:
                 message = f"no record arrived within {timeout} s"
                 raise TimeoutError(message) if follow else ReadTimeout(message)
+
             with contextlib.closing(stream(gateways, number or start, event_id, deadline, query)) as events:
                 for event_id, item in events:
                     if event_id is None:
@@ -536,6 +565,7 @@ class Log(CheckpointMethods, RetentionMethods):
                         return
                     if item is None:
                         continue
+
                     is_progress, pause = isinstance(item, int), PAUSE_MIN_S
                     number = item if is_progress else position_of(item[-1], topic) + 1
                     if is_progress:
@@ -546,6 +576,7 @@ class Log(CheckpointMethods, RetentionMethods):
                         yield wanted
                     if not is_progress or to < math.inf:  # Only a tail with an end gets closer to it without a record.
                         deadline.restart()
+
                     # A forked child must not read from its parent's connection.
                     if gateways.is_closed or pid != os.getpid() or number > to:
                         break
@@ -557,6 +588,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """Returns the current Topic and its last position, or `topic` and the last LSN for the log or a pattern."""
         if key_of(topic) == "lsn":
             return topic, self._get("/v1/retention")["last_lsn"]
+
         query = topic_query(topic)
         found = self._get(topic_path(query["topic"]))
         if query.get("topic_id", found["id"]) != found["id"]:
@@ -592,6 +624,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         if prefix != "":
             check_text("prefix", prefix)
+
         found: list[Topic] = []
         query = {"prefix": prefix} if prefix else {}
         while True:
@@ -678,6 +711,7 @@ class Log(CheckpointMethods, RetentionMethods):
                 exception is also a Refused with the code `unavailable`.
         """
         consumer = self._create_consumer(cursor, handler, follow, skip_trimmed, topic, allow_gaps)
+
         try:
             for record in itertools.chain.from_iterable(consumer.batches):
                 result = handler(record)
@@ -763,9 +797,11 @@ class Log(CheckpointMethods, RetentionMethods):
             raise ValueError("only a cursor of the entire log can have a hold; omit topic")
         if key_of(topic) != "lsn" and expect_lsn is not None:
             raise ValueError("the cursor of a topic stores a position; pass expect_position instead of expect_lsn")
+
         query = condition_query(topic, expect_lsn, expect_position) | ({"advance": "true"} if advance else {})
         if hold is not None:
             query["hold"] = "true" if hold else "false"
+
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
             topic, number, newest = self._locate(at, False, None, topic)
             at = self._get("/v1/retention")["gapless_lsn"] if hold and at == "first" else number or newest + 1
@@ -773,6 +809,7 @@ class Log(CheckpointMethods, RetentionMethods):
                 topic = Pattern(topic.name, topic.accepted_loss)
         elif is_name(topic):
             topic = self._find_last(topic)[0]
+
         self._change_cursor(self._get_producer().gateways, "PUT", name,
                             {key_of(topic): at, **query, **topic_query(topic)})
 

@@ -41,6 +41,7 @@ def _encode_line(record):
     data = _to_base64(record.data)
     if record.is_tombstone and (data or (record.key is None and not isinstance(record, Record))):
         raise ValueError("a tombstone must have a key and no data")
+
     fields = {"tombstone": True} if record.is_tombstone else {"data_base64": data}
     if record.key is not None:
         fields["key_base64"] = _to_base64(record.key)
@@ -55,6 +56,7 @@ def encode_records(records):
     records = [record if isinstance(record, Record | NewRecord) else NewRecord(record) for record in records]
     if any(isinstance(record, Record) and record.headers is None for record in records):
         raise ValueError("cannot append a Record whose headers were omitted when it was read")
+
     if any(record.key is not None or record.headers or record.is_tombstone for record in records):
         return "jsonl", b"".join(map(_encode_line, records))
     return "length", b"".join(len(data).to_bytes(4, "big") + data for data in (to_bytes(r.data) for r in records))
@@ -122,20 +124,25 @@ class Producer:
         while True:
             if not self._is_open:
                 self._open(deadline)
+
             state = self._state
             sequence = state["last_sequence"] + 1
             self._is_open, self._body, self._options = False, body, options
             self._unresolved = Unknown("the call was interrupted", state["id"], sequence)
             status, document, lost = self.send(state, sequence, body, options, deadline)
+
+            # Only a lost attempt of this call explains a repeated batch. Otherwise the batch may be somebody else's.
             if status == 200 and document.get("repeated") and not lost:
                 self._unresolved = None
                 raise Unknown("a proxy repeated the request, or another process uses this producer", state["id"],
                               sequence, "read the log to find out")
+
             if status == 200:
                 self._state, self._unresolved, self._is_open = {**state, "last_sequence": sequence}, None, True
                 if "topic" in options:
                     self._topic_ids.remember(options["topic"], document["topic_id"])
                 return _committed(document)
+
             refusal = refusal_from(document)
             # If the topic was recreated after a lost attempt, a retry by name counts as a different batch.
             is_by_name = "topic" in options and "topic_id" not in options
@@ -148,6 +155,7 @@ class Producer:
             else:
                 self._unresolved = None
                 self._is_open = status != 409  # A conflict means that `_state` is out of date.
+
             if refusal.code == "expired":
                 self._state = None
             # Reopening shows whether this Log's own delayed opening was what fenced it.
@@ -164,6 +172,7 @@ class Producer:
                                                          {"sequence": unknown.details["sequence"]}, deadline)
         except Refused as refusal:  # This refusal says nothing about the append.
             reason = refusal
+
         if unknown.is_committed is False:
             raise Refused("aborted", "the append was not committed and never will be")
         if unknown.is_committed is None or reason:
@@ -179,6 +188,7 @@ class Producer:
                 raise
             self._state = self._unresolved = self._fenced = None
             state = self._open(deadline)
+
         if state["uncertain"]:
             raise Refused("uncertain", f"the cluster no longer knows how many records {self._name} has appended: it "
                           "dropped the producer, or was restored with --to", "read the log to find where to continue")
@@ -199,6 +209,7 @@ class Producer:
         self._is_open = False
         if self._fenced:
             raise self._fenced
+
         lost = 0
         self._lost_openings += 1  # stays counted if the call is interrupted
         if self._state:
@@ -209,12 +220,15 @@ class Producer:
                 "POST", "/v1/producers", {"name": self._name}, deadline, is_overwrite=False)
         else:
             status, document, _ = self.gateways.call("POST", "/v1/producers", {}, deadline)
+
         if status == 200:
             self.gateways.check_cluster(document["key"])
+            # The new epoch has fenced all earlier attempts, so the last sequence number decides the outcome.
             if self._unresolved and self._state:
                 self._unresolved.is_committed = document["last_sequence"] >= self._unresolved.details["sequence"]
             self._unresolved, self._state, self._lost_openings, self._is_open = None, document, 0, True
             return document
+
         self._lost_openings += lost - 1
         refusal = refusal_from(document)
         if refusal.code == "fenced":
@@ -222,10 +236,12 @@ class Producer:
             if self._has_fenced_itself(current, deadline):
                 self._state = {**self._state, "epoch": current["epoch"]}
                 return self._open(deadline)
+
             # Otherwise the batch with that sequence number may be the other Log's.
             if self._unresolved and current["last_sequence"] < self._unresolved.details["sequence"]:
                 self._unresolved.is_committed = False
             self._fenced, self._unresolved = refusal, None
+
         elif refusal.code == "not_found" and self._state:  # The cluster has dropped the producer.
             self._state = self._unresolved = None
             if not self._name:
@@ -236,10 +252,12 @@ class Producer:
         """Returns True if this producer's own lost openings explain the `current` epoch and last sequence."""
         if not self._name:
             return True
+
         new_epochs = current["epoch"] - self._state["epoch"]
         new_batches = current["last_sequence"] - self._state["last_sequence"]
         if new_epochs > self._lost_openings or new_batches > (self._unresolved is not None):
             return False
+
         if new_batches:  # Sending a committed sequence number again only compares the bytes.
             state = {**self._state, "epoch": current["epoch"]}
             status, document, _ = self.send(state, current["last_sequence"], self._body, self._options, deadline)
@@ -247,5 +265,6 @@ class Producer:
                 raise refusal_from(document)
             if status != 200:
                 return False
+
         self._lost_openings -= new_epochs
         return True

@@ -78,6 +78,7 @@ class RetentionMethods:
         check_text("pattern", pattern)
         if age is None and (compact or bytes is not None):
             age = "forever"
+
         query: dict[str, int | str] = {"pattern": pattern, "age": _format_age(age)}
         if bytes is not None:
             check_number("bytes", bytes)
@@ -88,6 +89,7 @@ class RetentionMethods:
             if not compact:
                 raise ValueError("tombstone_age requires compact=True")
             query["tombstone_age"] = _format_age(tombstone_age)
+
         self._change_retention("PUT", "/v1/retention/rules", query)
 
     def delete_retention_rule(self, pattern: str) -> None:
@@ -116,17 +118,20 @@ class RetentionMethods:
         topic_query(topic)  # checks the argument
         if is_pattern(topic):
             raise ValueError("a trim applies to one topic, not to a pattern")
+
         # All attempts must trim the same records of the same topic.
         topic, number, newest = self._locate(before, False, None, topic, warns=False)
         query = {"before": number or newest + 1, **topic_query(topic)}
         if isinstance(before, str):
             query["located_from"] = before
+
         try:
             found = self._change_retention("POST", "/v1/trim", query, has_precondition=topic is None)
         except Refused as refusal:
             if "location" not in refusal.details:
                 raise
             return self.trim(refusal.details["location"], topic=topic)  # The gateway's clock is ahead of log time.
+
         return Trimmed(found["first_lsn"], found["held_by"], found["erasable_before_lsn"],
                        tuple(map(parse_rule, found["rules"])))
 
@@ -150,6 +155,7 @@ class RetentionMethods:
             raise ValueError("superseded and timeout require wait=True")
         if timeout is not None and not timeout > 0:
             raise ValueError(f"timeout must be positive, got {timeout}")
+
         query = {"ticket": "new", "superseded": "true" if superseded else "false"} if wait else {}
         erasure = self._change_retention("POST", "/v1/erase", query, has_precondition=False)
         return erasure if wait else None
@@ -160,6 +166,7 @@ class RetentionMethods:
             is_futile = erasure["wait_ms"] is None or erasure["wait_ms"] > deadline.timeout * 1000
             if is_futile or deadline.get_left() <= 0:
                 raise _make_erasure_error(erasure)
+
             time.sleep(_ERASURE_POLL_S)
             progress = erasure["progress"]
             erasure = self._change_retention("POST", "/v1/erase", {"ticket": erasure["ticket"]}, has_precondition=False)
