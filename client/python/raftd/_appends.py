@@ -1,33 +1,26 @@
-"""Combines the appends that are waiting into one batch, and gives each of them its own outcome (decision 0029).
+"""Combines appends into one batch, and gives each of them its own outcome (decision 0029).
 
 A caller never sends the records of another caller, so interrupting or canceling a call cannot affect other calls. A
-thread that is the only caller sends its append itself. Otherwise a worker thread sends all appends in their order."""
+thread that is the only caller sends its append itself. Otherwise _lanes.py chooses the batch and a worker thread."""
 
 import collections
-import contextlib
 import copy
-import threading
-import time
 
 from ._arguments import condition_query
-from ._deadline import Deadline
-from ._http import TEMPORARY_CODES
+from ._calls import ALONE, Call, attempt, is_progress, make_timeout_error
+from ._http import PAUSE_MIN_S, TEMPORARY_CODES
 from ._producer import encode_records, select_records, to_bytes
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
-_COMBINED_BYTES_MAX = 64 << 10  # as in the C++ client
+COMBINED_BYTES_MAX = 64 << 10  # as in the C++ client
 # These refusals are not caused by any of the records, and would go unreported if a second attempt succeeded.
 _PRODUCER_CODES = ("expired", "not_found", "out_of_order", "sequence_reused")
 
 
-class Append:
+class Append(Call):
     """One call of Log.append(), whose arguments the constructor checks."""
 
-    deadline = None  # If None, the timeout starts when the append is first sent
-    waiter = None  # what the caller waits for: a lock or a future
-    is_canceled = False
     offset = 0  # the number of records that precede this append in its batch
-    outcome = None  # Committed or an exception
 
     def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, key=None, headers=(),
                  is_tombstone=False):
@@ -52,114 +45,108 @@ class Append:
             raise ValueError("expect_position is 0, but positions start at 1: pass 1 to append only to an empty topic, "
                              "or None to append without a condition")
 
+        # Every append changes the next LSN, so a condition on it needs a place in the order of all topics.
+        self.key = ALONE if expect_lsn else self.options.get("topic")
         self.is_conditional = bool(expect_lsn or expect_position)
         self.format, self.body = encode_records(records)
         self.count = len(records)
 
-    def can_share_batch(self, other):
-        return not self.is_conditional and self.options == other.options and self.format == other.format
+    def can_absorb(self, other, size):
+        """Returns True if `other` can join the batch that starts with this append and has `size` bytes so far."""
+        is_alike = self.options == other.options and self.format == other.format and self.starts == other.starts
+        return is_alike and not self.is_conditional and size + len(other.body) <= COMBINED_BYTES_MAX
 
-    def get_result(self):
-        if isinstance(self.outcome, Committed):
-            return self.outcome
-        raise self.outcome
+    def is_abandoned(self):
+        """Returns True if the caller has moved on although the append may still be committed."""
+        if self.outcome is None:
+            return self.waiter.cancelled()
+        return not isinstance(self.outcome, Committed | Refused)
 
 
-class AppendQueue:
-    """The appends that wait for a Producer. Thread-safe without a lock of its own, because each operation on a
-    container is atomic, and a redundant worker does no harm.
+class BatchSender:
+    """Sends appends that can share a batch with the first of the `producers`. The others have an unresolved batch,
+    which must not be committed afterward. wake(appends) tells callers that their outcomes are set."""
 
-    start(action) runs `action` in a worker thread. wake(appends) tells callers that their outcomes are set."""
+    def __init__(self, producers, wake):
+        self._producer, self._others, self._wake = producers[0], producers[1:], wake
+        self._has_progress = False
 
-    def __init__(self, producer, timeout, start, wake):
-        self._producer, self._timeout, self._start, self._wake = producer, timeout, start, wake
-        self._waiting = collections.deque()
-        self._is_scheduled = False  # A worker has yet to collect `_waiting`.
-        self._deadline_min = self._create_deadline()  # restarted by each commit, which is progress for all appends
+    def send_all(self, appends):
+        """Sets the outcome of each append that is not canceled. Returns True if the cluster has decided on any."""
+        pending, count_max = collections.deque(appends), len(appends)
+        for append in appends:  # The transfer of the batch extends all of its deadlines.
+            append.deadline.move_to(self._producer.clock)
 
-    def _create_deadline(self):
-        return Deadline(self._timeout, self._producer.clock)
-
-    def add(self, append):
-        """Queues `append` and returns immediately."""
-        try:
-            self._waiting.append(append)
-            if not self._is_scheduled:
-                self._is_scheduled = True
-                self._start(self._work)
-        except BaseException:  # This thread was interrupted, but others may have seen the flag.
-            self._is_scheduled = False
-            self._start(self._work)
-            raise
-
-    def _work(self):
+        # Halving a refused batch finds the append that has caused the refusal.
         with self._producer.lock:
-            self._is_scheduled = False
-            self._send_all(collections.deque(self._waiting.popleft() for _ in range(len(self._waiting))))
-
-    def _send_all(self, pending):
-        """Sets the outcome of each append. Halving a refused batch finds the append that has caused the refusal."""
-        count_max = len(pending)
-        while pending:
-            if batch := self._pop_batch(pending, count_max):
-                rest = self._send(batch)
-                pending.extendleft(reversed(rest))
-                count_max = len(batch) // 2 if len(rest) == len(batch) else min(count_max * 2, len(pending))
+            while pending:
+                if batch := self._pop_batch(pending, count_max):
+                    rest = self._send(batch, pending)
+                    pending.extendleft(reversed(rest))
+                    count_max = len(batch) // 2 if len(rest) == len(batch) else min(count_max * 2, len(pending))
+        return self._has_progress
 
     def _pop_batch(self, pending, count_max):
-        """Removes and returns the first appends that can share a batch, and fails those that must not be sent."""
-        batch, size, offset, fresh = [], 0, 0, self._create_deadline()
+        """Removes and returns the first appends, and fails those that must not be sent."""
+        batch, offset = [], 0
+        is_closed, now = self._producer.gateways.is_closed, self._producer.clock.get_time()
         while pending and len(batch) < count_max:
-            append = pending[0]
-            if batch and (size + len(append.body) > _COMBINED_BYTES_MAX or not append.can_share_batch(batch[0])):
-                break
-            pending.popleft()
-
-            # A commit is progress for every append that waits behind it.
-            append.deadline, append.offset = append.deadline or fresh, offset
-            append.deadline.end = max(append.deadline.end, self._deadline_min.end)
-            if self._producer.gateways.is_closed:
+            append = pending.popleft()
+            if is_closed:
                 self._finish([append], ValueError("the Log is closed"))
-            elif append.deadline.get_left() < 0:
-                self._finish([append], Refused("busy", "timed out waiting for other appends"))
-            elif not append.is_canceled:
+            elif append.deadline.end < now:
+                self._finish([append], make_timeout_error())
+            elif not append.waiter.cancelled():
                 batch.append(append)
-                size, offset = size + len(append.body), offset + append.count
+                append.offset, offset = offset, offset + append.count
         return batch
 
-    def _send(self, batch):
+    def _send(self, batch, pending):
         """Sends a batch. Returns the appends without an outcome, which were not committed and never will be.
 
         Each step ends at the first deadline. If the step fails, the appends that have more time continue."""
-        body = batch[0].format, b"".join([append.body for append in batch])
-        outcome = _attempt(self._producer.append, body, batch[0].options, batch[0].deadline)
+        outcome = attempt(self._append, batch)
+        self._record_progress(outcome, batch, pending)
 
         # A refusal that one record may have caused must not fail the other appends, so they are sent again in parts.
         if isinstance(outcome, Refused) and len(batch) > 1 and outcome.code not in TEMPORARY_CODES + _PRODUCER_CODES:
-            self._restart_timeouts(batch)
             return batch
 
-        # After a timeout, only the appends whose own time is up get the error. The others are sent again, but not
-        # before the batch is known to have failed.
+        # After a timeout, only the appends that have no time for another retry get the error. The others are sent
+        # again, but not before the batch is known to have failed.
         while isinstance(outcome, Refused | Unknown) and not self._producer.gateways.is_closed:
-            end = max(batch[0].deadline.end, self._producer.clock.get_time())
+            end = max(batch[0].deadline.end, self._producer.clock.get_time()) + PAUSE_MIN_S
             self._finish([append for append in batch if append.deadline.end <= end], outcome)
             batch = [append for append in batch if append.deadline.end > end]
             if not batch or isinstance(outcome, Refused):
                 return batch
-            outcome = _attempt(self._producer.resolve, outcome, batch[0].deadline)
-            if isinstance(outcome, Refused):
-                return batch
 
-        if isinstance(outcome, Committed):
-            self._deadline_min.restart()
+            outcome = attempt(self._producer.resolve, outcome, batch[0].deadline)
+            if isinstance(outcome, Refused):  # This is not progress, because the appends themselves have not advanced.
+                return batch
+            self._record_progress(outcome, batch, pending)
+
         self._finish(batch, outcome)
         return []
 
-    def _restart_timeouts(self, appends):
-        """Keeps the requests for other parts of a refused batch from using up the timeouts of `appends`."""
-        for append in appends:
-            append.deadline = None
+    def _append(self, batch):
+        first = batch[0]
+        first.wait_for_starts()
+        for other in self._others:
+            with other.lock:
+                other.fence_unresolved(first.deadline)
+
+        body = first.format, b"".join([append.body for append in batch])
+        return self._producer.append(body, first.options, first.deadline)
+
+    def _record_progress(self, outcome, batch, pending):
+        """Keeps the requests for some parts of a refused batch from using up the timeouts of the other parts."""
+        if not is_progress(outcome):
+            return
+
+        self._has_progress = True
+        for append in pending if isinstance(outcome, Committed) else (*batch, *pending):
+            append.deadline.restart()
 
     def _finish(self, appends, outcome):
         for append in appends:
@@ -173,69 +160,3 @@ class AppendQueue:
             else:
                 append.outcome = outcome
         self._wake(appends)
-
-
-class BlockingAppendQueue(AppendQueue):
-    """The queue of a Log, whose callers are threads."""
-
-    def __init__(self, producer, timeout):
-        super().__init__(producer, timeout, _start_thread, _release_waiters)
-        self._callers = set()  # the IDs of the threads that are in run()
-
-    def has_current_thread(self):
-        return threading.get_ident() in self._callers
-
-    def run(self, append):
-        """Returns the result of `append` or raises its error."""
-        append.deadline, append.waiter = self._create_deadline(), threading.Lock()
-        append.waiter.acquire()
-
-        try:
-            self._callers.add(threading.get_ident())
-            if len(self._callers) == 1 and not self._waiting:  # An interrupted append must not be overtaken.
-                self._send_directly(append)
-            else:
-                self.add(append)
-            append.waiter.acquire()
-            self._callers.discard(threading.get_ident())
-        except BaseException:
-            self._callers.discard(threading.get_ident())
-            append.is_canceled = True
-            raise
-
-        return append.get_result()
-
-    def _work(self):
-        with self._producer.lock:
-            # Callers that have just been woken need the interpreter lock to append again. Yielding it for as long as
-            # they do so avoids a round trip with only the first of them.
-            count = 0
-            while count < (count := len(self._waiting)) < len(self._callers):
-                time.sleep(0)
-            super()._work()
-
-    def _restart_timeouts(self, appends):
-        """Does nothing, because the timeout of a thread includes the time that it waits for other appends."""
-
-    def _send_directly(self, append):
-        with self._producer.lock:
-            self._send_all(collections.deque([append]))
-
-
-def _attempt(action, *arguments):
-    """Returns the result of `action` or its exception."""
-    try:
-        return action(*arguments)
-    except Exception as error:
-        return error
-
-
-def _start_thread(action):
-    with contextlib.suppress(RuntimeError):  # The process has too many threads, or is exiting.
-        return threading.Thread(target=action, name="raftd-append", daemon=True).start()
-    return action()
-
-
-def _release_waiters(appends):
-    for append in appends:
-        append.waiter.release()

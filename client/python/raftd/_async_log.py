@@ -12,33 +12,76 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
-from ._appends import Append, AppendQueue
+from ._appends import Append
+from ._calls import Action, attempt, is_progress
+from ._deadline import Deadline
+from ._lanes import LANES_MAX, CallQueue
 from ._log import Log
-from ._types import Record, Refused, Topic
+from ._producer import keep_unknown
+from ._types import Record, Topic
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 _TURN_S = 0.002  # A reader whose records have already arrived lets other tasks run after this time.
 
 
+class _TaskQueue(CallQueue):
+    """The queue of an AsyncLog, whose callers are tasks."""
+
+    def __init__(self, workers, producer, timeout):
+        super().__init__(producer, timeout)
+        self._workers = workers
+
+    async def run(self, call):
+        """Returns the result of `call` or raises its error."""
+        call.waiter = asyncio.get_running_loop().create_future()
+        try:
+            self.add(call)
+            await call.waiter  # Task.cancel() cancels the waiter at once, before this task runs again.
+        except BaseException:
+            with contextlib.suppress(RuntimeError):  # The event loop may be closed.
+                call.waiter.cancel()
+            raise
+
+        return call.get_result()
+
+    def _start_worker(self, is_required):
+        self._workers.submit(self._work)
+
+    def _wake(self, calls):
+        def wake():
+            for call in calls:
+                if not call.waiter.done():
+                    call.waiter.set_result(None)
+
+        with contextlib.suppress(RuntimeError):  # The event loop may be closed.
+            calls[-1].waiter.get_loop().call_soon_threadsafe(wake)
+
+
 def _in_thread(method: Callable[Concatenate[Log, _P], _T],
                is_ordered: bool = False) -> Callable[Concatenate["AsyncLog", _P], Coroutine[Any, Any, _T]]:
-    """Converts a method of Log to a coroutine method. Ordered methods run one at a time, in the order of the calls."""
+    """Converts a method of Log to a coroutine method. An ordered method runs after all earlier appends and ordered
+    methods, and before all later ones."""
     @functools.wraps(method)
     async def run(self, *arguments, **options):
-        self._log._get_producer()  # raises ValueError if the log is closed
-        starts = self._starts.copy() if is_ordered else ()
-        if is_ordered:
-            self._appends = None  # Later appends must not join the appends that precede this call.
-
-        def call():
-            if concurrent.futures.wait(starts, self._log._timeout).not_done:
-                raise Refused("unavailable", "the cluster did not report the start of an earlier tail in time")
-            return method(self._log, *arguments, **options)
-
-        return await asyncio.get_running_loop().run_in_executor(self._writer if is_ordered else None, call)
+        producer = self._log._get_producer()  # raises ValueError if the log is closed
+        call = Action(lambda left: method(self._log._copy_with_timeout(left), *arguments, **options))
+        return await (self._run_ordered(producer, call) if is_ordered else self._run_unordered(call))
 
     return run
+
+
+def _never_refused_in_queue(resolve: Callable[Concatenate[Log, _P], _T]
+                            ) -> Callable[Concatenate["AsyncLog", _P], Coroutine[Any, Any, _T]]:
+    """Converts Log.resolve() to an ordered coroutine method, which raises the Unknown if it has to wait too long."""
+    run_ordered = _in_thread(Log.resolve, is_ordered=True)
+
+    @functools.wraps(resolve)
+    async def run(self, unknown):
+        with keep_unknown(unknown):
+            return await run_ordered(self, unknown)
+
+    return cast(Any, run)
 
 
 def _ordered_at_start(erase: Callable[Concatenate[Log, _P], None]
@@ -49,44 +92,19 @@ def _ordered_at_start(erase: Callable[Concatenate[Log, _P], None]
     @functools.wraps(erase)
     async def run(self, *, wait=False, superseded=True, timeout=None):
         if erasure := await start(self, wait, superseded, timeout):
-            await await_end(self, erasure, timeout)
+            await await_end(self, erasure, timeout or self._log._timeout)
 
     return cast(Any, run)
 
 
 def _combined(method: Callable[Concatenate[Log, _P], _T]
               ) -> Callable[Concatenate["AsyncLog", _P], Coroutine[Any, Any, _T]]:
-    """Converts Log.append() to an ordered coroutine method whose consecutive calls can share a request."""
-    run_separately = _in_thread(method, is_ordered=True)
-
+    """Converts Log.append() to a coroutine method whose calls are ordered within a topic, and can share a request."""
     @functools.wraps(method)
     async def run(self, *arguments, **options):
-        if self._starts:  # Another request has to finish first.
-            return await run_separately(self, *arguments, **options)
-
-        producer, append = self._log._get_own_producer(), Append(*arguments, **options)
-        append.waiter = asyncio.get_running_loop().create_future()
-        self._appends = self._appends or AppendQueue(producer, self._log._timeout, self._writer.submit, _wake_tasks)
-
-        try:
-            self._appends.add(append)
-            await append.waiter
-        except BaseException:
-            append.is_canceled = True
-            raise
-        return append.get_result()
+        return await self._run_ordered(self._log._get_own_producer(), Append(*arguments, **options))
 
     return run
-
-
-def _wake_tasks(appends):
-    def wake():
-        for append in appends:
-            if not append.waiter.done():
-                append.waiter.set_result(None)
-
-    with contextlib.suppress(RuntimeError):  # The event loop may be closed.
-        appends[-1].waiter.get_loop().call_soon_threadsafe(wake)
 
 
 def _start_daemon(action: Callable[[], _T]) -> concurrent.futures.Future[_T]:
@@ -122,19 +140,27 @@ class AsyncLog:
     that has started continues until it ends or times out. A canceled append is therefore committed before the next
     append or not at all. Use an AsyncLog in one event loop, and do not use it in a forked child.
 
+    Concurrent appends to one topic are committed in the order of the calls, as are all appends of a named producer.
+    An append with `expect_lsn`, and a change of a topic, a cursor or the retention, waits for all earlier appends.
+
     Each active tail or consumer uses one thread, and receives its records in batches. Within a batch, other tasks run
     and a cancellation is noticed about every 2 ms, and whenever the caller awaits something.
     """
 
     def __init__(self, *urls: str, **options: Any) -> None:
         self._log = Log(*urls, **options)
-        self._writer = concurrent.futures.ThreadPoolExecutor(1)
-        self._appends: AppendQueue | None = None  # the appends since the last other ordered call
+        self._workers = concurrent.futures.ThreadPoolExecutor(LANES_MAX)  # for the ordered calls
+        self._create_queue = functools.partial(_TaskQueue, self._workers)
+
+        # The loop's default executor could be occupied by work whose progress this object cannot see.
+        self._threads = concurrent.futures.ThreadPoolExecutor()  # for the other calls
+        self._progress = Deadline(self._log._timeout)  # restarted by each of them that makes progress
+
         self._readers: set[Log] = set()
         self._starts: set[concurrent.futures.Future[Any]] = set()  # the tails that are determining their start
 
     append = _combined(Log.append)
-    resolve = _in_thread(Log.resolve, is_ordered=True)
+    resolve = _never_refused_in_queue(Log.resolve)
     take_over = _in_thread(Log.take_over, is_ordered=True)
     get = _in_thread(Log.get)
     status = _in_thread(Log.status)
@@ -159,6 +185,22 @@ class AsyncLog:
     put_checkpoint = _in_thread(Log.put_checkpoint)
     get_checkpoint = _in_thread(Log.get_checkpoint)
     delete_checkpoint = _in_thread(Log.delete_checkpoint)
+
+    def _run_ordered(self, producer, call):
+        if self._starts:
+            call.starts = frozenset(self._starts.copy())
+        return self._log._get_queue(producer, self._create_queue).run(call)
+
+    async def _run_unordered(self, call):
+        def run():
+            call.deadline.end = max(call.deadline.end, self._progress.end)
+            call.outcome = attempt(call.run)
+            if is_progress(call.outcome):
+                self._progress.restart()
+
+        call.deadline = Deadline(self._log._timeout)
+        await asyncio.wrap_future(self._threads.submit(run))
+        return call.get_result()
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
@@ -226,14 +268,16 @@ class AsyncLog:
             thread.shutdown(wait=False)
 
     async def close(self) -> None:
-        """Stops all tails and consumers, waits for an append in progress, and closes the connections.
+        """Stops all tails and consumers, waits for the appends in progress, and closes the connections.
 
         A consumer stores its final position in its own task, so await that task before the program exits.
         """
         self._log._state.add("closed")
         for reader in self._readers.copy():
             reader.close()
-        self._writer.shutdown(wait=False)
+
+        self._workers.shutdown(wait=False)
+        self._threads.shutdown(wait=False)
         await asyncio.to_thread(self._log.close)
 
     async def __aenter__(self) -> Self:

@@ -33,6 +33,11 @@ class Deadline:
     def get_left(self):
         return self.end - self.clock.get_time()
 
+    def move_to(self, clock):
+        """Continues on `clock` with the time that is left."""
+        self.end += self.clock.transfer_s - clock.transfer_s
+        self.clock = clock
+
 
 class Attempt:
     """Expires after `timeout` seconds without progress or with `deadline`, but lasts for at least `duration_min`."""

@@ -16,15 +16,17 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from types import EllipsisType
 from typing import Any, Self, TypeVar
 
-from ._appends import Append, BlockingAppendQueue
+from ._appends import Append
 from ._arguments import (check_location, check_number, check_seconds, check_text, check_topic_name, choose_location,
                          condition_query, gap_query)
+from ._calls import make_timeout_error
 from ._checkpoints import CheckpointMethods
 from ._consumer import Consumer
 from ._deadline import Deadline
 from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, parse_record, parse_url,
                     read_bytes, refusal_from, settle, stream)
-from ._producer import Producer, encode_records
+from ._lanes import BlockingCallQueue
+from ._producer import Producer, close_producers, encode_records, keep_unknown
 from ._retention import RetentionMethods
 from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
 from ._types import Committed, Cursor, Data, Error, Headers, NewRecord, ReadTimeout, Record, Refused, Topic, Unknown
@@ -64,7 +66,8 @@ class Log(CheckpointMethods, RetentionMethods):
     producer, and in a signal handler that interrupted an append. An append that is interrupted, for example by
     KeyboardInterrupt, is committed before the next append or not at all.
 
-    Only consecutive appends without a condition are combined, up to 64 KiB, and only if they have the same topic.
+    Appends to different topics are sent concurrently, by up to 16 anonymous producers. A named producer sends one
+    request at a time. Only appends to one topic that are consecutive and have no condition are combined, up to 64 KiB.
     Appends with keys or headers are not combined with appends that have neither. Each call remains atomic and has its
     own result. Combined appends are one batch in the log, so a restore to an earlier point keeps or drops all of them.
 
@@ -74,8 +77,9 @@ class Log(CheckpointMethods, RetentionMethods):
         producer: A name under which a program can resume after a crash. The Log that opened the name last owns it,
             and an older Log gets Refused with the code `fenced`.
         timeout: How many seconds a call may spend without progress, including retries. The time does not count while
-            the call, or an append ahead of it, transfers at least 8 KiB/s. It does count while the cluster replicates
-            an upload, so large batches need a larger value if the links between the members are slow.
+            the call transfers at least 8 KiB/s. It does count while the cluster replicates an upload, so large batches
+            need a larger value if the links between the members are slow. It also counts while the call waits for
+            other calls, but starts again whenever the cluster completes one of those.
         headers: Extra headers for every request.
         token: An access token from `raftctl token create`.
         ca: The path of the certificate authority file that is used to verify the gateways.
@@ -136,15 +140,13 @@ class Log(CheckpointMethods, RetentionMethods):
     def close(self) -> None:
         """Ends all tails and consumers and closes the connections.
 
-        Waits for an append that another thread has in progress. Can be called from any thread or a signal handler.
+        Waits for the appends that other threads have in progress. Can be called from any thread or a signal handler.
         Later calls raise ValueError, except that tail() and consume() with `follow=True` end without a record.
         """
         self._state.add("closed")
         if producer := self._producers.get(os.getpid()):
             producer.gateways.interrupt_reads()
-            if not producer.lock._is_owned():
-                with producer.lock:
-                    producer.close()
+            close_producers(self._list_producers())
             producer.gateways.close_idle()
 
     def __enter__(self) -> Self:
@@ -159,33 +161,53 @@ class Log(CheckpointMethods, RetentionMethods):
         reader._name, reader._state, reader._producers, reader._queues = None, set(self._state), {}, {}
         return reader
 
+    def _copy_with_timeout(self, timeout):
+        """Returns a Log that shares everything with this one, except for its timeout."""
+        other = copy.copy(self)
+        other._timeout = timeout
+        return other
+
     def _get_producer(self, allow_closed=False):
-        """Returns this process's producer, which also holds its connections."""
+        """Returns this process's first producer, which also holds its connections."""
         if "closed" in self._state and not allow_closed:
             raise ValueError("the Log is closed")
         pid = os.getpid()
         return self._producers.get(pid) or self._producers.setdefault(
             pid, Producer(Gateways(self._targets, self._tls, self._shared, self._state), self._name, self._topic_ids))
 
+    def _list_producers(self):
+        """Returns the producers of all lanes of this process."""
+        queue = self._queues.get(os.getpid())
+        return queue.producers.copy() if queue else [self._get_producer(allow_closed=True)]
+
+    def _get_queue(self, producer, create):
+        """Returns this process's CallQueue, which is create(producer, timeout) at first."""
+        pid = os.getpid()
+        return self._queues.get(pid) or self._queues.setdefault(pid, create(producer, self._timeout))
+
     def _get_own_producer(self):
         """Like _get_producer(), but raises RuntimeError if this thread must not use the producer."""
         producer = self._get_producer()
         if self._name and self._shared.setdefault("producer_pid", os.getpid()) != os.getpid():
             raise RuntimeError(f"producer {self._name} belongs to the parent process; create a Log with another name")
+
         queue = self._queues.get(os.getpid())
-        if producer.lock._is_owned() or (queue and queue.has_current_thread()):
+        if queue.has_current_thread() if queue else producer.lock._is_owned():
             raise RuntimeError("the Log was called while this thread was appending, for example by a signal handler")
         return producer
 
-    def _with_producer(self, action):
-        """Returns action(producer, deadline), which runs under the producer's lock."""
-        producer = self._get_own_producer()
+    def _with_producer(self, action, unknown=None):
+        """Returns action(producer, deadline), which runs under the producer's lock. The producer is the one that has
+        yet to resolve `unknown`, or else the first one."""
+        first = self._get_own_producer()
+        producer = next((each for each in self._list_producers() if unknown and each.is_waiting_for(unknown)), first)
         deadline = Deadline(self._timeout, producer.clock)
+
         with producer.lock:
             if producer.gateways.is_closed:
                 raise ValueError("the Log is closed")
             if deadline.get_left() < 0:
-                raise Refused("busy", "timed out waiting for the appends of other threads")
+                raise make_timeout_error()
             return action(producer, deadline)
 
     # Appending
@@ -213,10 +235,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, key=key,
                         headers=headers, is_tombstone=is_tombstone)
-
-        producer, pid = self._get_own_producer(), os.getpid()
-        queue = self._queues.get(pid) or self._queues.setdefault(pid, BlockingAppendQueue(producer, self._timeout))
-        return queue.run(append)
+        return self._get_queue(self._get_own_producer(), BlockingCallQueue).run(append)
 
     def resolve(self, unknown: Unknown) -> Committed:
         """Returns Committed if the append that raised `unknown` was committed.
@@ -231,7 +250,8 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         if not isinstance(unknown, Unknown):
             raise TypeError(f"expected the Unknown that append() raised, got {type(unknown).__name__}")
-        return self._with_producer(lambda producer, deadline: producer.resolve(unknown, deadline))
+        with keep_unknown(unknown):
+            return self._with_producer(lambda producer, deadline: producer.resolve(unknown, deadline), unknown)
 
     def take_over(self) -> int:
         """Fences all other writers that use the producer's name, and returns the number of records committed under it.

@@ -53,6 +53,9 @@ def _encode_line(record):
 
 def encode_records(records):
     """Returns the format and the body of an append."""
+    if all(type(record) is bytes for record in records):  # Creating a NewRecord would take most of the time.
+        return "length", b"".join([len(data).to_bytes(4, "big") + data for data in records])
+
     records = [record if isinstance(record, Record | NewRecord) else NewRecord(record) for record in records]
     if any(isinstance(record, Record) and record.headers is None for record in records):
         raise ValueError("cannot append a Record whose headers were omitted when it was read")
@@ -75,8 +78,34 @@ def select_records(batch, offset, count):
                      position and position + offset, position and position + offset + count - 1)
 
 
+@contextlib.contextmanager
+def keep_unknown(unknown):
+    """Raises `unknown` in place of a refusal of resolve() itself, which would claim that the append has failed."""
+    try:
+        yield
+    except Refused as refusal:
+        if refusal.code == "aborted":
+            raise
+        raise unknown from refusal
+
+
+def close_producers(producers):
+    """Waits for the requests in progress, and then frees the slots of anonymous producers in the cluster."""
+    # A signal handler must not wait for the call that it has interrupted, or for a worker that waits for that call.
+    if any(producer.lock._is_owned() for producer in producers):
+        return
+    for producer in producers:
+        with producer.lock:
+            pass
+
+    deadline = Deadline(_CLOSE_S)
+    for producer in producers:
+        with producer.lock:
+            producer.close(deadline)
+
+
 class Producer:
-    """Numbers the batches of one process. Callers hold `lock`, except for send().
+    """Numbers the batches of one lane. Callers hold `lock`, except for send().
 
     An exception such as KeyboardInterrupt can arrive between any two statements. Therefore `_is_open` is cleared before
     a batch is sent and is set last, and an interrupted call makes the next one reopen the producer."""
@@ -93,6 +122,24 @@ class Producer:
         self._lost_openings = 0  # Each of them may have raised the epoch.
         self._unresolved = None  # the Unknown for the last batch
         self._body, self._options = None, {}  # the last batch
+
+    @property
+    def is_named(self):
+        return bool(self._name)
+
+    @property
+    def is_unresolved(self):
+        """Whether the last batch has no outcome, and may still be committed."""
+        return self._unresolved is not None
+
+    def is_waiting_for(self, unknown):
+        """Returns True if `unknown` belongs to this producer's unresolved batch. Does not require `lock`."""
+        unresolved = self._unresolved
+        return unresolved is not None and unknown._batch is unresolved._batch
+
+    def create_sibling(self):
+        """Returns an anonymous producer with the same connections. Its first append opens it."""
+        return Producer(self.gateways, None, self._topic_ids)
 
     def send(self, state, sequence, body, options, deadline):
         """Sends a `body` from encode_records(). `options` are the query parameters for its topic and condition."""
@@ -166,7 +213,7 @@ class Producer:
     def resolve(self, unknown, deadline):
         reason = None
         try:
-            if unknown.is_committed is None and self._unresolved and unknown._batch is self._unresolved._batch:
+            if unknown.is_committed is None and self.is_waiting_for(unknown):
                 self._open(deadline)
             found = unknown.is_committed and self.gateways.get(f"/v1/producers/{unknown.details['producer']}",
                                                          {"sequence": unknown.details["sequence"]}, deadline)
@@ -178,6 +225,11 @@ class Producer:
         if unknown.is_committed is None or reason:
             raise unknown from reason
         return select_records(_committed(found), *unknown._records) if unknown._records else _committed(found)
+
+    def fence_unresolved(self, deadline):
+        """Ensures that no batch can be committed any longer, or raises Refused."""
+        if self._unresolved:
+            self._open(deadline)
 
     def take_over(self, deadline):
         """Opens the producer, even if another Log has its name, and returns its state."""
@@ -194,14 +246,14 @@ class Producer:
                           "dropped the producer, or was restored with --to", "read the log to find where to continue")
         return state
 
-    def close(self):
-        """Frees an anonymous producer's slot in the cluster, if a gateway responds at once."""
+    def close(self, deadline):
+        """Frees an anonymous producer's slot in the cluster, if a gateway responds before `deadline`."""
         state, self._is_open = self._state, False
-        if state and not self._name and not self._unresolved:
+        if state and not self._name and not self._unresolved and deadline.get_left() > 0:
             self._state = None
             with contextlib.suppress(Refused):
                 self.gateways.call("DELETE", f"/v1/producers/{state['id']}",
-                                   {"epoch": state["epoch"], "key": state["key"]}, Deadline(_CLOSE_S))
+                                   {"epoch": state["epoch"], "key": state["key"]}, deadline)
 
     def _open(self, deadline):
         """Opens or reopens the producer, after which no earlier batch can be committed. Raises Refused with the code

@@ -18,17 +18,22 @@ from tests.harness.cluster import TIMEOUT, Cluster, main, until
 from tests.harness.lossy_proxy import LossyProxy
 
 
+def get_queue_lock(log):
+    """Returns the lock that keeps the AsyncLog `log` from starting its appends."""
+    return log._log._get_queue(log._log._get_producer(), log._create_queue)._lock
+
+
 class Combining(OneMember):
     @contextlib.contextmanager
     def queued(self, log, *calls):
         """Starts the calls in order and yields their futures. The appends are sent when the `with` block ends."""
         log.append("opens the producer")
         queue, futures = log._queues[os.getpid()], []
-        with concurrent.futures.ThreadPoolExecutor(len(calls)) as threads, log._get_producer().lock:
+        with concurrent.futures.ThreadPoolExecutor(len(calls)) as threads, queue._lock:
             queue._callers.add(None)  # makes the first append wait in the queue too
             for call in calls:
                 futures.append(threads.submit(call))
-                until(lambda: len(queue._waiting) == len(futures), "the append is queued")
+                until(lambda: len(queue._arrived) == len(futures), "the append is queued")
             queue._callers.remove(None)
             self.send = self.spy(log)
             yield futures
@@ -41,7 +46,7 @@ class Combining(OneMember):
         return [item.data.decode() for item in self.log().tail(committed.first_lsn, to=committed.last_lsn)]
 
     def test_consecutive_appends_share_a_request(self):
-        log, large = self.log(), "x" * 40_000
+        log, large = self.log(producer="consecutive"), "x" * 40_000
         calls = [(["a", "b"], {}), (["c"], {}), (["d", "e"], {"topic": "t"}), (["f", "g"], {"topic": "t"}),
                  (["h"], {"topic": "t", "key": "1"}), (["i"], {"topic": "t", "key": "2"}), ([large], {}), ([large], {})]
         with self.queued(log, *(partial(log.append, records, **options) for records, options in calls)) as futures:
@@ -87,7 +92,8 @@ class Combining(OneMember):
                 log = self.log(lossy.url, timeout=TIMEOUT)
                 with self.queued(log, *(partial(log.append, f"{loses} {each}") for each in ("early", "late"))) as calls:
                     self.send.side_effect = send_until_timeout
-                    deadline = log._queues[os.getpid()]._waiting[0].deadline
+                    deadline, later = (append.deadline for append in log._queues[os.getpid()]._arrived)
+                    later.end += 1
                 self.assertEqual(self.send.call_args_list[0].args[-1], deadline)
                 self.assertIsInstance(calls[0].exception(), error)
                 self.assertEqual(self.read(calls[1].result()), [f"{loses} late"])
@@ -97,8 +103,8 @@ class Combining(OneMember):
         log = self.log()
         with self.queued(log, partial(log.append, "expired"), partial(log.append, "in time")) as futures:
             queue = log._queues[os.getpid()]
-            queue._waiting[0].deadline.end = queue._deadline_min.end = log._get_producer().clock.get_time() - 1
-        self.assertEqual(futures[0].exception().code, "busy")
+            queue._arrived[0].deadline.end = queue._progress.end = time.monotonic() - 1
+        self.assertEqual(futures[0].exception().code, "unavailable")
         self.assertEqual((self.texts("expired"), self.read(futures[1].result())), ([], ["in time"]))
 
     def test_interrupting_the_append_in_flight_does_not_affect_the_waiting_ones(self):
@@ -106,7 +112,7 @@ class Combining(OneMember):
             send.side_effect = None
             raftd._producer.Producer.send(log._get_producer(), *arguments)
             futures.extend(threads.submit(log.append, f"behind {i}") for i in range(2))
-            until(lambda: len(log._queues[os.getpid()]._waiting) == 2, "the appends are queued")
+            until(lambda: len(log._queues[os.getpid()]._arrived) == 2, "the appends are queued")
             raise KeyboardInterrupt
 
         log, futures = self.log(), []
@@ -139,11 +145,9 @@ class Combining(OneMember):
         async def run():
             async with raftd.AsyncLog(self.url, timeout=TIMEOUT) as log:
                 self.spy(log._log).side_effect = take_half_the_timeout
-                is_queued = threading.Event()
-                log._writer.submit(is_queued.wait, TIMEOUT)
-                tasks = [asyncio.create_task(log.append("x", topic="invalid name")) for _ in range(8)]
-                await asyncio.sleep(0)
-                is_queued.set()
+                with get_queue_lock(log):
+                    tasks = [asyncio.create_task(log.append("x", topic="invalid name")) for _ in range(8)]
+                    await asyncio.sleep(0)
                 return await asyncio.gather(*tasks, return_exceptions=True)
 
         clock = self.enterContext(unittest.mock.patch.object(raftd._deadline, "time"))
@@ -160,14 +164,12 @@ class Combining(OneMember):
             async with raftd.AsyncLog(self.url) as log:
                 send = self.spy(log._log)
                 send.side_effect = wait_for_cancellation
-                log._writer.submit(is_queued.wait, TIMEOUT)
                 calls = [*(log.append(f"task {i}", topic="tasks") for i in range(4)), log.delete_topic("tasks"),
                          log.append("task 4", topic="tasks")]
-                tasks = [asyncio.create_task(call) for call in calls]
-                await asyncio.sleep(0)
-                tasks[1].cancel()  # before it is sent
-                await asyncio.wait([tasks[1]])
-                is_queued.set()
+                with get_queue_lock(log):
+                    tasks = [asyncio.create_task(call) for call in calls]
+                    await asyncio.sleep(0)
+                    tasks[1].cancel()  # before it is sent
                 await asyncio.to_thread(is_sent.wait, TIMEOUT)
                 tasks[0].cancel()  # while it is in flight
                 is_canceled.set()
@@ -175,7 +177,7 @@ class Combining(OneMember):
                 self.assertEqual([result and result.first_position for result in results], [2, 3, None, 1])
                 self.assertEqual(send.call_args_list[0].args[2][1].count(b"task"), 3)
 
-        is_queued, is_sent, is_canceled = (threading.Event() for _ in range(3))
+        is_sent, is_canceled = threading.Event(), threading.Event()
         asyncio.run(run())
         self.assertEqual(self.texts("task "), ["task 0", "task 2", "task 3", "task 4"])
 
@@ -184,11 +186,9 @@ class SmallLimits(unittest.TestCase):
     def test_only_the_oversized_appends_are_refused(self):
         async def append_all():
             async with raftd.AsyncLog(cluster.url(), producer="limits", timeout=TIMEOUT) as log:
-                is_queued = threading.Event()
-                log._writer.submit(is_queued.wait, TIMEOUT)
-                tasks = [asyncio.create_task(log.append(records)) for records in calls]
-                await asyncio.sleep(0)
-                is_queued.set()
+                with get_queue_lock(log):
+                    tasks = [asyncio.create_task(log.append(records)) for records in calls]
+                    await asyncio.sleep(0)
                 return await asyncio.gather(*tasks, return_exceptions=True)
 
         calls = [[f"{i} {part}".ljust(200) for part in "ab"] for i in range(30)]
@@ -240,6 +240,41 @@ class Failover(unittest.TestCase):
             for found, acknowledged in itertools.zip_longest(cluster.records(cluster.wait_leader()), sorted(expected)):
                 self.assertEqual(found, acknowledged)
             self.assertLess(log._get_producer()._state["last_sequence"], sum(map(len, written)) / 2)
+
+    def test_tasks_keep_the_order_of_40_topics_while_processes_are_killed(self):
+        async def write(log, topic):
+            while not finished.is_set():
+                texts = [str(len(written[topic]) + i) for i in range(3)]
+                await asyncio.gather(log.append(texts[0], topic=topic), log.append(texts[1], topic=topic),
+                                     log.append(texts[2], topic=topic, expect_position=len(written[topic]) + 3))
+                written[topic] += texts
+
+        def wait_for_appends():
+            before = {topic: len(texts) for topic, texts in written.items()}
+            until(lambda: all(len(written[topic]) > old for topic, old in before.items()), "appends of each task")
+
+        def kill(log):
+            try:
+                wait_for_appends()
+                name = cluster.names[log._log._get_producer().gateways._current]
+                os.kill(int((cluster.dir / name / "raftgate.pid").read_text()), signal.SIGKILL)
+                wait_for_appends()
+                cluster.kill(cluster.wait_leader())
+                wait_for_appends()
+            finally:
+                finished.set()
+
+        async def run():
+            async with raftd.AsyncLog(*start_with_gateways(cluster), timeout=TIMEOUT) as log:
+                await asyncio.gather(asyncio.to_thread(kill, log), *(write(log, topic) for topic in written))
+                async for record in log.tail(topic="t*"):
+                    found[record.topic].append(record.data.decode())
+
+        written, found = ({f"t{number}": [] for number in range(40)} for _ in range(2))
+        finished = threading.Event()
+        with Cluster(3, start=False) as cluster:
+            asyncio.run(run())
+        self.assertEqual(found, written)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import itertools
+import linecache
 import os
 import signal
 import sys
@@ -10,6 +11,11 @@ import threading
 from client.python import raftd
 from tests.e2e.gateway.python_test import OneMember
 from tests.harness.cluster import TIMEOUT, main, until
+
+
+def is_at_lock(frame):
+    text = linecache.getline(frame.f_code.co_filename, frame.f_lineno).strip()
+    return text.startswith("with ") and text.endswith("lock:")
 
 
 class Sharing(OneMember):
@@ -60,7 +66,7 @@ class Sharing(OneMember):
 
         def trace(frame, event, _):
             # The interpreter delivers no signal between the end of a `with` block and the release of its lock.
-            if event == "line" and frame.f_code.co_name != "_send_directly" and next(lines) == line:
+            if event == "line" and not is_at_lock(frame) and next(lines) == line:
                 callback()
             return trace if frame.f_code.co_filename.startswith(raftd.__path__[0]) else None
 
@@ -92,7 +98,7 @@ class Sharing(OneMember):
         def interrupt():
             if queue._is_scheduled:  # Another thread relies on the worker that this thread has announced.
                 others.append(threads.submit(log.append, "bystander"))
-                until(lambda: others[-1].done() or any(b"bystander" in each.body for each in queue._waiting.copy()),
+                until(lambda: others[-1].done() or any(b"bystander" in each.body for each in queue._arrived.copy()),
                       "the other append is queued")
             raise KeyboardInterrupt
 
