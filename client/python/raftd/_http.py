@@ -187,6 +187,8 @@ def is_temporary(status):
 
 def refusal_from(document) -> Refused:
     about = dict(document["error"])
+    if "gap_lsn" in about:  # The gateway's hint cannot name the argument.
+        about["hint"] = "pass allow_gaps=True to tail() or consume() to skip deleted records"
     return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
 
 

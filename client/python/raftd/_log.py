@@ -365,7 +365,7 @@ class Log(CheckpointMethods, RetentionMethods):
 
         If the start is `end`, a relative time or `last`, this call determines it, so the tail includes every later
         append. Otherwise no request is sent until the first record is requested. The iterator reconnects after a
-        failure. A RuntimeWarning reports that a time or `last` reaches back to records that were trimmed.
+        failure. A RuntimeWarning reports that a time reaches back to records that were trimmed.
 
         The tail of a pattern fails with `trimmed` if a matching topic may have lost records after the start, or is
         deleted before the tail has read it. `first`, `end` and a time accept the earlier losses. Topics that were
@@ -379,8 +379,9 @@ class Log(CheckpointMethods, RetentionMethods):
                 waits for a topic that does not exist yet, and `end` and `last` then start at its first record. If
                 False, the tail ends with the record that was last when the tail started. Without `to`, the end of a
                 topic or a pattern moves forward if compaction passes it, so that no key is missing.
-            last: If set, the tail starts with the last `last` records, or with the first record if the log has
-                fewer. Cannot be combined with `start` or a pattern. In a compacted topic, it counts positions.
+            last: If set, the tail starts with the last `last` records up to `to`, or with the first available record
+                if there are fewer. Cannot be combined with `start` or a pattern. Numbers whose records were
+                compacted or deleted count too.
             to: If set, the tail ends after the record with this number at the latest, or before the first record that
                 is newer than this time. `end` is the default, and cannot be combined with `follow`.
             timeout: The longest wait for each record in seconds, not counting the time in which the record arrives at
@@ -450,10 +451,11 @@ class Log(CheckpointMethods, RetentionMethods):
 
     def _tail(self, start, follow, to, timeout, last, topic, query):
         """Yields None, after it has determined a start that depends on the time of the call, and then the batches."""
+        def try_to_locate():
+            return self._locate(start, follow, topic, query) if last is None else self._locate_last(last, to, topic)
+
         def locate():
-            if not follow:
-                return self._locate(start, follow, last, topic, query)
-            return self._retry(lambda: self._locate(start, follow, last, topic, query), time.monotonic() + timeout)
+            return self._retry(try_to_locate, time.monotonic() + timeout) if follow else try_to_locate()
 
         # A start that depends on the time of the call is determined before tail() returns.
         located = None
@@ -497,7 +499,7 @@ class Log(CheckpointMethods, RetentionMethods):
         found = self._get("/v1/records", {"from": stop + 1, "count": 1, "bytes": 1, **topic_query(topic)})
         return self._find_last(topic)[1] if found.get("lsn", gapless) < gapless else None
 
-    def _locate(self, start, follow, last, topic, query=None, warns=True):
+    def _locate(self, start, follow, topic, query=None, warns=True):
         """Returns the Topic, the LSN or position at which a tail starts, and the last LSN or position if it is needed.
         The start is None for an absolute time that no record has reached yet. `query` is from gap_query()."""
         if follow and isinstance(start, int):
@@ -513,13 +515,9 @@ class Log(CheckpointMethods, RetentionMethods):
                               details={f"last_{key_of(topic)}": newest})
             return topic, start, newest
 
-        if last is not None:
-            first = self._find_first(topic)
-            number, is_clipped = max(first, newest + 1 - last), first > newest + 1 - last
-        else:
-            number = self._find_start(start, topic, newest, query)
-            first = 1 if start in ("first", "end") else self._find_first(topic)
-            is_clipped = first >= (number or newest + 1)
+        number = self._find_start(start, topic, newest, query)
+        first = 1 if start in ("first", "end") else self._find_first(topic)
+        is_clipped = first >= (number or newest + 1)
 
         if warns and is_clipped and isinstance(topic, Topic) and topic.has_gaps:  # The topic may start with a gap.
             query = {"from": "first", "count": 1, "bytes": 1, **topic_query(topic)}
@@ -527,6 +525,26 @@ class Log(CheckpointMethods, RetentionMethods):
         if warns and is_clipped and first > 1:
             warnings.warn(f"the records of {whole} before {unit} {first} were trimmed", RuntimeWarning)
         return topic, number, newest
+
+    def _locate_last(self, count, to, topic):
+        """Like _locate(), but for the last `count` records up to `to`. The last number is that of this range."""
+        topic, end = self._find_last(topic)
+        if isinstance(to, int):
+            end = min(end, to)
+        elif to not in (None, "end"):
+            end = self._find_end_of_time(to, topic, end)
+        return topic, max(self._find_first(topic), end + 1 - count), end
+
+    def _find_end_of_time(self, to, topic, newest):
+        """Returns the number, at most `newest`, that precedes the first record which is newer than the time `to`."""
+        number = self._find_start(to, topic, newest)
+        if number is None or number > newest:
+            return newest
+
+        # A start includes the records that have exactly this time, and so does an end.
+        query = {"from": number, "to": to, "bytes": 1, **topic_query(topic)}
+        lines = self._get("/v1/records", query, read=read_bytes)["data"].splitlines()
+        return min(newest, max([number - 1, *(json.loads(line).get(key_of(topic), 0) for line in lines)]))
 
     def _locate_in_pattern(self, start, pattern):
         """Like _locate(), but returns a Pattern that accepts the losses so far. `start` is not a number."""
@@ -823,7 +841,7 @@ class Log(CheckpointMethods, RetentionMethods):
             query["hold"] = "true" if hold else "false"
 
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
-            topic, number, newest = self._locate(at, False, None, topic)
+            topic, number, newest = self._locate(at, False, topic)
             at = self._get("/v1/retention")["gapless_lsn"] if hold and at == "first" else number or newest + 1
             if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
                 topic = Pattern(topic.name, topic.accepted_loss)

@@ -120,7 +120,7 @@ class RetentionMethods:
             raise ValueError("a trim applies to one topic, not to a pattern")
 
         # All attempts must trim the same records of the same topic.
-        topic, number, newest = self._locate(before, False, None, topic, warns=False)
+        topic, number, newest = self._locate(before, False, topic, warns=False)
         query = {"before": number or newest + 1, **topic_query(topic)}
         if isinstance(before, str):
             query["located_from"] = before

@@ -123,6 +123,7 @@ class Gaps(OneMember):
             with self.assertRaises(raftd.Refused) as caught:
                 call(*arguments, **options)
             self.assertEqual((caught.exception.code, caught.exception.details["gap_lsn"]), ("trimmed", lsn))
+            self.assertIn("allow_gaps=True", str(caught.exception))
 
         async def read():
             async with raftd.AsyncLog(self.url) as other:
@@ -138,6 +139,8 @@ class Gaps(OneMember):
         self.assertEqual([[record.lsn for record in log.tail(allow_gaps=True)], asyncio.run(read())], [[2, 4]] * 2)
         assert_gap(1, list, log.tail())
         assert_gap(3, list, log.tail(2))
+        assert_gap(3, list, log.tail(2, follow=True))
+        assert_gap(1, lambda: list(log.tail(last=9)))
         assert_gap(3, log.get, 3)
         assert_gap(1, consume, "reader", skip_trimmed=True)
         self.assertEqual((consume("reader", allow_gaps=True), log.cursor("reader")), ([2, 4], 6))

@@ -4,6 +4,7 @@ same name."""
 import asyncio
 import concurrent.futures
 import contextlib
+import datetime
 import functools
 import queue
 import signal
@@ -233,16 +234,35 @@ class Topics(OneMember):
                          lambda: log.consume("late", print, topic=name),
                          lambda: log.consume("new", print, follow=False, topic=name)):
                 self.assertEqual(self.assert_refused("trimmed", call).details["first_position"], first)
-            for options in ({"last": 9}, {"start": "-1h"}, {"start": "@0"}):
+            for options in ({"start": "-1h"}, {"start": "@0"}):
                 with self.assertWarnsRegex(RuntimeWarning, f"before position {first} were trimmed"):
                     self.assertEqual(positions(log.tail(topic=name, **options)), left)
             with warnings.catch_warnings(action="error", category=RuntimeWarning):
                 self.assertEqual(positions(log.tail("first", topic=name)), left)
-                self.assertEqual(positions(log.tail(last=len(left), topic=name)), left)
+                self.assertEqual(positions(log.tail(last=9, topic=name)), left)
         log.consume("late", seen.append, follow=False, skip_trimmed=True, topic="trimmed")
         for name in ("trimmed", "emptied"):
             log.consume("new", seen.append, follow=False, skip_trimmed=True, topic=name)
         self.assertEqual((positions(seen), log.cursor("new", topic="emptied")), ([3, 3], 2))
+
+    def test_last_counts_back_from_to(self):
+        def read(last, to, **options):
+            return positions(log.tail(last=last, to=to, topic="pages", **options))
+
+        log = self.log()
+        lsn = log.append(["x"] * 100, topic="pages").last_lsn
+        time_ms = log.get(lsn).timestamp_ms
+        time = datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC).isoformat(timespec="milliseconds")
+        until(lambda: log.get(log.append("x").last_lsn).timestamp_ms > time_ms, "the log time advances")
+        log.append(["x"] * 900, topic="pages")
+
+        self.assertEqual([read(3, 100), read(3, 100, follow=True), read(3, f"@{time}")], [[98, 99, 100]] * 3)
+        self.assertEqual([read(3, 2), read(0, 2), read(2, 5000), read(2, "-1h")],
+                         [[1, 2], [], [999, 1000], []])
+        self.assertEqual([record.lsn for record in log.tail(last=2, to=lsn)], [lsn - 1, lsn])
+
+        log.trim(99, topic="pages")
+        self.assertEqual([read(3, 100), read(3, 97)], [[99, 100], []])
 
     def test_http_responses_report_a_trimmed_start(self):
         def get(query, **headers):
