@@ -31,6 +31,8 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     open_.bytes += encoded_bytes(header);
     ++open_.entries;
     if (header.kind == EntryKind::batch) open_.record_bytes += encoded_bytes(header);
+
+    // Find out whether the entry asks for an archive boundary, and whether it changes anything that is worth saving.
     bool requested = false, is_forced = false, is_change = header.kind != EntryKind::noop;
     if (header.kind == EntryKind::command) {
         const pb::Command command = decode_command(body);
@@ -40,10 +42,12 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
         is_change = !request.has_take_snapshot() && !request.has_note_clock();
     }
     if (is_change) ++open_.changes;
+
     // Ignore a boundary request if nothing has changed. Cursors and checkpoints count as changes, because a
     // backup should include everything that was committed.
     const bool ends_early = requested && (open_.changes != 0 || is_forced);
     if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
+
     marks_.push_back({.first = after.index + 1,
                       .lsn_first = after.lsn_next,
                       .timestamp_ms = after.timestamp_ms,
@@ -108,8 +112,10 @@ void ArchiveBounds::merge_close_marks(Lsn first_lsn) {
     // The mark of the genesis has no timestamp.
     const uint64_t total_ms = marks_.back().timestamp_ms - marks_[1].timestamp_ms;
     const uint64_t ms_max = time_parts == 0 ? UINT64_MAX : total_ms / time_parts;
+
+    // Keep a mark if merging it would make the preceding mark cover too many bytes or too much time.
     auto kept = marks_.begin();
-    // The last two marks delimit the archive that has just ended.
+    // The last two marks always stay, because they delimit the archive that has just ended.
     const auto newest = marks_.end() - 2;
     for (auto mark = kept + 1; mark != newest; ++mark) {
         const ArchiveMark& next = *(mark + 1);
@@ -120,20 +126,25 @@ void ArchiveBounds::merge_close_marks(Lsn first_lsn) {
         else
             kept->merged_early = early_between(*kept, *mark) + early_between(*mark, next);
     }
+
     marks_.erase(kept + 1, newest);
     recount_early();
 }
 
 bool ArchiveBounds::cut_off(const LogPoint& at, uint64_t later_bytes, uint64_t archive_count) {
     if (bytes_total() < later_bytes) return false;
+
+    // Replace the marks after the point with one that starts an empty archive there.
     ArchiveMark end{at.index + 1, at.lsn_next, at.timestamp_ms, bytes_total() - later_bytes};
     while (!marks_.empty() && marks_.back().first > at.index) marks_.pop_back();
+
     // The number of record bytes in the last archive is unknown. Assume zero, so that a size-based retention policy
     // never keeps less than its limit.
     if (!marks_.empty()) {
         end.record_bytes_before = marks_.back().record_bytes_before;
         end.own_age_bytes_before = marks_.back().own_age_bytes_before;
     }
+
     end.number = archive_count;
     marks_.push_back(end);
     open_ = {};
@@ -168,18 +179,21 @@ std::optional<ArchiveBounds> ArchiveBounds::load(const ArchiveLimits& limits,
                                                  const std::map<Index, ArchiveMarkRecord>& marks,
                                                  const OpenArchive& open, const LogPoint& applied) {
     if (marks.empty() || marks.size() > limits.marks_max) return std::nullopt;
+
     ArchiveBounds bounds(limits);
     for (const auto& [first, record] : marks)
         bounds.marks_.push_back({first, Lsn{record.lsn_first}, LogTime{record.timestamp_ms}, record.bytes_before,
                                  record.record_bytes_before, record.merged_early, record.own_age_bytes_before,
                                  record.number});
     bounds.open_ = open;
+
     if (!bounds.is_consistent(applied)) return std::nullopt;
     bounds.recount_early();
     return bounds;
 }
 
 bool ArchiveBounds::is_consistent(const LogPoint& applied) const {
+    // The positions and the totals can only grow from one mark to the next.
     for (size_t i = 1; i < marks_.size(); ++i) {
         const ArchiveMark &before = marks_[i - 1], &mark = marks_[i];
         if (mark.lsn_first < before.lsn_first || mark.timestamp_ms < before.timestamp_ms) return false;
@@ -187,6 +201,7 @@ bool ArchiveBounds::is_consistent(const LogPoint& applied) const {
             return false;
         if (mark.own_age_bytes_before < before.own_age_bytes_before || mark.number <= before.number) return false;
     }
+
     if (open_.own_age_bytes > open_.record_bytes) return false;
     const ArchiveMark& last = marks_.back();
     return raw(last.first) != 0 && last.lsn_first <= applied.lsn_next && last.timestamp_ms <= applied.timestamp_ms &&

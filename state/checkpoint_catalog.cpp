@@ -37,12 +37,19 @@ bool is_well_formed(const pb::CheckpointChunk& chunk) {
 RetentionResult CheckpointCatalog::put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk,
                                              uint64_t bytes_total, Lsn gapless_lsn) {
     if (!is_well_formed(chunk)) return rejected(Rejection::malformed);
+
+    // A chunk names its checkpoint by LSN, size and hash, so a client can resume an upload without knowing its ID.
     const uint64_t bytes = chunk.data().size();
     uint64_t id = id_of(chunk);
     const uint64_t received = id == 0 ? 0 : checkpoints_.at(id).received, end = chunk.offset() + bytes;
+
     // A retry of a chunk that was already received succeeds without any effect.
     if (id != 0 && end <= received) return {};
+    // Chunks must arrive in order. If a later chunk has no upload, that upload has been dropped.
     if (chunk.offset() > received) return rejected(id == 0 ? Rejection::not_found : Rejection::chunk_gap);
+
+    // Check the LSN with the first chunk and again with the last, because another checkpoint may have been completed in
+    // between.
     const bool last = end == chunk.size();
     if (id == 0 || last)
         if (const Rejection rejection = check_lsn(header, Lsn{chunk.upto()}, gapless_lsn); rejection != Rejection::none)
@@ -61,6 +68,8 @@ RetentionResult CheckpointCatalog::put_chunk(const EntryHeader& header, const pb
 
     upload.committed = Index{header.index};
     --uploads_;
+
+    // Above the limit, drop the complete checkpoint with the lowest LSN.
     if (checkpoints_.size() - uploads_ <= limits_.checkpoints_max) return effects;
     const std::pair<const uint64_t, Checkpoint>* lowest = nullptr;
     for (const auto& item : checkpoints_)
@@ -70,13 +79,17 @@ RetentionResult CheckpointCatalog::put_chunk(const EntryHeader& header, const pb
 }
 
 Rejection CheckpointCatalog::check_lsn(const EntryHeader& header, Lsn upto, Lsn gapless_lsn) const {
+    // A checkpoint must cover only existing records, and the log must still have every record after it.
     if (raw(upto) >= header.lsn_first) return Rejection::beyond_end;
     if (is_checkpoint_obsolete(upto, gapless_lsn)) return Rejection::trimmed;
+
+    // Each checkpoint must cover more of the log than the latest one.
     const Checkpoint* before = latest();
     return before != nullptr && upto <= before->upto ? Rejection::stale_checkpoint : Rejection::none;
 }
 
 void CheckpointCatalog::begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped) {
+    // At the limit, drop the upload that has been idle longest, so that abandoned uploads cannot block new ones.
     if (uploads_ >= limits_.uploads_max) {
         const std::pair<const uint64_t, Checkpoint>* oldest = nullptr;
         for (const auto& item : checkpoints_)
@@ -85,6 +98,7 @@ void CheckpointCatalog::begin_upload(uint64_t id, const pb::CheckpointChunk& chu
                 oldest = &item;
         drop(oldest->first, dropped);
     }
+
     ++uploads_;
     Checkpoint& added = checkpoints_[id];
     added.upto = Lsn{chunk.upto()};
@@ -146,6 +160,8 @@ const Checkpoint* CheckpointCatalog::latest() const {
 
 bool CheckpointCatalog::is_in_the_way(uint64_t id, const Boundary& target) const {
     const Checkpoint& checkpoint = checkpoints_.at(id);
+    // Only uploads and the latest checkpoint are protected. Older checkpoints are dropped when the gapless points pass
+    // them.
     if (checkpoint.is_complete() && &checkpoint != latest()) return false;
     return Index{id} < target.first || is_checkpoint_obsolete(checkpoint.upto, target.lsn);
 }
@@ -176,6 +192,7 @@ void CheckpointCatalog::encode_into(StoreBatch& content) const {
 bool CheckpointCatalog::decode(uint64_t id, std::string_view value) {
     auto record = decode_checkpoint_record(value);
     if (!record || id == 0) return false;
+
     Checkpoint checkpoint{Lsn{record->upto},        record->size,          record->received,           record->sha256,
                           Index{record->committed}, record->touched_bytes, LogTime{record->touched_ms}};
     uploads_ += !checkpoint.is_complete();
@@ -184,6 +201,7 @@ bool CheckpointCatalog::decode(uint64_t id, std::string_view value) {
 
 bool CheckpointCatalog::is_consistent(const LogPoint& applied, uint64_t bytes_total) const {
     if (!is_within_limits()) return false;
+
     for (const auto& [id, checkpoint] : checkpoints_) {
         const Index last = checkpoint.is_complete() ? checkpoint.committed : Index{id};
         if (id > raw(last) || last > applied.index || checkpoint.touched_bytes > bytes_total) return false;

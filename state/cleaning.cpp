@@ -37,6 +37,8 @@ public:
     void add(const TopicFloor& floor, const TopicPolicy& policy) {
         PlanRow row{floor.topic, floor.position, floor.lsn, std::min(floor.end_lsn, plan_.upto.lsn)};
         if (row.lsn >= row.end_lsn) return;
+
+        // The progress of compaction carries over from plan to plan, and stands still while retention is paused.
         if (const PlanRow* earlier = find_previous(floor.topic)) inherit(*earlier, row);
         if (policy.is_compacted() && !state_.topic_retention().is_paused())
             advance_compaction(policy, find_sweep_end(state_, floor), row);
@@ -73,8 +75,12 @@ private:
     /// A tombstone goes only after all members have removed the values that it supersedes, and readers have then had
     /// the tombstone time to see it.
     void advance_compaction(const TopicPolicy& policy, Lsn sweep_end, PlanRow& row) {
+        // Compaction covers the records that are older than the topic's lag.
         const Lsn compactable = std::min(find_lag_end(policy.lag_ms), row.end_lsn);
         if (compactable > row.lsn) row.compact_before = std::max(row.compact_before, compactable);
+
+        // The candidate is the LSN up to which tombstones go next. Its tombstone time starts when all members have
+        // finished its round, and it takes effect when that time is over.
         const bool is_waiting = row.candidate_ms != LogTime{};
         if (is_waiting && row.candidate_ms < state_.clock_history().expired_before(clock_, policy.tombstone_ms)) {
             row.sweep_before = std::max(row.sweep_before, std::min(row.candidate, sweep_end));
@@ -83,8 +89,11 @@ private:
             row.candidate_round = 0;
             row.candidate_ms = {};
         } else if (!is_waiting && row.candidate != Lsn{} && row.candidate_round <= plan_.confirmed) {
+            // The time 0 would mean that the wait has not begun.
             row.candidate_ms = std::max(now_ms_, LogTime{1});
         }
+
+        // A row has one candidate at a time, and needs a new one only if compaction has passed more records.
         if (row.candidate != Lsn{} || std::min(row.compact_before, sweep_end) <= row.sweep_before) return;
         row.candidate = row.compact_before;
         row.candidate_round = plan_.round;
@@ -120,6 +129,9 @@ bool has_pending_records(const CleaningPlan& current, const CleaningPlan& next) 
 
 void CleaningState::note_dirty(const EntryHeader& header, Lsn end, Lsn open_lsn) {
     if (end <= record_.dirty_end) return;
+
+    // Keep the time at which the open archive first had removable records. The leader ends that archive some time
+    // later, and further records must not postpone that.
     if (record_.dirty_end <= open_lsn) record_.dirty_ms = LogTime{header.timestamp_ms};
     record_.dirty_end = end;
 }
@@ -127,6 +139,9 @@ void CleaningState::note_dirty(const EntryHeader& header, Lsn end, Lsn open_lsn)
 void CleaningState::note_death(Index at, LogTime time) {
     ErasureRecord& erasure = record_.erasure;
     erasure.last_death = at;
+
+    // The earliest death since the last purge determines when the next purge is due. The time 0 would mean that there
+    // was none.
     if (erasure.death_ms == LogTime{}) erasure.death_ms = std::max(time, LogTime{1});
 }
 
@@ -161,11 +176,14 @@ void CleaningState::purge(Index at, const Boundary& upto) {
     erasure.purged_round = plan_ ? plan_->round : 0;
     erasure.purged_death_ms = erasure.death_ms;
     erasure.is_purge_open = plan_ != nullptr;
+
+    // The purge serves all deaths and requests up to now.
     erasure.death_ms = {};
     erasure.requested_before = {};
 }
 
 void CleaningState::end_purge(Index purged_at) {
+    // A command that refers to an earlier purge must not end the current one.
     if (purged_at == record_.erasure.purged_at) record_.erasure.is_purge_open = 0;
 }
 
@@ -173,10 +191,13 @@ void CleaningState::cut_off(const LogPoint& at) {
     record_.dirty_end = std::min(record_.dirty_end, at.lsn_next);
     record_.dirty_ms = std::min(record_.dirty_ms, at.timestamp_ms);
     record_.untopical_end = std::min(record_.untopical_end, at.lsn_next);
+
     // Records that died after the point stay dead, and the files may still contain them.
     const bool has_deaths = record_.erasure.last_death != Index{};
     record_.erasure = {};
     if (has_deaths) note_death(at.index, at.timestamp_ms);
+
+    // The plan stays, but must not refer to an entry after the end of the log.
     if (!plan_ || plan_->index <= at.index) return;
     CleaningPlan plan = *plan_;
     plan.index = at.index;
@@ -195,6 +216,7 @@ void CleaningState::encode(const std::function<void(std::string key, std::string
     head.put(record_);
     if (plan_) head.put(static_cast<const PlanHeader&>(*plan_));
     store(std::string(kCleaningKey), std::string(as_text(head.view())));
+
     if (!plan_) return;
     const std::span<const PlanRow> rows(plan_->rows);
     for (size_t first = 0; first < rows.size(); first += kPlanRowsPerBlock) {
@@ -208,6 +230,8 @@ std::optional<CleaningState> CleaningState::decode(std::string_view head, std::s
     CleaningState decoded;
     ByteReader reader(as_bytes(head));
     decoded.record_ = reader.get<CleaningRecord>();
+
+    // The plan's header and its rows are stored only if there is a plan.
     if (decoded.record_.origin != Index{}) {
         CleaningPlan plan{reader.get<PlanHeader>(), {}};
         if (rows.size() % sizeof(PlanRow) != 0) return std::nullopt;
@@ -218,6 +242,7 @@ std::optional<CleaningState> CleaningState::decode(std::string_view head, std::s
     } else if (!rows.empty()) {
         return std::nullopt;
     }
+
     if (!reader.is_at_end() || !decoded.is_consistent(applied)) return std::nullopt;
     return decoded;
 }
@@ -227,6 +252,7 @@ bool CleaningState::is_consistent(const LogPoint& applied) const {
     if (std::max({erasure.last_death, erasure.erase_requested, erasure.purged_at}) > applied.index) return false;
     if (std::max(record_.dirty_end, record_.untopical_end) > applied.lsn_next) return false;
     if (erasure.requested_before > record_.dirty_end || erasure.purged_upto.first > erasure.purged_at) return false;
+
     if (!plan_) return erasure.purged_round == 0;
     return plan_->is_consistent(applied) && erasure.purged_round <= plan_->round && record_.origin <= plan_->index + 1;
 }

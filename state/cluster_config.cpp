@@ -23,6 +23,7 @@ void encode_member_set(ByteWriter& writer, const std::vector<Member>& members) {
 bool decode_member_set(ByteReader& reader, std::vector<Member>& members) {
     auto count = reader.get<uint32_t>();
     if (!reader.ok() || count > kMembersMax) return false;
+
     for (uint32_t i = 0; i < count; ++i) {
         Member member;
         member.id = NodeId{reader.get<uint64_t>()};
@@ -31,7 +32,9 @@ bool decode_member_set(ByteReader& reader, std::vector<Member>& members) {
         member.learner = (flags & 1) != 0;
         member.promote = (flags & 2) != 0;
         member.priority = static_cast<uint8_t>(priority);
+
         if (member.id == NodeId{} || flags > 3 || priority > 255) return false;
+        // The members are in strict order of ID, which also rules out duplicates.
         if (!members.empty() && members.back().id >= member.id) return false;
         members.push_back(member);
     }
@@ -47,6 +50,7 @@ bool decode_member_info(ByteReader& reader, MemberInfos& infos) {
         if (!reader.ok() || text->size() > kInfoStringBytesMax) return false;
     }
     if (!infos.empty() && infos.rbegin()->first >= info.id) return false;
+
     NodeId id = info.id;
     infos.emplace(id, std::move(info));
     return true;
@@ -74,6 +78,7 @@ bool has_matching_infos(const Configuration& membership, const MemberInfos& info
         auto has_id = [id = id](const Member& member) { return member.id == id; };
         matched += std::ranges::any_of(membership.current, has_id) || std::ranges::any_of(membership.incoming, has_id);
     }
+
     auto has_info = [&](const Member& member) { return infos.contains(member.id); };
     return matched == infos.size() && std::ranges::all_of(membership.current, has_info) &&
            std::ranges::all_of(membership.incoming, has_info);
@@ -85,6 +90,7 @@ std::vector<std::byte> encode_cluster_config(const Configuration& membership, co
     writer.put(uint32_t{membership.auto_leave ? 1u : 0u});
     encode_member_set(writer, membership.current);
     encode_member_set(writer, membership.incoming);
+
     writer.put(static_cast<uint32_t>(infos.size()));
     for (const auto& [id, info] : infos) {
         writer.put(raw(id));
@@ -101,16 +107,21 @@ std::optional<ClusterConfig> decode_cluster_config(Index index, ByteView body) {
     ByteReader reader(body);
     ClusterConfig config{.index = index, .membership = {}, .infos = {}};
     if (reader.get<uint32_t>() != kConfigFormat) return std::nullopt;
+
     auto flags = reader.get<uint32_t>();
     config.membership.auto_leave = (flags & 1) != 0;
     if (flags > 1 || !decode_member_set(reader, config.membership.current) ||
         !decode_member_set(reader, config.membership.incoming))
         return std::nullopt;
+
+    // Each of the two sets of a joint configuration can have kMembersMax members.
     auto count = reader.get<uint32_t>();
     if (!reader.ok() || count > 2 * kMembersMax || config.membership.current.empty()) return std::nullopt;
     for (uint32_t i = 0; i < count; ++i)
         if (!decode_member_info(reader, config.infos)) return std::nullopt;
     if (!reader.is_at_end() || !has_matching_infos(config.membership, config.infos)) return std::nullopt;
+
+    // A member that is in both sets gets the role that it has after the change.
     copy_roles(config.membership.current, config.infos);
     copy_roles(config.membership.incoming, config.infos);
     return config;

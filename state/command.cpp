@@ -27,13 +27,19 @@ std::string find_unsupported(const EntryHeader& header, ByteView body, uint32_t 
 pb::Command command_of(const pb::Request& request) {
     pb::Command command;
     *command.mutable_request() = request;
+
+    // The leader has already checked the precondition and authorized the caller, so the log need not carry these
+    // fields.
     command.mutable_request()->clear_precondition();
     command.mutable_request()->clear_located_time_ms();
     command.mutable_request()->clear_caller();
     command.mutable_request()->clear_caller_permissions();
     command.mutable_request()->clear_charged_to();
+
     // The leader has already made the comparison, so a compare-and-set enters the log as an ordinary change.
     if (command.request().has_change_cursor()) command.mutable_request()->mutable_change_cursor()->clear_expected_lsn();
+
+    // The other fields of an erasure only select what the response reports.
     if (request.has_erase()) {
         pb::EraseRequest& erase = *command.mutable_request()->mutable_erase();
         erase.Clear();

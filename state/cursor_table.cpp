@@ -34,9 +34,14 @@ bool is_well_formed(const pb::CursorChange& change) {
 /// checked for deletions.
 std::shared_ptr<const PatternRead> change_read(const PatternRead& previous, const pb::CursorChange& change, Lsn next,
                                                Lsn end) {
+    // An advance can only raise the loss that the reader accepts, whereas a set replaces it.
     const bool is_set = change.op() == pb::CursorChange::SET;
     PatternRead read{change.pattern(), std::min(Lsn{change.accepted_loss()}, end)};
     if (!is_set) read.accepted_loss = std::max(read.accepted_loss, previous.accepted_loss);
+
+    // A set discards the recorded loss if it accepts that deletion or changes the pattern. Otherwise the loss stays
+    // until the reader accepts it or moves past it. An advance without `as_of` comes from a client that cannot have
+    // noticed the deletion, so it may not move past the loss.
     const bool starts_afresh =
         is_set && (Index{change.as_of()} >= previous.loss.deleted_at || read.pattern != previous.pattern);
     if (!starts_afresh && previous.loss.end > read.accepted_loss) {
@@ -45,6 +50,7 @@ std::shared_ptr<const PatternRead> change_read(const PatternRead& previous, cons
         else if (!is_set && change.as_of() == 0)
             return nullptr;
     }
+
     return std::make_shared<const PatternRead>(std::move(read));
 }
 
@@ -68,30 +74,43 @@ Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command
     const std::string& name = change.name();
     const Scope scope(TopicId{change.topic()});
     const Position position{change.lsn()};
+
     if (name.empty() || name.size() > kCursorNameBytesMax) return Rejection::malformed;
     const Position end = end_of(scope, Lsn{header.lsn_first}, topics);
     if (end == Position{}) return Rejection::no_topic;
     const Cursor* existing = find(scope.id(), name);
+
     if (change.op() == pb::CursorChange::REMOVE) {
         if (existing == nullptr) return Rejection::not_found;
         remove(scope.id(), name, id);
         return Rejection::none;
     }
+
+    // The position of a pattern's cursor says nothing about other patterns, so only a set may change the pattern.
     const bool is_set = change.op() == pb::CursorChange::SET;
     if (!is_well_formed(change)) return Rejection::malformed;
     const std::string_view pattern = change.pattern();
     const bool advances_existing = !is_set && existing != nullptr;
     if (advances_existing && existing->read().pattern != pattern) return Rejection::other_pattern;
+
+    // The position must lie within the log or the topic. Only a cursor of the entire log has a lower limit, because
+    // topics may have live records before the trim point.
     const Position first = scope.is_topic() || !pattern.empty() ? Position{1} : as_position(floors.without_hold);
-    // Ignore an outdated advance, which comes from a slower consumer or is a delayed request.
+    // An advance to a trimmed position is no error if the cursor is already at least that far. It comes from a slower
+    // consumer or is a delayed request.
     if (advances_existing && position < first && position <= existing->position) return Rejection::none;
     if (position < first) return Rejection::trimmed;
+    // A hold promises its reader every later record, so it cannot start where the files may already omit some.
     if (is_set && change.hold() && as_lsn(position) < floors.with_hold) return Rejection::trimmed;
     if (position > end) return Rejection::beyond_end;
+
+    // The limits apply only to new cursors, so existing ones can move even if the table is full.
     const bool is_offset = is_committed_offset(scope.id(), name);
     if (const Rejection room = check_room(!is_offset, is_offset, limits_.cursors_max);
         existing == nullptr && room != Rejection::none)
         return room;
+
+    // A set replaces the position and the hold. An advance keeps the hold, and never moves the cursor back.
     Cursor cursor{position, is_set && change.hold(), is_set && change.hold() ? change.hold_bytes_max() : 0};
     if (advances_existing)
         cursor = {.position = std::max(existing->position, position),
@@ -100,11 +119,13 @@ Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command
     cursor.updated_ms = LogTime{header.timestamp_ms};
     cursor.changed_by = id;
     cursor.owner = owner_after_write(existing, 0, command.owner());
+
     if (!pattern.empty()) {
         cursor.pattern_read = change_read(existing != nullptr ? existing->read() : PatternRead{}, change,
                                           as_lsn(cursor.position), as_lsn(end));
         if (!cursor.pattern_read) return Rejection::unread_deleted;
     }
+
     put(scope.id(), name, std::move(cursor));
     return Rejection::none;
 }
@@ -114,6 +135,8 @@ Rejection CursorTable::apply_commit(const EntryHeader& header, const pb::Command
     const ChangeId id = change_id_of(header, command);
     const std::string& name = commit.name();
     if (!name.starts_with(kGroupCursorPrefix) || name.size() > kCursorNameBytesMax) return Rejection::malformed;
+
+    // Collect one change for each topic, and ignore the topics that have been deleted. The position 0 removes a cursor.
     std::map<TopicId, Cursor> changes;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
         if (const TopicId topic{change.topic()}; topic == kNoTopic || topics.find(topic) != nullptr)
@@ -122,9 +145,12 @@ Rejection CursorTable::apply_commit(const EntryHeader& header, const pb::Command
                               .changed_by = id,
                               .negative_offset = change.negative_offset(),
                               .metadata = change.lsn() != 0 ? change.metadata() : ""};
+
+    // Check all changes before making any, so that a rejected commit has no effect.
     uint64_t new_cursors = 0, new_offsets = 0, metadata_bytes = metadata_bytes_;
     for (const auto& [topic, cursor] : changes) {
         const Cursor* existing = find(topic, name);
+        // Only an admin may change a cursor that has a hold.
         if (existing != nullptr && existing->hold) return Rejection::held;
         if (cursor.metadata.size() > kCommitMetadataBytesMax) return Rejection::malformed;
         const bool is_new = existing == nullptr && cursor.position != Position{};
@@ -134,10 +160,13 @@ Rejection CursorTable::apply_commit(const EntryHeader& header, const pb::Command
             new_cursors += is_new;
         metadata_bytes += cursor.metadata.size() - (existing != nullptr ? existing->metadata.size() : 0);
     }
+
+    // A group cannot use the cursors that are reserved for admins.
     if (const Rejection room = check_room(new_cursors, new_offsets, limits_.consumer_cursors_max());
         room != Rejection::none)
         return room;
     if (metadata_bytes > limits_.metadata_bytes_max) return Rejection::metadata_full;
+
     for (auto& [topic, cursor] : changes) {
         cursor.owner = owner_after_write(find(topic, name), cursor.metadata.size(), command.owner());
         if (cursor.position != Position{})
@@ -167,11 +196,15 @@ uint64_t CursorTable::record_losses(std::span<const DeletedTopic> topics) {
         const auto [known, is_new] = ends.try_emplace(cursor.read().pattern);
         if (is_new) known->second = find_end(Pattern::parse(cursor.read().pattern).value());
         if (!cursor.would_lose(known->second)) continue;
+
+        // A cursor remembers the first deletion that overtook it, and the end of all records that it has lost. Copies
+        // of the cursor share the PatternRead, so it is replaced instead of modified.
         PatternRead read = cursor.read();
         if (!cursor.has_loss()) read.loss.deleted_at = topics.front().deleted_at;
         read.loss.end = std::max(read.loss.end, known->second);
         cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
     }
+
     return (of_log().size() + ends.size()) * kPatternCursorWork + matches / kMatchesPerWork;
 }
 
@@ -185,6 +218,7 @@ Rejection CursorTable::check_room(uint64_t cursors, uint64_t offsets, uint64_t c
 void CursorTable::put(TopicId topic, std::string_view name, Cursor cursor) {
     const auto [stored, is_new] = cursors_[topic].try_emplace(std::string(name));
     if (!is_new) count_removal(topic, name, stored->second);
+
     ++count_;
     pattern_cursor_count_ += !cursor.read().pattern.empty();
     offset_count_ += is_committed_offset(topic, name);
@@ -193,6 +227,7 @@ void CursorTable::put(TopicId topic, std::string_view name, Cursor cursor) {
     Tally& slots = is_committed_offset(topic, name) ? tallies_.offsets : tallies_.cursors;
     slots.add(cursor.owner);
     tallies_.metadata_bytes.add(cursor.owner, cursor.metadata.size());
+
     stored->second = std::move(cursor);
     stored->second.metadata.shrink_to_fit();  // the assignment may have kept a larger buffer
 }
@@ -284,6 +319,8 @@ std::string CursorTable::encode(StoreBatch& content, std::string_view from, uint
             --count_max;
             content.keys[cursor_key(name, topic)] =
                 encode_cursor_record(record_of(cursor), cursor.metadata, cursor.owner);
+
+            // The pattern and the loss have keys of their own, which most cursors lack.
             if (cursor.read().pattern.empty()) continue;
             const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.read().accepted_loss, 1)));
             content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.read().pattern;
@@ -303,6 +340,7 @@ bool CursorTable::owns_key(std::string_view key) {
 bool CursorTable::decode_pattern(std::string_view name, std::string_view value) {
     if (find(kNoTopic, name) == nullptr) return false;
     Cursor& cursor = cursors_.at(kNoTopic).find(name)->second;
+
     ByteReader reader(as_bytes(value));
     const Lsn accepted_loss = reader.get<Lsn>();
     cursor.pattern_read =
@@ -315,6 +353,7 @@ bool CursorTable::decode_pattern(std::string_view name, std::string_view value) 
 bool CursorTable::decode_loss(std::string_view name, std::string_view value) {
     if (find(kNoTopic, name) == nullptr) return false;
     Cursor& cursor = cursors_.at(kNoTopic).find(name)->second;
+
     ByteReader reader(as_bytes(value));
     PatternRead read = cursor.read();
     read.loss = reader.get<DeletionLoss>();
@@ -333,6 +372,7 @@ bool CursorTable::decode_entry(std::string_view key, std::string_view value) {
     const auto [name, topic] = *parsed;
     const bool has_valid_name = !name.empty() && name.size() <= kCursorNameBytesMax;
     if (!record || !has_valid_name || find(topic, name) != nullptr) return false;
+
     put(topic, name,
         {Position{record->lsn},
          record->hold != 0,
@@ -343,6 +383,8 @@ bool CursorTable::decode_entry(std::string_view key, std::string_view value) {
          {},
          std::string(suffix.metadata),
          suffix.owner});
+
+    // Only a cursor of the entire log can have a hold.
     return topic == kNoTopic || record->hold == 0;
 }
 

@@ -21,6 +21,8 @@ uint64_t hash_name(std::string_view name) { return checksum(as_bytes(name)); }
 void EvictedProducers::add(uint64_t owner, std::string_view name, uint64_t last_sequence, uint64_t records,
                            const BatchResultRecord* newest) {
     if (records == 0) return;
+
+    // Replace any entry with the same hash, because the hash is all that identifies a name.
     remove(name);
     const uint64_t hash = hash_name(name);
     const Key key{owner, ++last_number_};
@@ -32,8 +34,11 @@ void EvictedProducers::add(uint64_t owner, std::string_view name, uint64_t last_
 
 /// Returns the owner that has to lose its oldest name, or std::nullopt if all names fit.
 std::optional<uint64_t> EvictedProducers::find_owner_to_drop() const {
+    // A limited client that exceeds its share loses its own names, even if the table has room.
     for (const auto& [owner, count] : tally_.amounts())
         if (owner != 0 && count > table_share(names_max_)) return owner;
+
+    // If the table is full, the owner with the most names loses one.
     if (names_.size() <= names_max_) return std::nullopt;
     return std::ranges::max_element(tally_.amounts(), {}, [](const auto& entry) { return entry.second; })->first;
 }
@@ -41,6 +46,9 @@ std::optional<uint64_t> EvictedProducers::find_owner_to_drop() const {
 void EvictedProducers::enforce_limit() {
     while (const std::optional<uint64_t> owner = find_owner_to_drop()) {
         drop(names_.lower_bound({*owner, 0})->first);
+
+        // From now on, an unknown name of this owner is not necessarily new. If the set of such owners is full, that
+        // applies to all owners.
         if (incomplete_owners_.size() < kIncompleteOwnersMax) incomplete_owners_.insert(*owner);
         incomplete_ |= !incomplete_owners_.contains(*owner);
     }
@@ -100,11 +108,13 @@ bool EvictedProducers::load(const StateHeader& header, const std::map<Key, Evict
     incomplete_ = header.evicted_incomplete != 0;
     names_ = names;
     incomplete_owners_ = incomplete_owners;
+
     if (incomplete_owners_.size() > kIncompleteOwnersMax) return false;
     for (const auto& [key, name] : names_) {
         if (key.number == 0 || key.number > last_number_ || !by_hash_.emplace(name.name_hash, key).second) return false;
         tally_.add(key.owner);
     }
+
     constexpr uint64_t kNumberMax = uint64_t{1} << 62;  // unreachable in practice; rules out overflow
     return names_.size() <= names_max_ && last_number_ < kNumberMax;
 }

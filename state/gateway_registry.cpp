@@ -83,6 +83,7 @@ std::vector<uint64_t> find_candidates(const pb::GatewayTable& table) {
     for (const pb::GatewayInfo& gateway : table.gateways())
         for (const pb::KafkaListener& listener : gateway.listeners())
             if (proto::is_live_broker(gateway)) names.insert(listener.name());
+
     std::vector<uint64_t> ids;
     for (const pb::GatewayInfo& gateway : table.gateways())
         if (proto::is_live_broker(gateway) && gateway.can_append() &&
@@ -113,6 +114,8 @@ bool is_successor(const pb::GatewayInfo& live, const pb::GatewayInfo& failed) {
 /// reported, until the gateway has a successor, the row is changed to STOPPED, or a new gateway needs the space.
 RowChanges<pb::GatewayInfo> changes_for(const pb::GatewayTable& table, const pb::GatewayInfo& row) {
     if (!row.is_standalone()) return {{row.id(), &row}};
+
+    // A gateway that has stopped, or has failed and been replaced, loses its row.
     if (row.state() != pb::GatewayInfo::LIVE) {
         // A restarted gateway can register before the lease of its predecessor ends.
         const bool is_kept =
@@ -120,6 +123,9 @@ RowChanges<pb::GatewayInfo> changes_for(const pb::GatewayTable& table, const pb:
             std::ranges::none_of(table.gateways(), [&row](const auto& other) { return is_successor(other, row); });
         return {{row.id(), is_kept ? &row : nullptr}};
     }
+
+    // A live gateway replaces the rows of its failed predecessors. If the table is still too full, it evicts another
+    // failed gateway.
     RowChanges<pb::GatewayInfo> changes;
     uint64_t last_failed = 0;  // brokers have the lower IDs, so their rows are evicted last
     for (const pb::GatewayInfo& other : table.gateways()) {
@@ -135,27 +141,37 @@ RowChanges<pb::GatewayInfo> changes_for(const pb::GatewayTable& table, const pb:
 void change_gateways(pb::GatewayState& state, Index index, const RowChanges<pb::GatewayInfo>& changes) {
     pb::GatewayTable& table = *state.mutable_table();
     if (!has_space(table, changes)) return;
+
+    // Identify the coordinator by its process, so that a restart under the same ID counts as a change.
     const uint64_t coordinator = serving_coordinator(table);
     merge_rows(*table.mutable_gateways(), changes);
     table.set_version(raw(index));
+
+    // The coordinator stays while it can serve, unless it lacks a listener that another broker has. One that lacks a
+    // listener is still better than none.
     const std::vector<uint64_t> candidates = find_candidates(table);
-    // A coordinator that lacks a listener still serves the other listeners, which is better than none.
     const bool is_still_serving = coordinator != 0 && serving_coordinator(table) == coordinator;
     const bool has_no_better = candidates.empty() || std::ranges::count(candidates, table.coordinator()) != 0;
     if (is_still_serving && has_no_better) return;
+
+    // The new epoch fences the previous coordinator, and the serials start again with it.
     table.set_coordinator(candidates.empty() ? 0 : candidates.front());
     table.set_epoch(table.coordinator() != 0 ? raw(index) : 0);
     state.clear_groups_serial();
 }
 
 void store_groups(pb::GatewayState& state, Index index, const pb::StoreGroups& params) {
+    // Ignore a repeated or delayed request, which must not overwrite a later one.
     if (params.serial() <= state.groups_serial()) return;
+
+    // A group without members is removed.
     RowChanges<pb::StoredGroup> changes;
     for (const pb::StoredGroup& group : params.groups())
         changes[group.name()] = group.members().empty() ? nullptr : &group;
     if (sum_after(state.groups(), changes, [](const auto&) { return 1; }) > kStoredGroupsMax ||
         sum_after(state.groups(), changes, std::mem_fn(&pb::StoredGroup::members_size)) > kStoredMembersMax)
         return;
+
     merge_rows(*state.mutable_groups(), changes);
     for (pb::StoredGroup& group : *state.mutable_groups())
         if (group.assignment_index() == 0) group.set_assignment_index(raw(index));
@@ -169,6 +185,8 @@ void change_tokens(pb::TokenTable& table, Index index, const pb::ChangeTokens& p
     RowChanges<pb::RevokedKey> key_changes;
     for (const uint64_t id : params.unrevoke_keys()) key_changes[id] = nullptr;
     for (const pb::RevokedKey& key : params.revoke_keys()) key_changes[key.id()] = &key;
+
+    // The command takes effect completely or not at all.
     if (!has_space(table, changes) || !has_space(table, key_changes)) return;
     merge_rows(*table.mutable_tokens(), changes);
     merge_rows(*table.mutable_revoked_keys(), key_changes);
@@ -206,8 +224,11 @@ GatewayRegistry::~GatewayRegistry() = default;
 
 uint64_t GatewayRegistry::apply(Index index, const pb::Command& command) {
     constexpr int kRowWork = 4, kGatewayRowWork = 20;
+
+    // A restored or recovered cluster has a new ID, and must not inherit the contents of the old one.
     if (proto::get_id(state_->cluster_id()) != proto::get_id(command.cluster_id())) state_->Clear();
     *state_->mutable_cluster_id() = command.cluster_id();
+
     const pb::Request& request = command.request();
     int work = 0;
     if (request.has_change_gateway()) {
@@ -221,6 +242,7 @@ uint64_t GatewayRegistry::apply(Index index, const pb::Command& command) {
         change_tokens(*state_->mutable_tokens(), index, request.change_tokens());
         work = (state_->tokens().tokens_size() + state_->tokens().revoked_keys_size()) * kRowWork;
     }
+
     DCHECK(is_consistent(*state_));
     return static_cast<uint64_t>(work);
 }

@@ -43,11 +43,13 @@ void PositionMarks::add(TopicId topic, const PositionMark& mark, Lsn floor) {
     const auto is_passed = [&](const PositionMark& each) { return each.previous_end <= floor; };
     const auto ahead = std::ranges::partition_point(marks, is_passed);
     if (ahead != marks.begin()) marks.erase(marks.begin(), std::prev(ahead));
+
     if (marks.size() == kTopicMarksMax) drop_least_useful(marks);
     marks.push_back(mark);
     recount(topic, marks, previous_count);
     if (count_ <= kMarksMax) return;
 
+    // All topics together have too many marks, so the topic with the most gives up one.
     const auto [count, largest] = *by_count_.rbegin();
     Marks& thinned = topics_.at(largest);
     drop_least_useful(thinned);
@@ -80,6 +82,7 @@ void PositionMarks::recount(TopicId topic, Marks& marks, size_t previous_count) 
 void PositionMarks::cut_off(const TopicTable& topics) {
     for (auto next = topics_.begin(); next != topics_.end();) {
         auto& [id, marks] = *next;
+        // Advance first, because recount() may erase the current element.
         ++next;
         const TopicRecord* topic = topics.find(id);
         const Position end = topic != nullptr ? topic->next_position : Position{};

@@ -37,6 +37,7 @@ void encode_results(const Producer& producer, StoreBatch& content) {
     for (size_t at = 0; at < results.size();) {
         const uint64_t sequence = producer.last_sequence - (results.size() - 1 - at);
         const size_t end = std::min(results.size(), at + kResultsPerBlock - sequence % kResultsPerBlock);
+
         Position positions[kResultsPerBlock];
         size_t count = 0;
         bool has_positions = false;
@@ -47,6 +48,7 @@ void encode_results(const Producer& producer, StoreBatch& content) {
             has_positions |= result.position != Position{};
             ++count;
         }
+
         content.keys[results_key(producer.id, sequence / kResultsPerBlock)] =
             as_text(std::as_bytes(std::span(records, count)));
         if (has_positions)
@@ -90,8 +92,10 @@ void BatchResults::reallocate(size_t new_capacity) {
 uint64_t ProducerRegistry::apply_batch(const EntryHeader& header, ProducerResult& result) {
     Producer* producer = find_mutable(header.producer);
     const bool is_proxied = producer != nullptr && producer->is_proxied;
+    // The header of a proxied producer's batch combines the sequence number with a tag for the contents.
     const uint64_t sequence =
         is_proxied ? proto::untag_sequence(header.sequence, producer->last_sequence) : header.sequence;
+    // Only the next batch of the current epoch counts. A leader never appends another one.
     if (producer == nullptr || producer->epoch != header.producer_epoch || sequence != producer->last_sequence + 1) {
         result.change = ProducerChange::unknown;
         return kProducerBatchWork;
@@ -101,6 +105,9 @@ uint64_t ProducerRegistry::apply_batch(const EntryHeader& header, ProducerResult
     producer->last_sequence = sequence;
     producer->records += header.record_count;
     mark_used(*producer, LogTime{header.timestamp_ms});
+
+    // Keep the result, so that a retry gets the same response. The fingerprint tells a retry from another batch with
+    // the same sequence number.
     const uint64_t fingerprint = is_proxied ? proto::content_tag_of(header.sequence) : batch_fingerprint(header);
     add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, fingerprint,
                             header.record_count, static_cast<uint32_t>(sequence)},
@@ -109,6 +116,7 @@ uint64_t ProducerRegistry::apply_batch(const EntryHeader& header, ProducerResult
 }
 
 ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const pb::Command& command) {
+    // The leader has chosen the producers to evict. They go first, so that the new producer has room.
     std::vector<uint64_t> evicted_ids;
     for (uint64_t id : command.evict())
         if (remove(id)) evicted_ids.push_back(id);
@@ -116,6 +124,8 @@ ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const 
     const pb::Request& request = command.request();
     ProducerResult result = request.has_open_producer() ? open(header, command) : close(request.close_producer());
     result.evicted = std::move(evicted_ids);
+
+    // Limit the remembered names only now, because the command may have reopened one of them.
     evicted_.enforce_limit();
     return result;
 }
@@ -123,6 +133,8 @@ ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const 
 ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Command& command) {
     const pb::OpenProducer& params = command.request().open_producer();
     const bool is_proxied = params.is_proxied();
+
+    // A request by ID can only reopen a producer. A request by name creates the producer if necessary.
     Producer* producer = nullptr;
     if (params.id() != 0) {
         producer = find_mutable(params.id());
@@ -130,6 +142,8 @@ ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Comma
     } else if (auto named = by_name_[is_proxied].find(params.name()); named != by_name_[is_proxied].end()) {
         producer = named->second;
     }
+
+    // Register a new producer, or start a new epoch, which fences the previous user.
     if (producer == nullptr) {
         if (count(is_proxied) >= count_max(is_proxied)) return {ProducerChange::full};
         Producer added{.id = header.index,
@@ -147,8 +161,11 @@ ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Comma
     } else {
         ++producer->epoch;
     }
+
+    // The gateway may set where the client's numbering of records starts, but only before the first batch.
     if (producer->is_proxied && producer->last_sequence == 0 && params.has_initial_records())
         producer->records = params.initial_records();
+
     producer->opened_index = header.index;
     mark_used(*producer, LogTime{header.timestamp_ms});
     return {ProducerChange::opened, producer->id};
@@ -164,6 +181,8 @@ void ProducerRegistry::restore_history(Producer& added) {
     } else {
         added.history_unknown = !added.name.empty() && evicted_.is_incomplete(added.owner);
     }
+
+    // The name is in use again.
     evicted_.remove(added.name);
 }
 
@@ -176,6 +195,9 @@ ProducerResult ProducerRegistry::close(const pb::CloseProducer& params) {
 
 uint64_t ProducerRegistry::finish_entry(Index index, uint64_t results_before) {
     uint64_t work = 0;
+
+    // Pruning visits every producer, so it runs only at intervals. They depend on the index, so all members prune at
+    // the same entries.
     if (raw(index) % prune_interval(limits_) == 0) {
         prune_results(index);
         work += count() * kProducerWork;
@@ -187,6 +209,7 @@ uint64_t ProducerRegistry::finish_entry(Index index, uint64_t results_before) {
 /// Drops old results. Each result belongs to a different entry, so limiting their age also limits their
 /// count.
 void ProducerRegistry::prune_results(Index applied) {
+    // The limit leaves room for the results that are added before the next call. Each producer keeps its latest result.
     const uint64_t age_max = limits_.results_total_max - prune_interval(limits_);
     for (auto& [id, producer] : producers_[false])
         while (producer.results.size() > 1 && producer.results[0].index + age_max <= raw(applied)) {
@@ -212,14 +235,17 @@ uint64_t ProducerRegistry::limit_result_slots() {
 }
 
 void ProducerRegistry::add_result(Producer& producer, const BatchResult& result) {
+    // A proxied producer has a small fixed number of results, which do not count toward the total.
     if (producer.is_proxied) {
         if (producer.results.size() == proto::kProxiedResultsMax) producer.results.pop_front();
         return producer.results.push_back(result);
     }
+
     const size_t capacity_before = producer.results.capacity();
     producer.results.push_back(result);
     result_slots_ += producer.results.capacity() - capacity_before;
     ++result_count_;
+
     if (producer.results.size() <= limits_.results_each_max) return;
     producer.results.pop_front();
     --result_count_;
@@ -251,6 +277,7 @@ void ProducerRegistry::add(Producer&& producer) {
     const uint64_t id = producer.id;
     auto [at, added] = producers_[producer.is_proxied].emplace(id, std::move(producer));
     CHECK(added);
+
     Producer& stored = at->second;
     by_id_.emplace(id, &stored);
     if (!stored.name.empty()) by_name_[stored.is_proxied].emplace(stored.name, &stored);
@@ -264,6 +291,7 @@ bool ProducerRegistry::remove(uint64_t id) {
     const Producer* found = find(id);
     if (found == nullptr) return false;
     const Producer& producer = *found;
+
     by_name_[producer.is_proxied].erase(producer.name);
     if (producer.is_proxied) {
         forget_use(producer);
@@ -271,9 +299,13 @@ bool ProducerRegistry::remove(uint64_t id) {
         result_count_ -= producer.results.size();
         result_slots_ -= producer.results.capacity();
     }
+
+    // Remember the name, so that its producer can resume when it is opened again.
     if (!producer.is_proxied && !producer.name.empty())
         evicted_.add(producer.owner, producer.name, producer.last_sequence, producer.records,
                      producer.result_of(producer.last_sequence));
+
+    // Erase the producer last, because `producer` refers to it.
     name_bytes_ -= producer.name.size();
     tallies_[producer.is_proxied].subtract(producer.owner);
     by_id_.erase(id);
@@ -283,8 +315,10 @@ bool ProducerRegistry::remove(uint64_t id) {
 }
 
 void ProducerRegistry::forget_all() {
+    // If any name is forgotten, an unknown name is no longer necessarily new.
     const bool had_names = !by_name_[false].empty() || evicted_.size() != 0;
     if (had_names) evicted_.forget_all();
+
     last_found_ = nullptr;
     by_id_.clear();
     by_name_ = {};
@@ -307,10 +341,14 @@ const Producer* ProducerRegistry::find(std::string_view name, bool is_proxied) c
 
 uint64_t ProducerRegistry::find_idle_proxied(const IdleLimit& idle,
                                              const std::function<bool(uint64_t id)>& is_eligible) const {
+    // A second counts only if all of it lies before the limit.
     for (const auto& [second, ids] : proxied_by_use_) {
         if (second >= second_of(idle.before)) break;
         if (const auto id = std::ranges::find_if(ids, is_eligible); id != ids.end()) return *id;
     }
+
+    // While log time stands still, producers become idle by their entries instead. A producer's ID is the index of its
+    // first entry, so the search can stop at the limit.
     for (const auto& [id, producer] : producers_[true]) {
         if (Index{id} > idle.upto) break;
         if (idle.covers(producer) && is_eligible(id)) return id;
@@ -320,10 +358,13 @@ uint64_t ProducerRegistry::find_idle_proxied(const IdleLimit& idle,
 
 uint64_t ProducerRegistry::count_active_proxied(const IdleLimit& idle) const {
     uint64_t active = 0;
+
+    // The index by time cannot tell which producers are idle while log time stands still.
     if (idle.upto != Index{}) {
         for (const auto& [id, producer] : producers_[true]) active += !idle.covers(producer);
         return active;
     }
+
     for (auto at = proxied_by_use_.rbegin(); at != proxied_by_use_.rend() && at->first >= second_of(idle.before); ++at)
         active += at->second.size();
     return active;
@@ -334,6 +375,7 @@ std::vector<uint64_t> ProducerRegistry::find_idle_of(uint64_t owner, bool is_pro
     for (const auto& [id, producer] : producers_[is_proxied])
         if (producer.owner == owner && idle.covers(producer)) candidates.emplace_back(producer.last_used_index(), id);
     std::ranges::sort(candidates, std::greater());
+
     std::vector<uint64_t> ids;
     for (const auto& [used_index, id] : candidates) ids.push_back(id);
     return ids;
@@ -346,11 +388,13 @@ std::vector<uint64_t> ProducerRegistry::find_idle(const IdleLimit& idle, size_t 
         uint64_t id;
         auto operator<=>(const Idle&) const = default;
     };
+
     std::vector<Idle> candidates;
     for (const auto& [id, producer] : all())
         if (idle.covers(producer)) candidates.push_back({!producer.name.empty(), producer.last_used_index(), id});
     const size_t limit = std::min(ids_max, candidates.size());
     std::partial_sort(candidates.begin(), candidates.begin() + static_cast<std::ptrdiff_t>(limit), candidates.end());
+
     std::vector<uint64_t> ids;
     for (size_t i = 0; i < limit; ++i) ids.push_back(candidates[i].id);
     return ids;
@@ -409,6 +453,7 @@ ProducerRegistry::EncodedProducer ProducerRegistry::encode_next(StoreBatch& cont
 }
 
 bool ProducerRegistry::load(StoredProducers stored, const StateHeader& header, Index applied) {
+    // Attach the results first, because add() moves the producers out of `stored`.
     for (const auto& [id, results] : stored.results) {
         const auto found = stored.producers.find(id);
         if (found == stored.producers.end()) return false;

@@ -28,12 +28,17 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
                                       const ArchiveBounds& archives, const LogPoint& end, const TopicTable& topics) {
     const pb::Request& request = command.request();
     const uint64_t bytes_total = archives.bytes_total();
+
+    // Any entry can make an upload stale, because its idle time is measured in bytes of log.
     std::vector<uint64_t> stale;
     if (checkpoints_.has_uploads()) checkpoints_.drop_stale_uploads(bytes_total, stale);
+
     RetentionResult effects;
     if (request.has_trim()) {
         TrimTarget trim{static_cast<TrimReason>(command.trim_reason()), Lsn{request.trim().before()}};
-        // The policy may have been loosened since its trim was proposed.
+        // A trim that the policy has caused goes no further than the current policy allows, because the policy may have
+        // been loosened since the leader proposed the trim. The leader's cutoff time is valid only if the age limit has
+        // not been raised.
         const LogTime expired_before{policy_.age_ms <= command.age_ms() ? command.expired_before_ms() : 0};
         if (trim.reason != TrimReason::requested)
             trim.before = std::min(trim.before, policy_trim_target(archives, end, expired_before).before);
@@ -52,11 +57,13 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
     } else if (request.keep().has_advance()) {
         effects = advance(Index{request.keep().advance().first()}, archives);
     }
+
     effects.dropped.insert(effects.dropped.begin(), stale.begin(), stale.end());
     return effects;
 }
 
 uint64_t RetentionState::delete_topics(std::span<const TopicId> ids, std::vector<DeletedTopic> with_records) {
+    // CursorTable::record_losses() searches the topics by name.
     std::ranges::sort(with_records, {}, &DeletedTopic::name);
     uint64_t comparisons = 0;
     for (const DeletedTopic& topic : with_records) comparisons += deleted_topics_.add(topic);
@@ -69,6 +76,7 @@ uint64_t RetentionState::delete_topics(std::span<const TopicId> ids, std::vector
 bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const {
     if (!cursor.hold || cursor.hold_bytes_max == 0) return false;
     if (cursor.held_from() < gapless_lsn()) return true;  // the hold has been overridden
+
     // Count from the start of the next archive, so that the hold retains at least hold_bytes_max.
     auto after = archive_after(archives.marks(), cursor.held_from());
     return after != archives.marks().end() && counted_bytes(*after, archives, Counted::all) > cursor.hold_bytes_max;
@@ -77,9 +85,11 @@ bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds&
 uint64_t RetentionState::counted_bytes(const ArchiveMark& mark, const ArchiveBounds& archives, Counted counted) const {
     const uint64_t record_bytes = archives.record_bytes_total() - mark.record_bytes_before;
     uint64_t other_bytes = archives.bytes_total() - mark.bytes_before - record_bytes;
+
     // Only the position of a checkpoint's last chunk is known. Assume that all chunks follow the mark if that one does.
     for (const auto& [id, checkpoint] : checkpoints_.all())
         if (checkpoint.touched_bytes >= mark.bytes_before) other_bytes -= std::min(other_bytes, checkpoint.received);
+
     if (counted == Counted::all) return std::max(other_bytes, record_bytes);
     const uint64_t own_age_bytes = archives.own_age_bytes_total() - mark.own_age_bytes_before;
     return std::max(other_bytes, record_bytes - std::min(record_bytes, own_age_bytes));
@@ -103,15 +113,20 @@ const ArchiveMark& RetentionState::size_limit_mark(const ArchiveBounds& archives
 TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, const LogPoint& end,
                                               LogTime expired_before) const {
     LimitPositions log{.end = end.lsn_next};
+
+    // The size limit applies only once the log has reached that size.
     if (policy_.bytes != 0) {
         const ArchiveMark& mark = size_limit_mark(archives, policy_.bytes, Counted::default_age);
         if (counted_bytes(mark, archives, Counted::default_age) >= policy_.bytes) log.beyond_bytes = mark.lsn_first;
     }
+
     // A mark has the timestamp of the preceding entry, so all earlier entries are at least that old.
     const auto is_expired = [&](LogTime time) { return time < expired_before; };
     const auto recent = std::ranges::partition_point(archives.marks(), is_expired, &ArchiveMark::timestamp_ms);
     if (recent != archives.marks().begin()) log.beyond_age = std::prev(recent)->lsn_first;
+    // If even the newest entry has expired, so has the open archive.
     if (is_expired(end.timestamp_ms)) log.beyond_age = end.lsn_next;
+
     return policy_.trim_target(log);
 }
 
@@ -125,13 +140,19 @@ TrimLimit RetentionState::trim_limit(const ArchiveBounds& archives, Lsn lsn_next
 RetentionResult RetentionState::trim(const TrimTarget& target, const ArchiveBounds& archives, Lsn lsn_next) {
     RetentionResult effects;
     effects.reason = target.reason;
+
+    // A hold shortens the trim, but does not make it fail.
     TrimLimit limit = this->trim_limit(archives, lsn_next);
     if (limit.lsn < target.before) effects.limit = limit;
     const Lsn first = std::min(target.before, limit.lsn);
+
+    // Report the holds that this trim overrides because they have exceeded their limits.
     for (const auto& [name, cursor] : cursors_.of_log()) {
         const bool is_passed_now = cursor.held_from() >= gapless_lsn() && cursor.held_from() < first;
         if (is_passed_now && is_hold_exceeded(cursor, archives)) effects.exceeded_holds.push_back(name);
     }
+
+    // The trim point never moves back.
     if (first <= trim_point_) return effects;
     trim_point_ = first;
     effects.trimmed_to = first;
@@ -140,14 +161,19 @@ RetentionResult RetentionState::trim(const TrimTarget& target, const ArchiveBoun
 }
 
 Advance RetentionState::plan_advance(Index first, const ArchiveBounds& archives) const {
+    // The target must be an archive boundary. If no known boundary is early enough, the points stay where they are.
     Advance advance{archives.find_mark(first).boundary()};
     if (advance.to.first > first) return {advanced_to_};
+
     // Moves the target back to the last boundary that keeps the record `lsn` and the entry `index`.
     const auto stop_before = [&](Lsn lsn, Index index) {
         const auto after = archive_after(archives.marks(), lsn);
         const Index start = after == archives.marks().begin() ? Index{} : std::prev(after)->first;
         advance = {archives.find_mark(std::min({start, index, advance.to.first})).boundary()};
     };
+
+    // Holds, uploads and the latest checkpoint need the complete log. Each can only move the target back, so the last
+    // one to do so is the earliest obstacle.
     const TrimLimit held = trim_limit(archives, advance.to.lsn);
     if (held.lsn < advance.to.lsn) {
         stop_before(held.lsn, first);
@@ -158,6 +184,8 @@ Advance RetentionState::plan_advance(Index first, const ArchiveBounds& archives)
         stop_before(checkpoint.upto + 1, Index{id});
         advance.checkpoint = id;
     }
+
+    // The gapless points only rise.
     if (advance.to.first <= gapless_index(archives)) advance.to = advanced_to_;
     return advance;
 }
@@ -166,10 +194,14 @@ RetentionResult RetentionState::advance(Index first, const ArchiveBounds& archiv
     RetentionResult effects;
     const Boundary to = plan_advance(first, archives).to;
     if (to == advanced_to_) return effects;
+
+    // plan_advance() respects every hold that is within its limit, so a hold that is passed here has exceeded its
+    // limit.
     for (const auto& [name, cursor] : cursors_.of_log()) {
         const bool is_passed_now = cursor.held_from() >= gapless_lsn() && cursor.held_from() < to.lsn;
         if (cursor.hold && is_passed_now) effects.exceeded_holds.push_back(name);
     }
+
     advanced_to_ = to;
     effects.has_advanced = true;
     checkpoints_.drop_passed(gapless_lsn(), advanced_to_.first, effects.dropped);
@@ -180,6 +212,7 @@ Index RetentionState::trim_index(const ArchiveBounds& archives) const {
     const auto& marks = archives.marks();
     auto after = archive_after(marks, trim_point_);
     Index first = after == marks.begin() ? after->first : std::prev(after)->first;
+
     // A checkpoint's entries must be kept even if they share an archive with trimmed records.
     return checkpoints_.all().empty() ? first : std::min(first, Index{checkpoints_.all().begin()->first});
 }
@@ -239,6 +272,7 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
         cursors_.set_removed_by(record->cursor_removed_by);
         return true;
     }
+
     if (key == kDeletedTopicsKey) return deleted_topics_.decode(value);
     if (auto id = parse_state_key(key, kCheckpointKeys)) return checkpoints_.decode(*id, value);
     return cursors_.decode_entry(key, value);
@@ -248,6 +282,7 @@ bool RetentionState::is_consistent(const LogPoint& applied, uint64_t bytes_total
     if (trim_point_ == Lsn{} || gapless_lsn() > applied.lsn_next) return false;
     if (advanced_to_.first > applied.index + 1) return false;
     if (deleted_topics_.last_index() > applied.index) return false;
+
     for (const auto& [id, checkpoint] : checkpoints_.all())
         if (is_checkpoint_obsolete(checkpoint.upto, gapless_lsn()) || Index{id} < advanced_to_.first) return false;
     return cursors_.is_consistent(applied.lsn_next, topics) && checkpoints_.is_consistent(applied, bytes_total);

@@ -55,6 +55,7 @@ void SettingTexts::describe(Id id, pb::TopicSettings& out) const {
 }
 
 Result<std::string> SettingTexts::plan_change(Id id, const pb::TopicSettings& change) const {
+    // A setting without a value is removed.
     TextValues values = parse_set(find(id));
     for (const pb::TopicSettings::Text& text : change.texts()) {
         if (!is_valid_setting(text.name(), text.value()))
@@ -64,12 +65,17 @@ Result<std::string> SettingTexts::plan_change(Id id, const pb::TopicSettings& ch
         else
             values.erase(text.name());
     }
+
     std::string lines = format_set(values);
     if (lines.size() > kSetBytesMax)
         return error(Errc::conflict, Reason::policy_violation,
                      fmt::format("the topic's settings take {} bytes, but the limit is {}", lines.size(), kSetBytesMax),
                      "remove a setting");
+
+    // The empty set and a set that another topic already has take no space.
     if (lines.empty() || id_of(lines) != 0) return lines;
+
+    // A new set must fit. If no other topic has the old set, the new one can use its space.
     const bool frees_set = id != 0 && sets_.at(id).users == 1;
     const uint64_t other_sets = size() - (frees_set ? 1 : 0);
     const uint64_t other_bytes = bytes_ - (frees_set ? find(id).size() : 0);
@@ -89,13 +95,16 @@ void SettingTexts::count(const Set& set) {
 
 SettingTexts::Id SettingTexts::acquire(std::string_view lines, Users users) {
     if (lines.empty() || users.count == 0) return 0;
+
     Id id = id_of(lines);
     if (id == 0) {
+        // Take the lowest free ID, so that no ID exceeds kSetsMax.
         id = 1;
         for (auto used = sets_.begin(); used != sets_.end() && used->first == id; ++used) ++id;
         sets_[id] = {.lines = std::string(lines), .owner = users.owner};
         count(sets_[id]);
     }
+
     sets_[id].users += users.count;
     return id;
 }
@@ -105,6 +114,7 @@ void SettingTexts::release(Id id) {
     Set& set = sets_.at(id);
     --set.users;
     if (set.users != 0) return;
+
     bytes_ -= set.lines.size();
     count_tally_.subtract(set.owner);
     byte_tally_.subtract(set.owner, set.lines.size());
@@ -120,6 +130,7 @@ bool SettingTexts::recount(const TopicTable& topics) {
         else if (topic.details.texts != 0)
             has_all_sets = false;
     });
+
     std::erase_if(sets_, [](const auto& entry) { return entry.second.users == 0; });
     bytes_ = 0;
     count_tally_ = byte_tally_ = {};
@@ -144,6 +155,8 @@ void SettingTexts::encode(const std::function<void(std::string key, std::string 
 
 bool SettingTexts::decode(uint64_t id, std::string_view value) {
     if (id == 0 || id > kSetsMax) return false;
+
+    // An owner, if any, follows the lines after a null byte.
     const std::string_view lines = value.substr(0, value.find('\0'));
     uint64_t owner = 0;
     if (lines.size() != value.size()) {
@@ -151,8 +164,11 @@ bool SettingTexts::decode(uint64_t id, std::string_view value) {
         owner = reader.get<uint64_t>();
         if (!reader.is_at_end() || owner == 0) return false;
     }
+
     if (lines.empty() || lines.size() > kSetBytesMax || bytes_ + lines.size() > kBytesMax) return false;
+    // Accept only the form that format_set() writes, and each set only once, because id_of() compares the bytes.
     if (format_set(parse_set(lines)) != lines || id_of(lines) != 0) return false;
+
     Set& set = sets_[static_cast<Id>(id)];
     set = {.lines = std::string(lines), .owner = owner};
     count(set);

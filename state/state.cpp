@@ -46,6 +46,8 @@ State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_l
       topic_retention_(limits.topic_retention),
       producers_(limits.producer_limits()) {
     if (genesis.membership.current.empty()) return;
+
+    // Treat the initial members as a configuration entry at the base of the log.
     EntryHeader header{};
     header.index = raw(base.index);
     apply_membership(header, encode_cluster_config(genesis.membership, genesis.infos));
@@ -53,21 +55,30 @@ State::State(const StateLimits& limits, const LogPoint& base, uint32_t feature_l
 
 ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     CHECK_EQ(header.index, raw(point_.index) + 1);
+
     ApplyResult effects;
     effects.work = header.kind == EntryKind::batch ? kEntryWork : command_work(body.size());
     const uint64_t results_before = producers_.result_count(), cursors_before = retention_.cursors().count();
+
+    // Pass the entry to the parts that it concerns. They still see the log as it was before the entry.
     if (header.kind == EntryKind::batch) apply_batch(header, effects);
     if (header.kind == EntryKind::membership) apply_membership(header, body);
     if (header.kind == EntryKind::command)
         apply_command(header, decode_command(body), effects);
     else
         apply_command(header, pb::Command::default_instance(), effects);
+
     point_ = point_after(header);
     effects.work += producers_.finish_entry(point_.index, results_before);
     effects.work += (cursors_before - std::min(cursors_before, retention_.cursors().count())) * kCursorWork;
+
+    // Add the entry to the open archive. A trim cannot remove an archive that is still open, so if all its records are
+    // already trimmed, their erasure becomes due again when it ends.
     const bool is_open_archive_trimmed = trim_point() == point_.lsn_next && archives_.open_records(point_) != 0;
     effects.ends_archive = archives_.add(header, body, point_);
     if (effects.ends_archive && is_open_archive_trimmed) note_death(header);
+
+    // Each archive adds a mark, and the state must stay bounded.
     if (effects.ends_archive && archives_.marks().size() > limits_.archive.marks_max) {
         effects.work += archives_.marks().size();
         limit_marks();
@@ -76,7 +87,8 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
 }
 
 void State::limit_marks() {
-    // Archives without records are deleted even without a trim. The snapshot needs the mark of the newest archive.
+    // Drop the marks of the archives before the trim point, which include leading archives without records even if
+    // there was no trim. The mark of the newest complete archive stays, because the snapshot needs it.
     const auto& marks = archives_.marks();
     archives_.drop_below(std::min(retention_.trim_index(archives_), marks[marks.size() - 2].first));
     archives_.merge_close_marks(trim_point());
@@ -92,34 +104,50 @@ void State::apply_batch(const EntryHeader& header, ApplyResult& effects) {
 
 void State::add_topic_batch(const EntryHeader& batch, ApplyResult& effects) {
     effects.work += kTopicBatchWork;
+
+    // A leader never appends a batch that does not continue its topic. If there is one, the topic stays unchanged.
     effects.has_invalid_position =
         !topics_.add_batch(batch.topic, batch.position, batch.record_count, Index{batch.index});
     if (effects.has_invalid_position) return;
+
+    // The marks need the details as they were before the batch.
     TopicDetails& details = *topics_.find_details(batch.topic);
     if (feature_level_ >= kPositionMarksLevel) topic_retention_.mark_batch(details, batch, trim_point());
     add_to_details(details, batch, trim_point());
+
+    // The default size limit does not count the bytes of a topic that has its own age.
     if (details.has_own_age()) archives_.note_own_age(batch);
+    // In a compacted topic, every batch may supersede earlier records.
     if (details.policy.is_compacted()) note_dirty(batch, details.end_lsn);
 }
 
-/// Also called with an empty command for other entries, because any entry can expire an idle upload.
+/// Passes `command` to the parts that it concerns. Other kinds of entry come here with an empty command, because any
+/// entry can expire an idle upload.
 void State::apply_command(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::Request& request = command.request();
     if (!command.owner_name().empty()) describe_owner(command, effects);
+
     if ((request.has_open_producer() || request.has_close_producer()) && is_within_bounds(command)) {
         effects.producer = producers_.apply_command(header, command);
         effects.work += effects.producer.evicted.size() * kCommandWork;
     }
+
     if (request.raise_feature().to() > feature_level_) {
         feature_level_ = request.raise_feature().to();
         effects.feature_level = feature_level_;
     }
     if (request.has_note_clock()) clock_history_.apply(header, point_.timestamp_ms, request.note_clock());
+
     if (request.has_create_topics()) create_topics(header, command, effects);
     if (request.has_delete_topics()) delete_topics(header, request.delete_topics(), effects);
+    // This must follow the creation or deletion of topics, because it also schedules the cleaning that those call for.
     if (header.kind == EntryKind::command) apply_topic_retention(header, command, effects);
+    // Only the commands for the gateways' registry have a cluster ID.
     if (command.has_cluster_id()) effects.work += gateways_.apply(Index{header.index}, command);
+
+    // A coordinator that has been replaced must not overwrite the offsets that its successor commits.
     if (request.has_commit_offsets() && !can_commit(request.commit_offsets())) return;
+    // Without a plan, no file omits records, so only trims move the gapless points.
     if (request.keep().has_advance() && !has_plan()) return;
     if (retention_.is_affected_by(request)) apply_retention(header, command, effects);
 }
@@ -129,11 +157,17 @@ void State::apply_retention(const EntryHeader& header, const pb::Command& comman
     const RetentionResult& result = *effects.retention;
     if (command.request().has_trim() || command.request().keep().has_advance())
         effects.work += retention_.cursors().of_log().size() * kCursorWork;
+
+    // The cleaner may now remove dead records from the archives that the gapless points have passed, so their erasure
+    // is due.
     if (result.has_advanced) {
         archives_.ignore_early_before(retention_.advanced_to().first);
         effects.work += archives_.marks().size();
         note_death(header);
     }
+
+    // A trim makes records dead. Dropping a checkpoint can also release archives, namely those that had to stay for its
+    // chunks.
     const bool has_trimmed = result.trimmed_to != Lsn{};
     if (!has_trimmed && result.dropped.empty()) return;
     note_dirty(header, result.trimmed_to);
@@ -144,6 +178,8 @@ void State::apply_retention(const EntryHeader& header, const pb::Command& comman
 
 void State::apply_topic_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::Request& request = command.request();
+
+    // For a creation or deletion of topics, no branch applies, and the caller has already set the result.
     if (request.has_change_rule()) {
         const ChangeId id = change_id_of(header, command);
         effects.topic_retention = topic_retention_.change_rule(id, request.change_rule(), trim_point(), topics_);
@@ -163,14 +199,17 @@ void State::apply_topic_retention(const EntryHeader& header, const pb::Command& 
         cleaning_.request_erasure(Index{header.index}, Lsn{request.erase().before()});
         effects.topic_retention.emplace();
     }
+
     if (!effects.topic_retention) return;
+    // Gateways learn from this index that the policies of existing topics may have changed. A creation changes none of
+    // them.
     if (effects.topic_retention->changed_rules && !request.has_create_topics())
         topic_retention_.note_policy_change(Index{header.index});
     note_topic_retention(header, *effects.topic_retention);
     effects.work += effects.topic_retention->work;
 }
 
-/// Without a plan, only the purge takes effect.
+/// Makes the next plan, and starts a purge if `step` asks for one. A cluster without a plan only purges.
 void State::apply_clean(const EntryHeader& header, const pb::Clean& step, ApplyResult& effects) {
     effects.topic_retention.emplace();
     if (has_plan()) {
@@ -178,6 +217,8 @@ void State::apply_clean(const EntryHeader& header, const pb::Clean& step, ApplyR
         effects.has_new_plan = true;
         effects.work += 2 * topic_retention_.recount_waits(topics_);
     }
+
+    // Without a plan, a purge covers the archives that trims have removed entirely.
     if (step.is_purge()) cleaning_.purge(Index{header.index}, has_plan() ? cleaning_.plan()->upto : gapless_boundary());
 }
 
@@ -203,8 +244,10 @@ Boundary State::gapless_boundary() const {
 }
 
 void State::visit_floors(const std::function<void(const TopicFloor&, const TopicPolicy&)>& visitor) const {
+    // The records without a topic always follow the trim point.
     const Lsn untopical_end = cleaning_.record().untopical_end;
     if (trim_point() < untopical_end) visitor({.lsn = trim_point(), .end_lsn = untopical_end}, {});
+
     topics_.visit({}, [&](const NamedTopic& topic) {
         const LsnRange live = live_range_of(topic.details, trim_point());
         if (live.empty()) return;
@@ -226,6 +269,8 @@ bool State::can_commit(const pb::CommitOffsets& commit) const {
 
 Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopics& params) const {
     TRY_VOID(check_topic_count(params.names_size()));
+
+    // Collect the names that are new. An exclusive request fails if any name exists.
     std::set<std::string_view> names;
     uint64_t name_bytes = topics_.name_bytes();
     for (const std::string& name : params.names()) {
@@ -235,14 +280,19 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
             return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", name));
         if (!exists && names.insert(name).second) name_bytes += name.size();
     }
+
+    // The leader sets `keeps_partition_counts` for a client that may create topics, but may not add partitions to
+    // existing ones.
     for (std::string_view name : names) {
         if (params.keeps_partition_counts() && topics_.find(base_name_of(name)) != nullptr)
             return added_partition_error(name);
         if (params.is_exclusive()) TRY_VOID(check_no_next_partition(topics_, name));
     }
+
     if (params.replication_factor() > kReplicationFactorMax)
         return error(Errc::bad_input, fmt::format("the replication factor can be at most {}", kReplicationFactorMax));
     TRY_VOID(texts_.plan_change(0, params.settings()));
+
     const TopicLimits& limits = limits_.topics;
     if (topics_.size() + names.size() <= limits.topics_max && name_bytes <= limits.name_bytes_max)
         return std::vector(names.begin(), names.end());
@@ -257,17 +307,25 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
 
 void State::create_topics(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::CreateTopics& params = command.request().create_topics();
+
+    // The leader has validated the request, but earlier entries may have changed the outcome since. The command then
+    // has no effect.
     const auto names = plan_creation(params);
     if (!names) return;
+
+    // Only a base topic has setting texts. Its partitions use those of the base.
     const auto is_own_base = [](std::string_view name) { return base_name_of(name) == name; };
     const auto users = static_cast<uint64_t>(std::ranges::count_if(*names, is_own_base));
     const SettingTexts::Id texts = texts_.acquire(*texts_.plan_change(0, params.settings()), {users, command.owner()});
     if (texts != 0) effects.work += 3 * texts_.size();
+
     std::vector<NamedTopic> added;
     for (std::string_view name : *names) {
         const TopicId id = make_topic_id(Index{header.index}, added.size());
         NamedTopic& topic = added.emplace_back(NamedTopic{.record = {id}, .name = name, .owner = command.owner()});
-        // Adding a partition must not change how the topic's records are kept.
+
+        // A partition of an existing topic inherits that topic's settings, because adding a partition must not change
+        // how the records are kept.
         const TopicRecord* base = topics_.find(base_name_of(name));
         topic.details.settings = decode_settings(params.settings());
         topic.details.replication_factor = static_cast<uint8_t>(params.replication_factor());
@@ -277,10 +335,13 @@ void State::create_topics(const EntryHeader& header, const pb::Command& command,
             topic.details.settings = inherited.settings;
             topic.details.replication_factor = inherited.replication_factor;
         }
+
+        // A topic with a policy of its own needs the cleaner, and thus a plan.
         topic_retention_.on_creation(topic);
         if (topic.details.policy != TopicPolicy{})
             effects.topic_retention = TopicRetentionResult{.changed_rules = true, .needs_plan = true};
     }
+
     effects.work += added.size() * topic_retention_.rules().size() / 8;
     effects.work += 3 * topics_.add(added);  // the plan and the response also search for each name
 }
@@ -296,12 +357,17 @@ Result<std::string> State::plan_texts(const pb::ChangeSettings& change) const {
 
 TopicRetentionResult State::change_settings(Index at, const pb::Command& command) {
     const pb::ChangeSettings& change = command.request().change_settings();
+
+    // Check the texts first, so that a rejected command changes neither the texts nor the policy.
     const Result<std::string> texts = plan_texts(change);
     if (!texts) return {.is_rejected = true};
+
     TopicRetentionResult result = topic_retention_.change_settings(change, trim_point(), topics_);
     result.work += 3 * texts_.size();
     SettingTexts::Id& id = topics_.find_details(TopicId{change.topic()})->texts;
     if (result.is_rejected || *texts == texts_.find(id)) return result;
+
+    // Release the old set first, because plan_texts() has counted on the space that this frees.
     texts_.release(id);
     id = texts_.acquire(*texts, {1, command.owner()});
     topic_retention_.note_policy_change(at);
@@ -309,19 +375,26 @@ TopicRetentionResult State::change_settings(Index at, const pb::Command& command
 }
 
 void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& params, ApplyResult& effects) {
+    // An earlier entry may have deleted some of the topics already.
     std::set<TopicId> ids;
     for (const pb::TopicInfo& topic : params.topics())
         if (const TopicId id{topic.id()}; topics_.find(id) != nullptr) ids.insert(id);
     effects.deleted_topics.assign(ids.begin(), ids.end());
+
+    // All their live records die.
     TopicRetentionResult& result = effects.topic_retention.emplace();
     result.needs_plan = !ids.empty();
     for (TopicId id : ids) result.died.extend(live_range_of(topics_.describe(id)->details, trim_point()));
+
+    // Readers of patterns must be able to find out that they have missed records of these topics.
     std::vector<DeletedTopic> with_records;
     for (TopicId id : ids)
         if (const NamedTopic topic = *topics_.describe(id); topic.details.end_lsn != Lsn{})
             with_records.push_back(
                 {std::string(topic.name), topic.details.begin_lsn, topic.details.end_lsn, Index{header.index}});
     effects.work += retention_.delete_topics(effects.deleted_topics, std::move(with_records));
+
+    // Remove the topics only now, because the steps above need their details.
     for (TopicId id : ids) texts_.release(topics_.find_details(id)->texts);
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) topic_retention_.marks().remove(id);
@@ -330,6 +403,7 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
 void State::apply_membership(const EntryHeader& header, ByteView body) {
     std::optional<ClusterConfig> config = decode_cluster_config(Index{header.index}, body);
     if (!config) return;
+
     for (const auto& [id, info] : config->infos) used_ids_.insert(id);
     gateways_.remove_former_members(Index{header.index}, config->infos);
     configs_[Index{header.index}] = as_text(body);
@@ -402,8 +476,9 @@ StateHeader State::header() const {
                        0,
                        0,
                        0};
+
     header.archive_own_age_bytes = archives_.open().own_age_bytes;
-    producers_.evicted().encode_into(header);
+    producers_.evicted().encode_into(header);  // replaces the three zeros above
     return header;
 }
 
@@ -417,6 +492,8 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
     using Part = StateEncoding::Part;
     StoreBatch& content = encoding.content;
     const auto store = [&](std::string key, std::string value) { content.keys[std::move(key)] = std::move(value); };
+
+    // Each call encodes one part, so that the caller can spread a large state over several turns of the event loop.
     switch (encoding.next_part) {
         case Part::header:
             content.marker.applied = point_;
@@ -428,6 +505,7 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             gateways_.encode_into(content);
             encoding.next_part = Part::retention;
             return content.keys.size() * kKeyWork + gateways_.memory_bytes() / kEncodedBytesPerWork;
+
         case Part::retention:
             retention_.encode_into(content);
             if (std::string rules = topic_retention_.encode(); !rules.empty())
@@ -437,31 +515,38 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             topic_retention_.marks().encode(store);
             encoding.next_part = Part::cursors;
             return (topic_retention_.memory_bytes() + retention_.cursors().metadata_bytes()) / kEncodedBytesPerWork;
+
         case Part::cursors:
             encoding.next_cursor = retention_.cursors().encode(content, encoding.next_cursor, kCursorsPerStep);
             if (encoding.next_cursor.empty()) encoding.next_part = Part::evicted;
             return std::min(retention_.cursors().count(), kCursorsPerStep) * 2 * kKeyWork;
+
         case Part::evicted:
             producers_.evicted().encode_into(content);
             encoding.next_part = Part::setting_texts;
             return producers_.evicted().size() * kKeyWork;
+
         case Part::setting_texts:
             texts_.encode(store);
             encoding.next_part = Part::topics;
             return texts_.size() * kKeyWork + texts_.memory_bytes() / kEncodedBytesPerWork;
+
         case Part::topics:
             topics_.encode_blocks(store);
             topics_.encode_owners(store);
             encoding.next_part = Part::topic_details;
             return (topics_.memory_bytes() - topics_.details_bytes()) / kEncodedBytesPerWork;
+
         case Part::topic_details:
             topics_.encode_details(store);
             encoding.next_part = Part::plan;
             return topics_.details_bytes() / kEncodedBytesPerWork;
+
         case Part::plan:
             cleaning_.encode(store);
             encoding.next_part = Part::producers;
             return cleaning_.memory_bytes() / kEncodedBytesPerWork;
+
         case Part::producers:
         case Part::proxied:
         case Part::none: break;

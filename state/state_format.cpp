@@ -86,6 +86,7 @@ CursorSuffix cursor_suffix_of(std::string_view value) {
 std::optional<CursorRecord> decode_cursor_record(std::string_view value) {
     const CursorSuffix suffix = cursor_suffix_of(value);
     if (suffix.metadata.size() > kCommitMetadataBytesMax) return std::nullopt;
+
     ByteReader reader(as_bytes(value));
     const auto record = reader.get<CursorRecord>();
     if (!reader.ok() || record.lsn == 0 || record.has_owner != (suffix.owner != 0 ? 1u : 0u)) return std::nullopt;
@@ -112,6 +113,7 @@ std::optional<NamedProducer> decode_producer_record(std::string_view value) {
     const auto record = reader.get<ProducerRecord>();
     const uint64_t owner = record.has_owner != 0 ? reader.get<uint64_t>() : 0;
     if (!reader.ok() || record.epoch == 0) return std::nullopt;
+
     const bool has_valid_flags = record.has_owner == (owner != 0 ? 1 : 0) &&
                                  (record.history_unknown | record.is_gateway_only | record.is_proxied) <= 1;
     if (!has_valid_flags) return std::nullopt;

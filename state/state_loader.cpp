@@ -30,6 +30,7 @@ public:
     Result<LogPoint> read(const Store& store) {
         TRY(mark, store.marker());
         if (!mark) return error(Errc::not_found, "the state store is empty");
+
         std::optional<std::string> bad_key;
         TRY_VOID(store.for_each([&](std::string_view key, std::string_view value) {
             if (!bad_key && !decode_entry(key, value)) bad_key = key;
@@ -37,6 +38,7 @@ public:
         if (bad_key)
             return error(Errc::damaged, fmt::format("invalid value for a key of kind '{}'",
                                                     escape_unprintable(bad_key->substr(0, 1))));
+
         if (!header_) return error(Errc::damaged, "the header of the state is missing");
         return mark->applied;
     }
@@ -63,14 +65,18 @@ public:
     Result<State> finish(const StateLimits& limits, const LogPoint& applied) {
         const Error inconsistent =
             error(Errc::damaged, "the stored values are inconsistent or do not match this version's limits");
+
+        // Check the parts that were decoded independently against each other.
         if (stored_limits(limits) != limits) return inconsistent;
         if (!topics_.is_consistent(applied.index) || !topic_retention_.is_consistent(topics_)) return inconsistent;
+        // recount() drops the sets that no topic has, and a valid store has no such set.
         const size_t stored_sets = texts_.size();
         if (!texts_.recount(topics_) || texts_.size() != stored_sets) return inconsistent;
         if (configs_.size() > kConfigsKept) return inconsistent;
         if (!configs_.empty() && configs_.rbegin()->first > applied.index) return inconsistent;
         for (const auto& [owner, ids] : topic_owners_)
             if (!topics_.decode_owned(owner, ids)) return inconsistent;
+
         State state(limits, applied, header_->feature_level);
         state.owner_infos_ = std::move(owner_infos_);
         state.used_ids_ = std::move(used_ids_);
@@ -80,6 +86,9 @@ public:
         state.topic_retention_ = std::move(topic_retention_);
         state.clock_history_ = std::move(clock_history_);
         state.gateways_ = std::move(gateways_);
+
+        // The order matters, because the retention state is checked against the archives, and the plan against the
+        // retention state.
         if (!restore_archives(state) || !restore_retention(state) || !restore_cleaning(state)) return inconsistent;
         if (!state.producers_.load(std::move(producers_), *header_, applied.index)) return inconsistent;
         DCHECK(state.check_invariants());
@@ -94,20 +103,24 @@ private:
         }
         if (key == kClockHistoryKey) return !value.empty() && clock_history_.decode(value);
         if (key == kGatewaysKey) return gateways_.decode(value);
+
         if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
         if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
         if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
+
         if (auto first = parse_state_key(key, kTopicKeys)) return topics_.decode_block(TopicId{*first}, value);
         if (auto first = parse_state_key(key, kTopicDetailKeys)) return topics_.decode_details(TopicId{*first}, value);
         if (auto first = parse_state_key(key, kPositionMarkKeys))
             return topic_retention_.marks().decode_block(TopicId{*first}, value);
         if (auto id = parse_state_key(key, kSettingTextKeys)) return texts_.decode(*id, value);
         if (key == kRulesKey) return topic_retention_.decode(value);
+        // The plan spans several keys, so finish() decodes it as a whole.
         if (key == kCleaningKey || parse_state_key(key, kPlanRowKeys)) {
             std::string& encoded = key == kCleaningKey ? cleaning_ : plan_rows_;
             encoded += value;
             return !value.empty();
         }
+
         if (auto id = parse_state_key(key, kUsedIdKeys)) return used_ids_.insert(NodeId{*id}).second && value.empty();
         if (auto index = parse_state_key(key, kConfigKeys)) {
             configs_[Index{*index}] = value;
@@ -117,6 +130,7 @@ private:
             auto mark = decode_archive_mark(value);
             return mark && marks_.emplace(Index{*first}, *mark).second;
         }
+
         if (auto number = parse_state_key(key, kEvictedProducerKeys)) {
             auto name = decode_evicted_producer(value);
             return name &&
@@ -124,11 +138,13 @@ private:
         }
         if (auto owner = parse_state_key(key, kForgottenNameKeys))
             return producers_.incomplete_owners.insert(*owner).second && value.empty();
+
         if (auto owner = parse_state_key(key, kTopicOwnerKeys)) return topic_owners_.emplace(*owner, value).second;
         if (auto owner = parse_state_key(key, kOwnerKeys)) {
             auto info = decode_owner_info(value);
             return info && owner_infos_.emplace(*owner, *info).second && owner_infos_.size() <= kOwnerInfosMax;
         }
+
         // Retention keys are decoded in finish(), because that requires the header.
         return RetentionState::owns_key(key) && retention_.emplace(key, value).second;
     }
@@ -136,6 +152,8 @@ private:
     bool decode_result_block(uint64_t id, std::string_view key, std::string_view value) {
         const auto decoded = decode_results(value);
         if (!decoded) return false;
+
+        // Remember where the block starts, so that decode_positions() can find its results.
         std::vector<BatchResult>& results = producers_.results[id];
         result_blocks_[std::string(key.substr(1))] = {results.size(), decoded->size()};
         for (const BatchResultRecord& record : *decoded) results.push_back({record});
@@ -155,6 +173,7 @@ private:
     bool decode_producer(uint64_t id, std::string_view value) {
         auto decoded = decode_producer_record(value);
         if (!decoded || id == 0 || decoded->name.size() > stored_name_bytes_max(decoded->owner)) return false;
+
         Producer& producer = producers_.producers[id];
         producer.id = id;
         producer.epoch = decoded->record.epoch;
@@ -167,6 +186,8 @@ private:
         producer.is_proxied = decoded->record.is_proxied != 0;
         producer.name = decoded->name;
         producer.owner = decoded->owner;
+
+        // A producer's ID is the index of the entry that first opened it.
         return decoded->record.opened_index >= id;
     }
 
@@ -183,6 +204,7 @@ private:
         for (const auto& [key, value] : retention_)
             if (!retention.decode_entry(key, value)) return false;
         if (!retention.is_consistent(state.point_, state.archives_.bytes_total(), state.topics_)) return false;
+
         state.retention_ = std::move(retention);
         state.archives_.ignore_early_before(state.retention_.advanced_to().first);
         return true;
@@ -192,6 +214,7 @@ private:
         std::optional<CleaningState> cleaning = CleaningState::decode(cleaning_, plan_rows_, state.point_);
         if (!cleaning) return false;
         state.cleaning_ = std::move(*cleaning);
+
         bool are_topics_in_log = true;
         state.topics_.visit(
             {}, [&](const NamedTopic& topic) { are_topics_in_log &= topic.details.end_lsn <= state.point_.lsn_next; });

@@ -12,6 +12,7 @@ Holding State::holding_of(SharedTable table, uint64_t owner, uint32_t topics_max
     };
     const RetentionLimits& cursors = limits_.retention;
     const TopicLimits& topics = limits_.topics;
+
     switch (table) {
         case SharedTable::cursors:
             return default_holding(retention_.cursors().tallies().cursors, cursors.consumer_cursors_max());
@@ -47,11 +48,14 @@ bool State::holds_half_a_share(uint64_t owner, const OwnerInfo& info) const {
 /// Records the name of the command's owner. If too many owners are close to a share, the owner remains anonymous.
 void State::describe_owner(const pb::Command& command, ApplyResult& effects) {
     if (command.owner() == 0 || command.owner_name().size() > kOwnerNameBytesMax) return;
+
+    // If the table is full, forget the owners that are no longer close to a share.
     if (owner_infos_.size() == kOwnerInfosMax) {
         effects.work += kOwnerInfosMax * kSharedTables;
         std::erase_if(owner_infos_,
                       [this](const auto& entry) { return !holds_half_a_share(entry.first, entry.second); });
     }
+
     if (owner_infos_.size() < kOwnerInfosMax || owner_infos_.contains(command.owner()))
         owner_infos_[command.owner()] = {command.owner_name(), command.owner_topics_max()};
 }

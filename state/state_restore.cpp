@@ -8,9 +8,12 @@ namespace raftd::state {
 
 Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_count) {
     const LogPoint& at = later.start();
+    // Before the gapless points, the files may already omit records that were live at the restore point.
     if (at.index < gapless_index()) return error(Errc::damaged, "the restore point precedes the complete log");
     if (!archives_.cut_off(at, later.bytes(), archive_count))
         return error(Errc::damaged, "the archive boundaries do not match the log");
+
+    // Shorten the topics that existed at the point. Their losses must be found before the old table is replaced.
     std::vector<NamedTopic> restored;
     topics_.visit({}, [&](const NamedTopic& topic) {
         if (creation_index(topic.record.id) > at.index) return;
@@ -18,6 +21,9 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
         restored.back().owner = topic.owner;
     });
     TopicLosses losses = later.find_losses(topics_, restored, trim_point(), gapless_lsn());
+
+    // Cut off each part. Cursors and producers are dropped, because the state does not record where they were at the
+    // point.
     topic_retention_.cut_off();
     cleaning_.cut_off(at);
     TopicTable topics;
@@ -28,6 +34,8 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
     producers_.forget_all();
     configs_.erase(configs_.upper_bound(at.index), configs_.end());
     point_ = at;
+
+    // The backup is external input, so a contradiction is an error and not a bug.
     if (!texts_.recount(topics_)) return error(Errc::damaged, "the settings of a topic are missing");
     if (!topic_retention_.is_consistent(topics_))
         return error(Errc::damaged, "the retention rules do not match the log");

@@ -22,6 +22,8 @@ uint64_t round_age(uint64_t age_ms) {
 /// Returns the policy of a topic with `settings` that `rule`, which may be null, covers.
 TopicPolicy resolve_policy(const NamedRule* rule, const TopicSettings& settings) {
     if (rule == nullptr) return override_policy({}, settings);
+
+    // A rule for an exact name overrides the topic's settings, whereas the settings override a rule for a prefix.
     if (!rule->first.is_prefix()) return rule->second.policy();
     return override_policy(rule->second.policy(), settings);
 }
@@ -50,6 +52,7 @@ Lsn lsn_floor_of(const TopicDetails& details, Lsn trim_point) {
 /// Returns the LSN after the last record that the topic may have lost, or 0 if it has lost none.
 Lsn find_loss_end(const TopicDetails& details, Lsn trim_point) {
     const Lsn floor = lsn_floor_of(details, trim_point);
+    // A floor that has not passed the first record has removed nothing since the topic last started anew.
     return floor > details.begin_lsn ? std::min(floor, details.end_lsn) : details.first_lsn;
 }
 
@@ -58,6 +61,8 @@ LsnRange raise_floor(TopicDetails& details, Lsn before, Lsn trim_point) {
     const LsnRange live = live_range_of(details, trim_point);
     const LsnRange died{live.begin, std::min(live.end, before)};
     if (died.empty()) return {};
+
+    // The LSN alone does not tell which position is now the first live one.
     details.first_lsn = died.end;
     details.has_unknown_start = 1;
     return died;
@@ -80,17 +85,24 @@ void LsnRange::extend(const LsnRange& other) {
 
 TopicPolicy override_policy(TopicPolicy policy, const TopicSettings& settings) {
     using Cleanup = TopicSettings::Cleanup;
+
     if (settings.retention_ms != 0) policy.age_ms = settings.retention_ms;
     if (settings.retention_bytes != 0) policy.bytes_max = settings.retention_bytes;
+    // A setting says "no limit" with UINT64_MAX, because 0 means that it is not set. A policy uses 0.
     if (policy.bytes_max == UINT64_MAX) policy.bytes_max = 0;
+
+    // As in Kafka, `compact` without `delete` turns the limits on age and size off.
     if (settings.cleanup == Cleanup::compact) {
         policy.age_ms = kForeverMs;
         policy.bytes_max = 0;
     }
+
     if (settings.cleanup == Cleanup::delete_only)
         policy.tombstone_ms = 0;
     else if (settings.cleanup != Cleanup::unset && !policy.is_compacted())
         policy.tombstone_ms = kDefaultTombstoneMs;
+
+    // The remaining settings apply only to compacted topics.
     if (!policy.is_compacted()) return policy;
     if (settings.tombstone_ms != 0) policy.tombstone_ms = settings.tombstone_ms;
     policy.lag_ms = settings.lag_ms;
@@ -152,6 +164,8 @@ uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point) {
     const TopicDetails& details = topic.details;
     const LsnRange live = live_range_of(details, trim_point);
     if (live.empty()) return 0;
+
+    // Each of the two floors gives a share of the appended bytes that may be live. The smaller share counts.
     const auto share = [](uint64_t part, uint64_t all) { return static_cast<double>(part) / static_cast<double>(all); };
     const Position next = topic.record.next_position;
     const double by_position = share(next - floor_of(topic, trim_point).position, next - Position{1});
@@ -160,13 +174,15 @@ uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point) {
 }
 
 void add_to_details(TopicDetails& details, const EntryHeader& batch, Lsn trim_point) {
-    // A topic without live records starts anew. A floor that rises toward this batch is then not taken for a loss.
+    // A topic without live records starts anew at this batch. A floor that later rises toward the batch is then not
+    // mistaken for a loss of records.
     if (live_range_of(details, trim_point).empty()) {
         if (details.end_lsn != Lsn{}) details.first_position = batch.position;
         details.first_lsn = details.end_lsn;
         details.has_unknown_start = 0;
         details.begin_lsn = Lsn{batch.lsn_first};
     }
+
     details.end_lsn = point_after(batch).lsn_next;
     details.bytes += encoded_bytes(batch);
     details.last_write_ms = LogTime{batch.timestamp_ms};
@@ -193,6 +209,7 @@ TopicPolicy TopicRetention::policy_of(const NamedTopic& topic) const {
 PolicySource TopicRetention::source_of(const NamedTopic& topic) const {
     const NamedRule* rule = rule_of(topic);
     if (rule != nullptr && !rule->first.is_prefix()) return PolicySource::exact_rule;
+    // Settings count as the source only if they make a difference.
     if (resolve_policy(rule, topic.details.settings) != resolve_policy(rule, {})) return PolicySource::settings;
     return rule != nullptr ? PolicySource::prefix_rule : PolicySource::by_default;
 }
@@ -221,6 +238,7 @@ StartBounds TopicRetention::find_start(const NamedTopic& topic, Lsn trim_point) 
     const std::span<const PositionMark> marks = marks_.of(topic.record.id);
     StartBounds start{floor.position, floor.position, loss_end_of(topic, trim_point)};
     if (!is_position_floor_exact(details, trim_point)) {
+        // Only the LSN of the floor is known, so find the marks on either side of it.
         const auto is_passed = [&](const PositionMark& mark) { return mark.previous_end <= floor.lsn; };
         const auto ahead = std::ranges::partition_point(marks, is_passed);
         const PositionMark before = ahead != marks.begin() ? *std::prev(ahead) : first_mark_of(details);
@@ -234,7 +252,8 @@ StartBounds TopicRetention::find_start(const NamedTopic& topic, Lsn trim_point) 
         start.first_min = std::clamp(after.position - live_max, floor.position, start.first_max);
     }
 
-    // The floor can be far beyond the last dead record.
+    // The floor can be far beyond the last dead record. The next mark gives a closer bound, because each live position
+    // before that mark takes at least one LSN.
     const auto next = std::ranges::lower_bound(marks, start.first_max, {}, &PositionMark::position);
     if (next != marks.end())
         start.loss_end = std::min(start.loss_end, next->previous_end - (next->position - start.first_max));
@@ -245,11 +264,13 @@ void TopicRetention::mark_batch(const TopicDetails& details, const EntryHeader& 
     const LsnRange live = live_range_of(details, trim_point);
     if (live.empty()) return marks_.remove(batch.topic);  // the topic starts anew
     const Lsn first{batch.lsn_first};
+    // A batch that directly follows the topic's previous one continues its run, and needs no mark.
     if (first == details.end_lsn) return;
 
     mark_first_run(batch.topic, details);
 
-    // A trim within a gap raises the LSN of the floor past live positions, whose marks find_start() still needs.
+    // The marks before the floor can go. However, a trim within a gap raises the LSN of the floor past live positions,
+    // whose marks find_start() still needs.
     const std::span<const PositionMark> marks = marks_.of(batch.topic);
     const auto next = std::ranges::lower_bound(marks, details.first_position, {}, &PositionMark::position);
     const bool is_next_live = next != marks.end() && is_position_floor_exact(details, trim_point);
@@ -271,6 +292,7 @@ void TopicRetention::mark_first_run(TopicId topic, const TopicDetails& details) 
 void TopicRetention::assign_policy(TopicDetails& details, const NamedRule* rule) {
     details.rule = static_cast<uint16_t>(rule != nullptr ? rule->first.specificity() : 0);
     details.policy = stored_policy(rule, details.settings);
+    // The flag is never cleared, because the gaps remain when compaction is turned off.
     if (details.policy.is_compacted()) details.has_gaps = 1;
     if (details.settings != TopicSettings{})
         record_.settings_wait_ms = std::max(record_.settings_wait_ms, longest_time_of(details.policy));
@@ -282,10 +304,14 @@ void TopicRetention::change_policy(NamedTopic& topic, const NamedRule* rule, Lsn
     TopicDetails& details = topic.details;
     const TopicPolicy previous = details.policy;
     const LsnRange live = live_range_of(details, trim_point);
+
+    // The new policy must not revive trimmed records. The trim point may no longer apply under it, so the losses so far
+    // become part of the topic's own floor.
     if (find_loss_end(details, trim_point) > details.first_lsn) details.has_unknown_start = 1;
-    details.first_lsn = find_loss_end(details, trim_point);  // the new policy must not revive trimmed records
+    details.first_lsn = find_loss_end(details, trim_point);
     assign_policy(details, rule);
     if (details.policy == previous) return;
+
     result.changed_rules = true;
     result.needs_plan = true;
     // A topic that returns to the default loses its records before the trim point.
@@ -295,12 +321,15 @@ void TopicRetention::change_policy(NamedTopic& topic, const NamedRule* rule, Lsn
 
 TopicRetentionResult TopicRetention::change_rule(ChangeId id, const pb::RuleChange& change, Lsn trim_point,
                                                  TopicTable& topics) {
+    // A pause or a resumption concerns all rules, and changes no topic's policy.
     if (change.op() == pb::RuleChange::RESUME || change.op() == pb::RuleChange::PAUSE) {
         record_.is_expiry_paused = 0;
         if (change.op() == pb::RuleChange::PAUSE) pause_expiry(topics);
         record_.rules_changed_by = id;
         return {.changed_rules = true, .work = topics.size() / 2};
     }
+
+    // An existing rule can be replaced even if the table is full.
     const Result<Pattern> pattern = Pattern::parse(change.pattern());
     if (!pattern) return {.is_rejected = true};
     if (change.op() == pb::RuleChange::SET && (rules_.contains(*pattern) || rules_.size() < limits_.rules_max))
@@ -309,36 +338,45 @@ TopicRetentionResult TopicRetention::change_rule(ChangeId id, const pb::RuleChan
         rules_.erase(*pattern);
     else
         return {.is_rejected = true};
+
     record_.rules_changed_by = id;
     return reassign_topics(*pattern, trim_point, topics);
 }
 
 /// Chooses the rule for each topic that the pattern `changed` covers, unless a more specific rule applies.
 TopicRetentionResult TopicRetention::reassign_topics(const Pattern& changed, Lsn trim_point, TopicTable& topics) {
+    // Only a rule whose literal is a prefix of the changed one can take over. The most specific rule comes first.
     std::vector<const NamedRule*> candidates;
     for (const NamedRule& rule : rules_)
         if (changed.literal().starts_with(rule.first.literal())) candidates.push_back(&rule);
     std::ranges::sort(candidates, std::greater(), [](auto* rule) { return rule->first.specificity(); });
+
     TopicRetentionResult result{.changed_rules = true};
     const uint64_t cost = topics.edit(changed.literal(), [&](NamedTopic& topic) {
         if (topic.details.rule > changed.specificity() || !changed.covers(topic.name)) return;
         const auto best = std::ranges::find_if(candidates, [&](auto* rule) { return rule->first.covers(topic.name); });
         change_policy(topic, best == candidates.end() ? nullptr : *best, trim_point, result);
     });
+
     result.work = cost + rules_.size();
     return result;
 }
 
 TopicRetentionResult TopicRetention::change_settings(const pb::ChangeSettings& change, Lsn trim_point,
                                                      TopicTable& topics) {
+    // As a pattern, the topic's name covers its partitions. An unknown topic has an empty name, which does not parse.
     const Result<Pattern> partitions = Pattern::parse(topics.name_of(TopicId{change.topic()}));
     if (!partitions) return {.is_rejected = true};
+
     TopicRetentionResult result;
     const auto update = [&](NamedTopic& topic) {
         if (!partitions->covers(topic.name)) return;
         topic.details.settings = decode_settings(change.settings(), topic.details.settings);
         change_policy(topic, rule_of(topic), trim_point, result);
     };
+
+    // Update the topic itself, and then the names that start with `NAME:`. A search for `NAME` alone would also visit
+    // every longer name.
     NamedTopic base = *topics.describe(TopicId{change.topic()});
     update(base);
     *topics.find_details(base.record.id) = base.details;
@@ -350,17 +388,26 @@ TopicRetentionResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn t
     const std::optional<NamedTopic> topic = topics.describe(TopicId{trim.topic()});
     const Position before{trim.before()};
     if (!topic || before > topic->record.next_position) return {.is_rejected = true};
+
+    // A trim that enforces a size limit is void if that limit has changed, or retention was paused, since the leader
+    // proposed it.
     const bool is_limit_outdated = is_paused() || trim.bytes_max() != topic->details.policy.bytes_max;
     if (trim.bytes_max() != 0 && is_limit_outdated) return {.is_rejected = true};
+
+    // A floor never falls. A trim that has nothing left to remove succeeds.
     if (before <= floor_of(*topic, trim_point).position) return {};
+
     TopicDetails& details = *topics.find_details(topic->record.id);
-    // The LSN comes from the leader's files. Each record that remains takes up at least one LSN after it.
+    // The LSN comes from the leader's files, so check that it is possible. Each record that remains takes up at least
+    // one LSN after it.
     const uint64_t remaining = topic->record.next_position - before;
     const Lsn lsn = remaining == 0 ? details.end_lsn : Lsn{trim.lsn()};
     if (lsn == Lsn{} || lsn > details.end_lsn || details.end_lsn - lsn < remaining) return {.is_rejected = true};
+
     const bool was_exact = is_position_floor_exact(details, trim_point);
     details.first_position = before;
     const LsnRange died = raise_floor(details, lsn, trim_point);
+
     // A trim that removes a live record leaves all later ones, so the topic starts at `before`. Within a gap, the
     // leader raises the LSN only if a reader could have passed that gap.
     details.has_unknown_start = !was_exact && died.empty();
@@ -369,6 +416,9 @@ TopicRetentionResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn t
 
 TopicRetentionResult TopicRetention::expire(uint64_t age_ms, Lsn before, TopicTable& topics) const {
     if (is_paused()) return {.is_rejected = true};
+
+    // Records that are older than `age_ms` have also exceeded every shorter limit. These topics have their own age, so
+    // the trim point does not apply to them.
     TopicRetentionResult result{.is_expiry = true};
     result.work = topics.edit({}, [&](NamedTopic& topic) {
         const TopicPolicy& policy = topic.details.policy;
@@ -401,6 +451,7 @@ uint64_t TopicRetention::memory_bytes_max(const TopicRetentionLimits& limits) {
 
 std::string TopicRetention::encode() const {
     if (record_ == TopicRetentionRecord{} && rules_.empty()) return {};
+
     ByteWriter writer;
     writer.put(record_);
     for (const auto& [pattern, rule] : rules_) {
@@ -423,6 +474,8 @@ bool TopicRetention::decode(std::string_view value) {
 
 bool TopicRetention::is_consistent(const TopicTable& topics) const {
     if (rules_.size() > limits_.rules_max || record_.is_expiry_paused > 1) return false;
+
+    // Each topic's stored policy must be the one that follows from its rule and its settings.
     bool has_policies = true;
     topics.visit({}, [&](const NamedTopic& topic) {
         const TopicDetails& details = topic.details;

@@ -67,11 +67,14 @@ TopicDetails* TopicTable::find_details(TopicId id) {
 }
 
 uint64_t TopicTable::for_each_row(std::string_view prefix, const std::function<void(size_t row)>& action) const {
+    // Without a prefix, scanning the rows in sequence is cheaper than following the name index.
     if (prefix.empty() || size_ == 0) {
         for (size_t row = 0; row < rows_.size(); ++row)
             if (!rows_[row].is_removed()) action(row);
         return rows_.size() / 2;
     }
+
+    // The names with the prefix are adjacent in the name index.
     uint64_t cost = std::bit_width(rows_.size());
     for (Slot slot = slot_of(prefix); slot.page < by_name_.size(); slot = {slot.page + 1, 0})
         for (uint32_t row : std::span(by_name_[slot.page]).subspan(slot.offset)) {
@@ -119,12 +122,15 @@ uint64_t TopicTable::add(std::span<const NamedTopic> topics) {
         if (size_ == 0) by_name_.emplace_back();
         std::vector<uint32_t>& page = by_name_[slot.page];
         page.insert(page.begin() + static_cast<ptrdiff_t>(slot.offset), static_cast<uint32_t>(rows_.size()));
+
         rows_.push_back({topic.record, static_cast<uint32_t>(topic.name.size()), static_cast<uint32_t>(names_.size())});
         set_owner(rows_.back(), topic.owner);
         details_.push_back(topic.details);
         names_.append(topic.name);
         ++size_;
         name_bytes_ += topic.name.size();
+
+        // Split a full page, so that an insertion never moves many row numbers.
         if (page.size() < 2 * kRowsPerNamePage) continue;
         std::vector<uint32_t> upper_half(page.begin() + kRowsPerNamePage, page.end());
         page.resize(kRowsPerNamePage);
@@ -138,15 +144,20 @@ uint64_t TopicTable::remove(std::span<const TopicId> ids) {
     for (TopicId id : ids) {
         const size_t row = row_of(id);
         if (row == rows_.size()) continue;
+
         const Slot slot = slot_of(name_at(row));
         std::vector<uint32_t>& page = by_name_[slot.page];
         page.erase(page.begin() + static_cast<ptrdiff_t>(slot.offset));
         if (page.empty()) by_name_.erase(by_name_.begin() + static_cast<ptrdiff_t>(slot.page));
+
+        // Only mark the row as removed, because the name index refers to the later rows by their numbers.
         set_owner(rows_[row], 0);
         rows_[row].record.next_position = {};
         --size_;
         name_bytes_ -= rows_[row].name_size;
     }
+
+    // Compaction copies the whole table, so it waits until the removed rows take a significant part of the memory.
     if (memory_bytes() > memory_bytes_max(size_, name_bytes_)) {
         cost += rows_.size() / kRowsCopiedPerAccess;
         compact();
@@ -167,6 +178,7 @@ void TopicTable::set_owner(Row& row, uint64_t owner) {
 
 /// Frees the rows and names of removed topics, and repacks the name index.
 void TopicTable::compact() {
+    // Move the remaining rows and names to the front, and record the new number of each row.
     std::vector<uint32_t> new_rows(rows_.size());
     uint32_t kept = 0, name_end = 0;
     for (size_t i = 0; i < rows_.size(); ++i) {
@@ -181,6 +193,7 @@ void TopicTable::compact() {
     rows_.resize(kept);
     details_.resize(kept);
     names_.resize(name_end);
+
     for (const std::vector<uint32_t>& page : std::exchange(by_name_, {}))
         for (uint32_t row : page) {
             if (by_name_.empty() || by_name_.back().size() == kRowsPerNamePage) by_name_.emplace_back();
@@ -239,6 +252,8 @@ void TopicTable::encode_details(const std::function<void(std::string key, std::s
 bool TopicTable::decode_block(TopicId first, std::string_view value) {
     ByteReader reader(as_bytes(value));
     std::vector<NamedTopic> topics;
+
+    // The IDs must ascend across all blocks, because row_of() uses a binary search.
     TopicId previous = rows_.empty() ? kNoTopic : rows_.back().record.id;
     do {
         const NamedTopic topic{reader.get<TopicRecord>(), reader.get_text()};
@@ -246,6 +261,7 @@ bool TopicTable::decode_block(TopicId first, std::string_view value) {
         previous = topic.record.id;
         topics.push_back(topic);
     } while (!reader.is_at_end());
+
     add(topics);
     return topics.front().record.id == first;
 }
@@ -273,7 +289,9 @@ bool TopicTable::decode_details(TopicId first, std::string_view value) {
     for (size_t row = row_of(first); row < rows_.size() && !reader.is_at_end(); ++row) {
         const TopicDetails& details = details_[row] = reader.get<TopicDetails>();
         const TopicRecord& record = rows_[row].record;
-        // A restore to a point empties the extent of a topic that has started anew since then.
+
+        // A topic with an extent must have had a batch. The extent may still be empty, because a restore to a point
+        // empties that of a topic that has started anew since then.
         const bool has_valid_extent =
             details.end_lsn == Lsn{} || (details.begin_lsn <= details.end_lsn && record.next_position > Position{1});
         if (!reader.ok() || !has_valid_extent || details.first_position > record.next_position) return false;
@@ -283,12 +301,14 @@ bool TopicTable::decode_details(TopicId first, std::string_view value) {
 }
 
 bool TopicTable::is_consistent(Index applied) const {
+    // Equal names would be adjacent in the name index.
     std::string_view previous;
     for (const std::vector<uint32_t>& page : by_name_)
         for (uint32_t row : page) {
             if (name_at(row) == previous) return false;
             previous = name_at(row);
         }
+
     const auto is_applied = [applied](const Row& row) {
         return creation_index(row.record.id) <= applied && row.record.last_index <= applied;
     };

@@ -17,6 +17,7 @@ TrimTarget RetentionPolicy::trim_target(const LimitPositions& log) const {
     const auto consider = [&](Lsn before, TrimReason reason) {
         if (before > farthest.before) farthest = {reason, before};
     };
+
     if (bytes != 0) consider(log.beyond_bytes, TrimReason::bytes);
     if (age_ms != 0) consider(log.beyond_age, TrimReason::age);
     if (records != 0 && raw(log.end) > records) consider(log.end - records, TrimReason::records);
