@@ -46,13 +46,15 @@ bool AppendService::on_frame(ClientConn& conn, const io::Frame& frame) {
     proto::AppendRequest append;
     if (!proto::read_fixed(frame.bytes.view(), append)) return false;
     if (body_of(frame).size() != append.draft.body_bytes) return false;
-    // A batch that will be refused does not wait. Neither do the connection's earlier batches, which it must not
-    // overtake.
+
+    // A batch waits while the window is full, unless it will be refused anyway.
     const uint64_t bytes = frame.bytes.size();
     if (window_.must_wait(conn, bytes) && !is_queue_full(conn, bytes) && refusal_reason().empty()) {
         window_.add_waiting(conn, frame);
         return true;
     }
+
+    // A batch must not overtake the earlier batches of its connection, so those stop waiting too.
     for (const io::Frame& earlier : window_.pop_waiting(conn)) process(conn, earlier, request_of(earlier));
     process(conn, frame, append);
     return true;
@@ -62,6 +64,7 @@ bool AppendService::admit_waiting(Index settled) {
     window_.on_settled(settled);
     bool has_admitted = false;
     while (window_.waiting_bytes() != 0) {
+        // While all appends are refused, there is no point in waiting for room.
         const std::optional<io::Frame> frame = refusal_reason().empty() ? window_.pop_admitted() : window_.pop_any();
         if (!frame) break;
         ClientConn& conn = *clients_.find(frame->conn);
@@ -76,10 +79,15 @@ bool AppendService::admit_waiting(Index settled) {
 void AppendService::process(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append) {
     const ByteView body = body_of(frame);
     bool sequenced = append.draft.producer != 0;
+
+    // A producer's batch may be a retry, which must get its original result even if there is no capacity. admit()
+    // therefore checks its capacity later.
     auto code = check_format(append, body.size());
     if (!code) code = check_leadership(conn, append);
     if (!code && !sequenced) code = check_capacity(conn, body.size());
     if (code) return refuse(conn, frame.stream, unknown_if_pending(*code, append.draft), sequenced);
+
+    // Verifying the body reads all of it, so this check comes after the cheap ones.
     if (check_body(append.draft, body) != EntryError::none)
         refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
     else
@@ -94,7 +102,9 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
     const bool has_two_conditions = draft.position != Position{} && append.expect_lsn != 0;
     const bool lacks_producer = draft.producer == 0 && (draft.producer_epoch != 0 || draft.sequence != 0);
     if (has_two_conditions || lacks_producer) return AppendCode::bad_batch;
-    if (replica_.core().role() != raft::Role::leader) return std::nullopt;  // The leader's limits may be higher.
+
+    // Only the leader checks the size, because its limits may be higher than this member's.
+    if (replica_.core().role() != raft::Role::leader) return std::nullopt;
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
     const uint64_t batch_bytes_max = settings.raft.batch_bytes_max;
     uint64_t limit = std::max(batch_bytes_max, settings.log.record_bytes_max + 4);
@@ -106,8 +116,13 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
 
 std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn, const proto::AppendRequest& append) {
     if (replica_.core().role() != raft::Role::leader) return AppendCode::not_leader;
+
+    // After a refusal, the batches that were already on their way must not overtake the refused one. The client marks
+    // the batch with which it resumes.
     if (conn.pipeline_broken && (append.flags & proto::kAppendResume) == 0) return AppendCode::retry;
     if (context_.stopping || !replica_.core().accepts_proposals()) return AppendCode::retry;
+
+    // Deduplication and the check of the owner need the producers' state at the end of the log.
     if (append.draft.producer != 0 && !producers_.catch_up()) return AppendCode::retry;
     if (append.draft.producer != 0 && !producers_.may_use(conn, *conn.caller, append.draft.producer))
         return AppendCode::denied;
@@ -143,6 +158,8 @@ bool AppendService::is_out_of_capacity() const {
 /// Returns true if failed disks, and not full ones, are why there is no capacity.
 bool AppendService::has_failed_disk() const {
     if (disk_.capacity() <= pending_bytes()) return disk_.failure() != 0;
+
+    // The local disk has room, so the shortage is that of a majority.
     const auto is_working = [this](NodeId id) -> uint64_t {
         const auto& trailer = peers_.trailer(id);
         return !trailer || (trailer->flags & proto::kTrailerDiskFailed) == 0;
@@ -160,12 +177,17 @@ std::optional<AppendCode> AppendService::check_capacity(const ClientConn& conn, 
 /// bytes.
 bool AppendService::pass_throttle(const ClientConn& conn, uint64_t entry_bytes) {
     const uint64_t write_budget = std::min(snapshotter_.write_budget(), quorum_write_budget_);
+
+    // Within the budget, everybody may write, and the allowance of the small writers is renewed.
     if (write_budget > pending_bytes()) {
         exempted_.clear();
         return true;
     }
+
+    // Beyond the budget, only small writers may go on, and only while archiving does not need the remaining disk space.
     if (!clients_.is_small_writer(conn, entry_bytes)) return false;
     if (snapshotter_.needs_remaining_space() || is_quorum_out_of_space()) return false;
+
     exempt_bytes_.set_limit(context_.options.settings.raft.message_bytes());
     // The entries of a turn are written as one group, which the log pads to whole blocks.
     const uint64_t padding_bytes = first_proposed_at_ ? 0 : wal::kBlockBytes;
@@ -194,6 +216,9 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
     if (auto code = check_capacity(conn, body.size())) return refuse(conn, frame.stream, *code, sequenced);
     if (!pass_throttle(conn, encoded_bytes(append.draft)))
         return refuse(conn, frame.stream, AppendCode::busy, sequenced);
+
+    // Authorize the batch and assign its position. A refusal that depends on the contents of the log is deferred until
+    // those are committed.
     Position position{};
     const Permissions& permissions = conn.caller->permissions;
     if (append.draft.topic == kNoTopic && !has_permission(permissions, Permission::append))
@@ -208,6 +233,7 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
         if (append.draft.position != Position{} && append.draft.position != position)
             return defer_refusal(conn, frame.stream, AppendCode::condition_failed, raw(position), topic->depends_on);
     }
+
     uint64_t next = raw(replica_.buffer().end().lsn_next);
     if (append.expect_lsn != 0 && append.expect_lsn != next)
         return defer_refusal(conn, frame.stream, AppendCode::condition_failed, next, replica_.buffer().last());
@@ -241,8 +267,10 @@ bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const 
 
 /// Gives a duplicate the same outcome as the uncommitted original at `index`.
 void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, Index index) {
+    // If the duplicate cannot wait, its outcome is unknown, because the original may still be committed.
     if (!replica_.buffer().contains(index) || is_queue_full(conn, frame.bytes.size()))
         return refuse(conn, frame.stream, AppendCode::unknown, true);
+
     conn.pipeline_broken = false;
     ++context_.counters.appends_duplicate;
     EntryHeader original = replica_.buffer().header(index);
@@ -286,6 +314,8 @@ uint64_t AppendService::quorum_write_budget() const {
         // Allow only one batch, so that the follower's next response arrives before the budget is overrun.
         return (flags & proto::kTrailerPauseAppends) != 0 ? 0 : context_.options.settings.raft.message_bytes();
     });
+
+    // Followers that are merely disconnected do not cause backpressure.
     return any_behind ? budget : kCapacityUnknown;
 }
 
@@ -303,6 +333,8 @@ bool AppendService::is_quorum_out_of_space() const {
 void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
                             Position position) {
     conn.pipeline_broken = false;
+
+    // Copy only the fields that a client may choose.
     EntryHeader draft{};
     draft.kind = EntryKind::batch;
     draft.flags = append.draft.flags;
@@ -314,6 +346,7 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     draft.producer = append.draft.producer;
     draft.producer_epoch = append.draft.producer_epoch;
     draft.sequence = append.draft.sequence;
+
     LogTime time = replica_.next_timestamp(context_);
     EntryHeader header;
     // Proposing in place keeps the entire frame in memory, so the frame must not contain extra fields.
@@ -324,8 +357,10 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     } else {
         header = replica_.propose(context_.now, draft, body, time);
     }
+
     if (draft.producer != 0) producers_.on_proposed(header);
     if (!first_proposed_at_) first_proposed_at_ = context_.now;
+
     ++context_.counters.appends;
     context_.counters.append_bytes += encoded_bytes(header);
     if (!conn.reports_writers) clients_.count_written(conn.client, encoded_bytes(header));
@@ -357,6 +392,8 @@ void AppendService::refuse(ClientConn& conn, uint32_t stream, AppendCode code, b
 void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item, Position position) {
     if (conn.append_responses.empty()) conns_to_flush_.push_back(conn.id);
     conn.append_responses.push_back(item);
+
+    // Positions are sent only if a response in the frame has one. The others then get the position 0.
     if (position == Position{}) return;
     conn.append_positions.resize(conn.append_responses.size());
     conn.append_positions.back() = position;
@@ -368,6 +405,7 @@ void AppendService::finish(PendingAppend& pending, AppendCode code) {
     if (conn == nullptr) return;
     conn->in_flight_bytes -= pending.bytes;
     clients_.update_backpressure(*conn);
+
     if (conn->append_responses.empty() && code == AppendCode::committed)
         conn->first_commit_latency = context_.now - pending.admitted_at;
     if (code == AppendCode::committed)
@@ -384,11 +422,13 @@ void AppendService::on_committed(Index upto) {
     while (!pending_.empty() && pending_.front().index <= upto) {
         CHECK_EQ(raw(replica_.core().term_at(pending_.front().index)),
                  pending_.front().term);  // not replaced
+
         if (!pending_.front().is_duplicate) {
             const Duration latency = context_.now - pending_.front().admitted_at;
             latencies_.commits.add(latency);
             latencies_.exported_commits.add(latency);
         }
+
         finish(pending_.front(), AppendCode::committed);
         pending_.pop_front();
     }
@@ -405,6 +445,7 @@ void AppendService::on_leadership_lost(Index index) {
         if (ClientConn* conn = clients_.find(pending->conn)) conn->pipeline_broken = true;
     }
     pending_.erase(first, pending_.end());
+
     refusals_.on_leadership_lost();
     window_.on_leadership_lost();
 }
@@ -420,18 +461,21 @@ void AppendService::flush(NodeId leader) {
 }
 
 void AppendService::send_responses(ClientConn& conn, NodeId leader) {
+    // The frame has the fixed part, the items, and then either one position for each item or none.
     if (!conn.append_positions.empty()) conn.append_positions.resize(conn.append_responses.size());
     const ByteView items = std::as_bytes(std::span(conn.append_responses));
     const ByteView positions = std::as_bytes(std::span(conn.append_positions));
     const auto size = static_cast<uint32_t>(sizeof(proto::AppendResponse) + items.size() + positions.size());
     Slice frame = Chunk::allocate(proto::kFrameHeaderBytes + size);
     std::byte* payload = frame.data() + proto::kFrameHeaderBytes;
+
     const auto held_ns = static_cast<uint64_t>(std::exchange(conn.first_commit_latency, {}).ns);
     proto::AppendResponse fixed{size, static_cast<uint32_t>(conn.append_responses.size()), raw(leader), held_ns};
     std::memcpy(payload, &fixed, sizeof fixed);
     std::ranges::copy(positions, std::ranges::copy(items, payload + sizeof fixed).out);
     auto header = proto::make_header(proto::FrameType::append_response, 0, {payload, size}, size);
     std::memcpy(frame.data(), &header, sizeof header);
+
     clients_.send(conn.id, frame);
     conn.append_responses.clear();
     conn.append_positions.clear();

@@ -29,12 +29,15 @@ AppendWindow::LaneId AppendWindow::lane_of(const ClientConn& conn, uint64_t byte
 /// cannot be split, and one that exceeds the window must not wait forever.
 bool AppendWindow::has_room(LaneId lane, io::ConnId conn) const {
     uint64_t bytes_max = window_.bytes(context_.now);
-    // A small writer waits for everything that is in the log before its batch.
+
+    // A small writer waits for everything that is in the log before its batch, so the bulk lane stays short while
+    // another connection has an active small writer.
     const bool delays_small_writer = context_.now < small_writer_.active_until && conn != small_writer_.conn;
     if (lane == kBulk && delays_small_writer) {
         const uint64_t small_bytes = proto::small_writer_bytes(context_.options.settings.raft.batch_bytes_max);
         bytes_max = std::min(bytes_max, small_bytes * kShortQueueFactor);
     }
+
     return lanes_[lane].unsettled_bytes < bytes_max;
 }
 
@@ -60,6 +63,7 @@ io::Frame AppendWindow::pop(LaneId lane) {
 }
 
 std::optional<io::Frame> AppendWindow::pop_admitted() {
+    // Small writers go first.
     for (const LaneId lane : {kSmall, kBulk})
         if (!lanes_[lane].waiting.empty() && has_room(lane, io::kNoConn)) return pop(lane);
     return std::nullopt;
@@ -68,6 +72,7 @@ std::optional<io::Frame> AppendWindow::pop_admitted() {
 std::vector<io::Frame> AppendWindow::remove_waiting(const ClientConn& conn) {
     std::vector<io::Frame> frames;
     if (conn.waiting_appends == 0) return frames;
+
     lanes_[conn.waiting_lane].waiting.erase_if([&](const WaitingAppend& append) {
         if (append.frame.conn == conn.id) frames.push_back(append.frame);
         return append.frame.conn == conn.id;

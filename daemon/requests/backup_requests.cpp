@@ -50,6 +50,7 @@ struct BackupRequests::Job {
             text_checksum = checksum(as_bytes(text));
             return;
         }
+
         int err = 0;
         const io::FileId file = files.open(path, io::OpenMode::read, err);
         io::FileResult result{err, 0};
@@ -57,10 +58,13 @@ struct BackupRequests::Job {
             result = files.read(file, read.offset, buffer.writable());
             files.close(file);
         }
+
         const Errc code = result.error == ENOENT ? Errc::damaged : Errc::io;  // a pinned file must exist
         if (result.error != 0) error = raftd::os_error(code, path, result.error);
         if (result.error == 0 && result.bytes != buffer.size())
             error = raftd::error(Errc::damaged, path + " is shorter than its size in the snapshot manifest");
+
+        // Verify the chunk, so that a corrupt file does not end up in a backup.
         if (error || !checker) return;
         constexpr uint64_t kTag = 1;  // a pinned file does not change
         const uint64_t end = read.offset + buffer.size();
@@ -81,10 +85,13 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
         const pb::ReadBackup& params = request.read_backup();
         enqueue(params.id(), conn, {stream, params.file(), params.bytes_max(), params.offset()});
     } else {
-        // A report determines the reported status and whether an alert pages, and the member cannot verify it.
+        // Only an admin may send a saver's report, because it determines the status and whether an alert pages, and the
+        // member cannot verify it.
         if (request.end_backup().saver() != 0 && !check_permission(clients_, from, Permission::admin)) return;
+
         if (find(request.end_backup().id(), conn.id) != nullptr) end(request.end_backup().id(), "done");
         on_report(request.end_backup());
+
         pb::Response response;
         response.mutable_backup_ended();
         send_response(clients_, from, response);
@@ -94,14 +101,18 @@ void BackupRequests::handle_request(const Requester& from, const pb::Request& re
 void BackupRequests::on_report(const pb::EndBackup& report) {
     const auto now_ms = raw(context_.wall_time());
     if (report.is_stored()) last_stored_ms_ = now_ms;
+    // The rest concerns only continuous backups, whose reports name their saver.
     if (report.saver() == 0) return;
     if (report.has_gap()) gap_alarm_until_ = context_.now + kGapAlarmTime;
+
     // A silent saver is remembered only until another one reports, which is usually its successor.
     std::erase_if(savers_,
                   [&](const Saver& each) { return each.id == report.saver() || !is_recent(each.reported_at); });
     if (savers_.size() == kSaversMax) savers_.pop_front();
     savers_.push_back({report.saver(), context_.now, sanitize_problem(report.problem()),
                        sanitize_problem(report.hint()), report.hold()});
+
+    // The saver's progress counts only if it has checked its bucket recently.
     if (report.followed().index() > furthest_point_.index()) furthest_point_ = report.followed();
     if (!report.has_followed() || report.evidence_age_ms() >= count_millis(kReportLifetime)) return;
     const pb::BackupPoint& point = report.followed();
@@ -137,6 +148,7 @@ void BackupRequests::fill_status(pb::Status& status) const {
     backup.set_is_silent(!is_recent(savers_.back().reported_at));
     if (furthest_point_.index() != 0) *backup.mutable_end() = furthest_point_;
 
+    // Report the problem of any saver that is still active, and the progress of the one that is furthest.
     const Saver* best = nullptr;
     for (const Saver& saver : savers_) {
         if (!saver.problem.empty() && is_recent(saver.reported_at)) {
@@ -146,12 +158,16 @@ void BackupRequests::fill_status(pb::Status& status) const {
         if (!saver.followed || !is_recent(saver.followed->checked_at)) continue;
         if (best == nullptr || saver.followed->index >= best->followed->index) best = &saver;
     }
+
+    // A backup without progress is no cause for concern while the log has no records.
     const bool has_nothing_to_save = context_.committed.lsn_next <= Lsn{1};
     if (best == nullptr && backup.problem().empty() && has_nothing_to_save) status.clear_backup();
     if (best == nullptr) return;
+
     const Followed& point = *best->followed;
     backup.set_lsn(point.lsn);
     backup.set_evidence_age_ms(count_millis(context_.now - point.checked_at));
+
     if (point.index >= raw(context_.committed.index)) return;
     // The time since the last report keeps a wall clock that was set back from hiding the lag.
     const auto now_ms = raw(context_.wall_time());
@@ -165,8 +181,10 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
     if (level < state_.feature_level()) return send_error(clients_, from, outdated_program_error("saver", level));
 
     std::optional<Shares::Claim> slot = entry_read_slots_.try_claim(from.client());
+    // Read nothing for a client that has not received the previous responses yet.
     if (!slot || context_.world.network.send_capacity(from.conn) == 0)
         return send_error(clients_, from, error(Errc::unavailable, "too many backups are reading the log"));
+
     pb::Response response;
     pb::LogEntries& log = *response.mutable_log_entries();
     log.set_commit_index(raw(context_.committed.index));
@@ -183,21 +201,28 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
         log.set_snapshot_feature_level(current->feature_level);
         log.set_finished_round(current->cleaning.finished);
     }
+
+    // The entries come from files, so they must be durable on this member as well as committed.
     const Index after{request.read_entries().after()}, last = std::min(context_.committed.index, reader_.durable());
     if (after >= last) return send_response(clients_, from, response);
+
     entry_reads_.emplace(++last_id_, EntryRead{from, std::move(*slot)});
     const auto respond = [this, id = last_id_, level, response](const wal::ReadResult& result) mutable {
         const Requester to = entry_reads_.extract(id).mapped().from;
         if (result.code != wal::ReadCode::ok && result.code != wal::ReadCode::discarded)
             return send_error(clients_, to, error(Errc::unavailable, "cannot read the log: " + result.message));
-        // A raise is committed before this member applies it. A saver of this version needs no scan for one.
+
+        // A raise of the feature level is committed before this member applies it, so the entries themselves must be
+        // checked for an older saver.
         if (level < feature_level_max() && !state::check_supported(result.entries.view(), level))
             return send_error(clients_, to, outdated_program_error("saver", level));
+
         response.mutable_log_entries()->set_is_trimmed(result.code == wal::ReadCode::discarded);
         if (result.code == wal::ReadCode::ok)
             response.mutable_log_entries()->set_entries(result.entries.data(), result.entries.size());
         send_response(clients_, to, response);
     };
+
     reader_.read_from_files({.value = raw(after) + 1, .last_index = last}, ReadFrom::segments_or_archives, respond);
 }
 
@@ -206,20 +231,25 @@ std::optional<Error> BackupRequests::find_obstacle(const pb::BeginBackup& params
     const SharedManifest& newest = files_.current();
     const std::string progress =
         snapshotter_.last_error().empty() ? "the snapshot is still in progress" : snapshotter_.last_error();
+
     if (!newest || raw(newest->at.index) < params.index_min())
         return error(Errc::unavailable, fmt::format("this member has no snapshot at entry {} yet", params.index_min()),
                      progress);
+
     const snapshot::CleaningProgress& cleaning = newest->cleaning;
     if (cleaning.finished < params.finished_min())
         return error(Errc::unavailable,
                      fmt::format("this member has not finished round {} of cleaning, so it may have erased records",
                                  params.finished_min()),
                      "try another member, or try again later");
-    // The entry `readable_at` ends an archive, so a snapshot that includes it will follow.
+
+    // A manifest whose files are ahead of its snapshot is usable only together with the log up to `readable_at`.
+    // Otherwise the client can wait, because that entry ends an archive, and a snapshot that includes it will follow.
     const bool can_save_log = params.accepts_pruned() && state_.applied() >= cleaning.readable_at;
     if (cleaning.readable_at != Index{} && !can_save_log)
         return error(Errc::unavailable,
                      fmt::format("this member has no snapshot at entry {} yet", cleaning.readable_at), progress);
+
     if (files_.is_pruned() && !params.accepts_pruned())
         return error(Errc::conflict, "the log has been trimmed since the snapshot was taken",
                      "run raftctl snapshot save again");
@@ -230,22 +260,30 @@ void BackupRequests::begin(const Requester& from, const pb::BeginBackup& params)
     auto reject = [&](const std::string& reason, const std::string& hint) {
         send_error(clients_, from, error(Errc::unavailable, reason, hint));
     };
+
     if (const std::optional<Error> obstacle = find_obstacle(params)) return send_error(clients_, from, *obstacle);
     std::optional<Shares::Claim> slot = backup_slots_.try_claim(from.client());
     if (!slot) return reject("too many backups are in progress", "try another member, or try again later");
+
+    // Pin the snapshot's files, so that they are not deleted during the download.
     const uint64_t id = ++last_id_;
     std::optional<SnapshotFiles::Pin> pin = snapshotter_.can_back_up() ? files_.pin() : std::nullopt;
     if (!pin) return reject("a newer snapshot is being committed", "try again in a moment");
+
     Backup& backup = backups_[id];
     backup.conn = from.conn;
     backup.slot = std::move(slot);
     backup.pin = std::move(*pin);
     backup.snapshot = files_.current();
+    // If the files omit records that the snapshot's state considers live, the backup also needs the log up to the
+    // present.
     if (files_.is_pruned() || backup.snapshot->cleaning.readable_at != Index{}) backup.complete_at = state_.point();
     ++clients_.find(from.conn)->backups;
     backup.repair_count = files_.repair_count();
     backup.reading = true;
     backup.idle_deadline = backup.deadline = context_.now + kIdleTimeout;
+
+    // The response follows once a worker has encoded the manifest.
     auto job = std::make_unique<Job>();
     job->id = id;
     job->conn = from.conn;
@@ -259,8 +297,10 @@ void BackupRequests::on_manifest_encoded(Backup& backup, Job& job) {
     backup.manifest = std::move(job.text);
     uint64_t bytes = backup.snapshot->archive_bytes + backup.snapshot->kept_file_bytes;
     for (uint32_t file = 0; file < kMetadataFiles; ++file) bytes += file_of(backup, file).bytes;
+
     backup.idle_deadline = context_.now + kIdleTimeout;
     backup.deadline = context_.now + kLagMax;
+
     const LogPoint& at = backup.snapshot->at;
     pb::Response response;
     pb::BackupStarted& begun = *response.mutable_backup_started();
@@ -281,6 +321,7 @@ void BackupRequests::on_manifest_encoded(Backup& backup, Job& job) {
         begun.mutable_complete_at()->set_lsn(raw(backup.complete_at->lsn_next) - 1);
         begun.mutable_complete_at()->set_time_ms(raw(backup.complete_at->timestamp_ms));
     }
+
     send_response(clients_, {backup.conn, job.read.stream}, response);
     context_.log(LogLevel::info, "backup_started")("index", raw(at.index))("bytes", bytes);
 }
@@ -305,12 +346,14 @@ BackupRequests::Backup* BackupRequests::find(uint64_t id, io::ConnId conn) {
 void BackupRequests::enqueue(uint64_t id, const ClientConn& conn, const FileRead& read) {
     Backup* backup = find(id, conn.id);
     if (backup == nullptr) return send_error(clients_, {conn.id, read.stream}, backup_ended_error());
+
     const bool valid = read.file < file_count(*backup) &&
                        (read.is_listing || (read.offset < file_of(*backup, read.file).bytes && read.bytes_max != 0));
     if (!valid || backup->reads.size() >= kQueuedReadsMax) {
         send_error(clients_, {conn.id, read.stream}, error(Errc::bad_input, "invalid backup read request"), {});
         return end(id, "invalid request");
     }
+
     backup->reads.push_back(read);
     backup->idle_deadline = context_.now + kIdleTimeout;
     read_next(id, *backup);
@@ -320,6 +363,8 @@ void BackupRequests::enqueue(uint64_t id, const ClientConn& conn, const FileRead
 void BackupRequests::read_next(uint64_t id, Backup& backup) {
     if (backup.reading || backup.reads.empty()) return;
     if (context_.world.network.send_capacity(backup.conn) == 0) return;
+
+    // Lists and the manifest are in memory, so they are served at once.
     for (; !backup.reads.empty(); backup.reads.pop_front()) {
         const FileRead& read = backup.reads.front();
         const uint64_t length = std::min(read.bytes_max, kChunkBytesMax);
@@ -331,6 +376,8 @@ void BackupRequests::read_next(uint64_t id, Backup& backup) {
             break;
     }
     if (backup.reads.empty()) return;
+
+    // Any other file is read by a worker.
     auto job = std::make_unique<Job>();
     job->id = id;
     job->conn = backup.conn;
@@ -339,11 +386,14 @@ void BackupRequests::read_next(uint64_t id, Backup& backup) {
     const File file = file_of(backup, job->read.file);
     job->path = context_.dir.path + "/snapshot/" + file.name;
     job->file_bytes = file.bytes;
+
+    // Consecutive chunks of one file share a verifier. File 2 is the state file.
     const auto state = job->read.file == 2 ? std::optional(backup.snapshot->state) : std::nullopt;
     job->checker = std::move(backup.checker);
     if (!job->checker || !job->checker->is_for_file(file.name, state))
         job->checker = std::make_unique<snapshot::ChunkVerifier>(job->path, file.name, state,
                                                                  snapshot::ChunkVerifier::Depth::frames);
+
     const uint64_t length = std::min(job->read.bytes_max, kChunkBytesMax);
     job->buffer = Chunk::allocate(static_cast<uint32_t>(std::min(length, file.bytes - job->read.offset)));
     backup.reading = true;
@@ -361,10 +411,14 @@ void BackupRequests::on_job_done(Job& job) {
     Backup& backup = found->second;
     backup.reading = false;
     if (job.snapshot) return on_manifest_encoded(backup, job);
+
+    // A repair may change the size of a file, and the client already has the old sizes.
     if (backup.repair_count != files_.repair_count())
         job.error =
             error(Errc::conflict, "an archive was repaired during the backup", "run raftctl snapshot save again");
     backup.checker = std::move(job.checker);
+
+    // Report a corrupt file, so that the member repairs it.
     if (job.error && job.error->code == Errc::damaged) {
         reader_.corrupt_files().insert(file_of(backup, job.read.file).name);
         job.error->hint = "the member is trying to repair the file; run raftctl snapshot save again";
@@ -373,6 +427,7 @@ void BackupRequests::on_job_done(Job& job) {
         send_error(clients_, {backup.conn, job.read.stream}, *job.error);
         return end(job.id, job.error->message);
     }
+
     send_chunk(backup, job.read.stream, job.buffer.view());
     read_next(job.id, backup);
 }
@@ -391,7 +446,9 @@ void BackupRequests::send_file_list(const Backup& backup, const FileRead& read) 
 
 void BackupRequests::send_chunk(Backup& backup, uint32_t stream, ByteView bytes) {
     backup.idle_deadline = context_.now + kIdleTimeout;
+    // Each chunk extends the deadline by the time that the slowest acceptable transfer would take for it.
     backup.deadline = std::min(backup.deadline + slowest_transfer_time(bytes.size()), context_.now + kLagMax);
+
     pb::Response response;
     response.mutable_backup_chunk()->set_data(bytes.data(), bytes.size());
     send_response(clients_, {backup.conn, stream}, response);

@@ -28,12 +28,15 @@ void CheckpointRequests::handle_put(const Requester& from, const pb::Request& re
     const pb::CheckpointChunk& chunk = request.put_checkpoint();
     const pb::Command command = state::command_of(request);
     const uint64_t limit = context_.options.settings.raft.batch_bytes_max;
+
     if (chunk.upto() == 0 || chunk.sha256().size() != sizeof(state::Checkpoint::sha256))
         return send_error(clients_, from, error(Errc::bad_input, "a checkpoint requires an LSN and a SHA-256 hash"));
     if (command.ByteSizeLong() > limit)
         return send_error(
             clients_, from,
             error(Errc::bad_input, fmt::format("an encoded checkpoint chunk must be at most {} bytes", limit)));
+
+    // The callback keeps only what identifies the checkpoint, so that the data is not held in memory twice.
     auto on_applied = [this, params = without_data(chunk)](const Requester& to, const state::ApplyResult& effects) {
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, explain_complete_reader_rejection(state_, effects.retention->rejection));

@@ -15,11 +15,14 @@ void ClientDispatcher::on_frame(const io::Frame& frame) {
 void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::hello) remote = decode_hello(frame.bytes.view());
+    // A hello with a member ID comes from a peer, which must not use the client port.
     if (!remote || remote->id != NodeId{}) return clients_.close(conn.id);
+
     if (const std::optional<HandshakeError> refusal = validate_hello(context_, *remote, conn.principal)) {
         clients_.send(conn.id, encode_hello_reject(context_, *refusal));
         return clients_.close(conn.id);
     }
+
     conn.handshake_done = true;
     conn.accepts_progress = remote->accepts_progress;
     conn.reports_writers = remote->reports_writers && may_act_as_gateway(conn);
@@ -39,6 +42,7 @@ bool ClientDispatcher::reject_unauthorized(ClientConn& conn, const io::Frame& fr
 
 void ClientDispatcher::route(ClientConn& conn, const io::Frame& frame) {
     if (reject_unauthorized(conn, frame)) return;
+
     bool valid = true;
     switch (static_cast<proto::FrameType>(frame.type)) {
         case proto::FrameType::append: valid = appends_.on_frame(conn, frame); break;
@@ -46,12 +50,14 @@ void ClientDispatcher::route(ClientConn& conn, const io::Frame& frame) {
         case proto::FrameType::tail_credit: valid = tails_.on_credit(conn, frame); break;
         case proto::FrameType::tail_close: valid = tails_.on_close(conn, frame); break;
         case proto::FrameType::request:
+            // A connection with too many unanswered requests is no longer read.
             ++conn.open_requests;
             clients_.update_backpressure(conn);
             valid = router_.on_frame(conn, frame);
             break;
         default: valid = false;
     }
+
     if (valid) return;
     context_.log(LogLevel::warn, "client_frame_bad")("client", conn.peer)("type", frame.type);
     clients_.close(conn.id);

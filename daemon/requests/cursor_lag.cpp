@@ -33,14 +33,21 @@ state::StartBounds CursorLag::start_of(TopicId topic) const {
 
 /// Returns true if a read from the cursor is known to fail.
 bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) const {
+    // The cursor of a topic is trimmed if its position is certainly dead, or if a lookup has shown that.
     if (id.topic != kNoTopic) {
         if (cursor.position < start_of(id.topic).first_min) return true;
         const Sample* sample = find_sample(id, cursor.position);
         return sample != nullptr && sample->at == cursor.position && has_lost_record(id.topic, *sample);
     }
+
+    // The other cursors count in LSNs. A reader of a pattern fails at a deletion that has overtaken it, and a reader of
+    // the entire log before the trim point.
     if (cursor.has_loss()) return true;
     const Lsn next = as_lsn(cursor.position);
     if (cursor.read().pattern.empty()) return next < state_.trim_point();
+
+    // Before the gapless point, a reader of a pattern relies on the loss ends. From there on it fails only at a dead
+    // record of an existing topic, which a scan must have found.
     if (next < state_.gapless_lsn()) return is_before_loss_end(cursor);
     const auto scan = scans_.find(id);
     if (scan == scans_.end() || !scan->second.is_for(cursor)) return false;
@@ -56,8 +63,10 @@ bool CursorLag::is_before_loss_end(const state::Cursor& cursor) const {
 /// Returns true if the position of `sample` is dead, or has no record and may be dead.
 bool CursorLag::has_lost_record(TopicId id, const Sample& sample) const {
     if (sample.at >= start_of(id).first_max) return false;
+
     const state::TopicFloor floor = floor_of(id);
     if (sample.found == sample.at) return sample.record_lsn < floor.lsn;
+    // A position without a record is lost, unless it is known to be live and compaction explains the gap.
     return !floor.has_gaps || sample.lsn_min == Lsn{};
 }
 
@@ -65,6 +74,9 @@ bool CursorLag::has_lost_record(TopicId id, const Sample& sample) const {
 bool CursorLag::is_current(TopicId topic, const Sample& sample, Position at) const {
     if (sample.at != at) return false;
     if (topic == kNoTopic || sample.found == at) return true;
+
+    // The position had no record. That finding is outdated if the topic has grown since, or if the floor has passed the
+    // evidence that the position was live.
     if (sample.found == Position{} && sample.end != state_.topics().find(topic)->next_position) return false;
     return sample.lsn_min == Lsn{} || sample.lsn_min >= floor_of(topic).lsn;
 }
@@ -101,10 +113,14 @@ void CursorLag::describe(const CursorId& id, const state::Cursor& cursor, pb::Cu
     info.set_topic(raw(id.topic));
     info.set_topic_name(id.topic == kNoTopic ? cursor.read().pattern : std::string(state_.topics().name_of(id.topic)));
     info.set_accepted_loss(raw(cursor.read().accepted_loss));
+    // The reader of the cursor must notice every deletion from its first loss on.
     if (!cursor.read().pattern.empty())
         info.set_as_of(raw(cursor.has_loss() ? cursor.read().loss.deleted_at - 1 : state_.applied()));
+
     info.set_lag_records(is_in_final_gap(id, cursor) ? 0 : lag_of(id.topic, cursor));
     if (info.lag_records() == 0) return info.set_lag_ms(0);
+
+    // The lag in time is the age of the record at the cursor, which comes from the log buffer or from a sample.
     const Sample* sample = find_sample(id, cursor.position);
     const LogBuffer& buffer = replica_.buffer();
     const std::optional<Index> index = id.topic == kNoTopic ? buffer.index_of(as_lsn(cursor.position)) : std::nullopt;
@@ -128,7 +144,10 @@ const CursorLag::Sample* CursorLag::find_sample(const CursorId& id, Position at)
 
 bool CursorLag::needs_sample(TopicId topic, const state::Cursor& cursor) const {
     if (lag_of(topic, cursor) == 0 || state_.applied() < reader_.kept_readable_at()) return false;
+    // A record that is certainly dead cannot be looked up.
     if (topic != kNoTopic) return cursor.position >= start_of(topic).first_min;
+
+    // A record of the entire log needs a read only if the files have it and the log buffer does not.
     const Lsn lsn = as_lsn(cursor.position);
     const bool is_in_files = state_.has_plan() || lsn >= reader_.base().lsn_next;
     return lsn >= state_.trim_point() && is_in_files && !replica_.buffer().index_of(lsn);
@@ -137,19 +156,25 @@ bool CursorLag::needs_sample(TopicId topic, const state::Cursor& cursor) const {
 void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
     if (lookup_turn_ != context_.counters.turns) lookups_in_turn_ = 0;
     lookup_turn_ = context_.counters.turns;
+
     if (!cursor.read().pattern.empty() && lag_of(id.topic, cursor) != 0) {
         refresh_loss(cursor.read().pattern);
         refresh_scan(id, cursor);
     }
+
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax || !needs_sample(id.topic, cursor)) return;
+
     const state::CursorTable& cursors = state_.retention().cursors();
-    // The sample of an existing cursor stays, because it may be the only evidence of a loss.
+    // Drop the samples of deleted cursors once they have accumulated. The sample of an existing cursor stays, because
+    // it may be the only evidence of a loss.
     const uint64_t obsolete_max = std::min<uint64_t>(cursors.count(), state_.limits().retention.cursors_max);
     if (samples_.size() > cursors.count() + obsolete_max)
         std::erase_if(samples_, [&](const auto& item) { return !cursors.find(item.first.topic, item.first.name); });
+
     Sample& sample = samples_[id];
     if (context_.now < sample.requested_at + kLagReadInterval) return;
     if (!needs_lookup(id.topic, sample, cursor.position)) return;
+
     sample.requested_at = context_.now;
     ++lookups_in_turn_;
     queue_.push_back(id);
@@ -176,12 +201,16 @@ void CursorLag::refresh_scan(const CursorId& id, const state::Cursor& cursor) {
     const Lsn at = as_lsn(cursor.position);
     if (at < state_.gapless_lsn() || !is_before_loss_end(cursor) || is_trimmed(id, cursor)) return;
     if (std::max(queue_.size(), lookups_in_turn_) >= kQueuedLagReadsMax) return;
+
+    // Drop the scans of deleted cursors once they have accumulated.
     if (scans_.size() > 2 * state_.retention().cursors().count())
         std::erase_if(scans_,
                       [&](auto& item) { return !state_.retention().cursors().find(kNoTopic, item.first.name); });
 
     Scan& scan = scans_[id];
     if (scan.is_running() || context_.now < scan.due_at) return;
+
+    // A new scan need not repeat the range in which the previous one found no record of the pattern.
     const bool can_resume = scan.is_for(cursor) && scan.begin <= at;
     const Lsn next = can_resume ? std::max(at, scan.clear) : at;
     const state::PatternRead& read = cursor.read();
@@ -206,15 +235,18 @@ void CursorLag::continue_scan(const CursorId& id, Scan& scan) {
 void CursorLag::read_scan(const CursorId& id, const Scan& scan) {
     auto on_read = [this, id, from = scan.next](const wal::ReadResult& result) {
         const auto found = scans_.find(id);
+        // The scan may have been dropped or restarted during the read.
         if (found == scans_.end() || found->second.next != from) return finish_read();
 
         Scan& current = found->second;
+        // Before the gapless point, the files may omit the dead records that the scan looks for.
         const bool is_complete = result.code == wal::ReadCode::ok && from >= state_.gapless_lsn();
         if (is_complete) scan_entries(current, result.entries.view());
         if (current.next == from) current.end = from;  // the read has failed
         continue_scan(id, current);
         finish_read();
     };
+
     is_reading_ = true;
     const Index upto = std::min(state_.applied(), reader_.durable());
     reader_.read_from_files({wal::ReadRequest::By::lsn, raw(scan.next), kTopicLagReadBytes, upto}, ReadFrom::any_file,
@@ -237,6 +269,7 @@ void CursorLag::scan_entries(Scan& scan, ByteView entries) const {
         }
 
         const Lsn live = Lsn{header->lsn_first} + floor_of(header->topic).count_dead(*header);
+        // A dead record ends the scan, unless the cursor has accepted the losses of its topic.
         if (live <= wanted || start_of(header->topic).loss_end <= scan.accepted_loss) continue;
         scan.dead = live - 1;
         scan.dead_topic = header->topic;
@@ -246,6 +279,8 @@ void CursorLag::scan_entries(Scan& scan, ByteView entries) const {
 
 /// Starts the queued lookups, until one of them has to wait for the disk.
 void CursorLag::read_next() {
+    // A lookup that completes at once calls this function again. The loop below continues instead, so the stack does
+    // not grow.
     if (is_draining_) return;
     is_draining_ = true;
     while (!is_reading_ && !queue_.empty() && !context_.stopping) {
@@ -254,14 +289,18 @@ void CursorLag::read_next() {
             read_scan(id, scan->second);
             continue;
         }
+
+        // The cursor may have been moved or deleted while it was queued.
         const state::Cursor* cursor = state_.retention().cursors().find(id.topic, id.name);
         if (cursor == nullptr || !needs_sample(id.topic, *cursor)) continue;
+
         is_reading_ = true;
         lsn_min_ = {};
         if (id.topic != kNoTopic) {
             search_topic(id, {id.topic, cursor->position, creation_index(id.topic) + 1});
             continue;
         }
+
         auto on_read = [this, id, at = cursor->position](wal::ReadResult& result) {
             if (result.code == wal::ReadCode::ok) sample_batch(id, at, result.entries.view());
             finish_read();
@@ -270,6 +309,7 @@ void CursorLag::read_next() {
         reader_.read_from_files({wal::ReadRequest::By::lsn, raw(cursor->position), 1, upto}, ReadFrom::any_file,
                                 on_read);
     }
+
     is_draining_ = false;
     DCHECK(check_invariants());
 }
@@ -283,6 +323,8 @@ void CursorLag::finish_read() {
 void CursorLag::search_topic(const CursorId& id, snapshot::TopicQuery query) {
     const state::TopicRecord* topic = state_.topics().find(id.topic);
     if (topic == nullptr || context_.stopping) return finish_read();
+
+    // Skip the files before the floor. If no batch of the topic remains, the sample says that nothing was found.
     const state::TopicFloor floor = floor_of(id.topic);
     if (query.position >= start_of(id.topic).first_max) lsn_min_ = std::max(floor.lsn, Lsn{1});
     query.from = topic_index_.skip_files(query.from, floor.lsn);
@@ -308,6 +350,7 @@ void CursorLag::read_range(const CursorId& id, const snapshot::TopicQuery& query
             return finish_read();
         return search_topic(id, {query.topic, query.position, *last + 1});
     }
+
     reader_.read_from_files({wal::ReadRequest::By::index, raw(range.first), kTopicLagReadBytes, range.last},
                             ReadFrom::any_file, [this, id, query, at](const wal::ReadResult& result) {
                                 if (result.code != wal::ReadCode::ok || sample_batch(id, at, result.entries.view()))
@@ -323,6 +366,8 @@ bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) 
     for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
         if (header->kind != EntryKind::batch || (scope.is_topic() && header->topic != scope.id())) continue;
         const Position first = first_position(scope, *header);
+
+        // A live batch before the cursor proves that the cursor's position is live too.
         if (first + header->record_count <= at) {
             const Lsn end = point_after(*header).lsn_next;
             if (topic && end >= state::floor_of(*topic, state_.trim_point()).lsn) lsn_min_ = end;
@@ -349,6 +394,7 @@ void CursorLag::store_sample(const CursorId& id, Sample sample) {
 /// Requires that the cursor has lag, and that is_trimmed() is false. Returns std::nullopt if that result is certain.
 /// Otherwise returns the time of the latest lookup for the cursor, or kDistantPast if there was none.
 std::optional<Instant> CursorLag::find_doubt(const CursorId& id, const state::Cursor& cursor) const {
+    // For a cursor of the entire log, the trim point decides. A pattern may have lost records since its last lookup.
     if (id.topic == kNoTopic) {
         if (cursor.read().pattern.empty()) return std::nullopt;
         if (is_before_loss_end(cursor)) {
@@ -446,6 +492,7 @@ CursorLag::Survey CursorLag::survey_cursors() {
 
 void CursorLag::add_cursors(pb::Status& status) {
     const state::CursorTable& cursors = state_.retention().cursors();
+    // A survey visits every cursor, so a very large table reuses the previous result for a while.
     const bool is_cheap = cursors.count() <= state_.limits().retention.cursors_max;
     if (is_cheap || context_.now >= surveyed_at_ + kCursorSurveyInterval) {
         survey_ = survey_cursors();

@@ -65,9 +65,11 @@ void CursorRequests::handle_list(const Requester& from, const pb::Request& reque
         return;
     if (!request.cursors().page().empty() && !state::parse_cursor_key(request.cursors().page()))
         return send_error(clients_, from, error(Errc::bad_input, "the page is not from an earlier list of cursors"));
+
     pending_.read(from, [this, selection, query = request.cursors()](const Requester& to, Index) {
         if (!query.in_all_topics() && selection.topic != kNoTopic && state_.topics().find(selection.topic) == nullptr)
             return send_error(clients_, to, explain_rejection(state_, Rejection::no_topic));
+
         if (query.in_all_topics() || selection.name.empty()) return send_cursor_page(to, query);
         if (const state::Cursor* cursor = find_visible(to, selection)) lag_.refresh(selection, *cursor);
         send_cursor(to, selection);
@@ -80,7 +82,7 @@ void CursorRequests::handle_list(const Requester& from, const pb::Request& reque
 bool CursorRequests::has_applied_all_holds() const {
     const raft::Core& core = replica_.core();
     if (core.term_at(state_.applied()) != core.term()) return false;
-    // A hold from an earlier term has been applied or truncated.
+    // A hold from an earlier term has been applied or truncated by now, so only one from this term can be missing.
     return last_hold_.term != core.term() || last_hold_.index <= state_.applied();
 }
 
@@ -99,6 +101,8 @@ bool CursorRequests::has_applied_all_changes(const CursorId& cursor) const {
 bool CursorRequests::check_expected_position(const Requester& from, const pb::Request& request) {
     const pb::CursorChange& params = request.change_cursor();
     if (!params.has_expected_lsn()) return true;
+
+    // The applied state has the right position only if no change of the cursor is in flight.
     if (!has_applied_all_changes(id_of_cursor(params))) {
         send_error(clients_, from, not_applied_error());
     } else if (raw(cursor_or_default(state_, params).position) == params.expected_lsn()) {
@@ -124,11 +128,15 @@ void CursorRequests::send_mismatch(const Requester& to, const pb::Request& reque
     const state::Cursor cursor = cursor_or_default(state_, params);
     const Scope scope = id_of_cursor(params).scope();
     const Position expected{params.expected_lsn()};
+
+    // The cursor may have reached the expected position during the read. The client then tries again.
     if (cursor.position == expected)
         return send_error(clients_, to, error(Errc::unavailable, "the cursor changed during the comparison"));
+    // If an earlier attempt of this request moved the cursor, the mismatch is the request's own effect.
     if (is_result_of(params, cursor) && has_made_last_change(request)) return send_cursor(to, id_of_cursor(params));
     if (scope.is_topic() && state_.topics().find(scope.id()) == nullptr)
         return send_error(clients_, to, explain_rejection(state_, Rejection::no_topic));
+
     const std::string actual =
         cursor.position == Position{} ? "does not exist" : fmt::format("is at {} {}", scope.unit(), cursor.position);
     const std::string wanted =
@@ -153,6 +161,9 @@ Result<void> CursorRequests::check_cursor_pattern(const pb::CursorChange& params
     } else if (params.op() == pb::CursorChange::REMOVE) {
         return {};
     }
+
+    // A change in flight may still remove the cursor or give it this pattern, so a conflict is final only if there is
+    // none.
     const state::Cursor* cursor = cursors().find(TopicId{params.topic()}, params.name());
     Result<void> result;
     if (cursor != nullptr && cursor->read().pattern != pattern)
@@ -168,8 +179,10 @@ Result<void> CursorRequests::check_cursor_change(const pb::CursorChange& params)
                      fmt::format("a cursor name must be 1 to {} bytes long", state::kCursorNameBytesMax));
     if (params.op() != pb::CursorChange::REMOVE && params.lsn() == 0)
         return error(Errc::bad_input, fmt::format("{}s start at 1", id_of_cursor(params).scope().unit()));
+    // A removal is exempt from the rules for new names, so that any existing cursor can be deleted.
     if (params.op() != pb::CursorChange::REMOVE) TRY_VOID(check_new_name("cursor", params.name()));
     TRY_VOID(check_cursor_pattern(params));
+
     if (params.topic() == 0) return {};
     if (params.hold())
         return error(Errc::bad_input,
@@ -185,19 +198,25 @@ bool CursorRequests::check_cursor_permission(const Requester& from, const pb::Cu
     if (!check_permission(clients_, from, Permission::cursor, params.name())) return false;
     if (topic != kNoTopic && !check_topic_permission(state_, clients_, pending_, from, Permission::read, topic))
         return false;
+
     if (topic == kNoTopic) {
         // The cursors of all patterns and of the entire log share their names, and a removal needs no pattern.
         const bool needs_pattern = params.op() != pb::CursorChange::REMOVE || !params.pattern().empty();
         if (needs_pattern && !check_permission(clients_, from, Permission::read, params.pattern())) return false;
+
+        // The requester must also be allowed to read the records of the cursor that has the name now.
         const state::Cursor* cursor = cursors().find(topic, params.name());
         if (cursor != nullptr && !is_visible(from, id_of_cursor(params), *cursor))
             return check_permission(clients_, from, Permission::read);  // fails without naming the pattern
+
         // An unapplied change may give the name to a cursor that the requester may not use.
         if (from.permissions().is_limited() && !has_applied_all_changes(id_of_cursor(params))) {
             send_error(clients_, from, not_applied_error());
             return false;
         }
     }
+
+    // Changes that involve a hold may need the admin permission, because a hold keeps the log from being trimmed.
     const bool needs_admin = required_permission(params, cursors(), from.caller->name) == Permission::admin;
     return !needs_admin || check_permission(clients_, from, Permission::admin);
 }
@@ -208,9 +227,12 @@ void CursorRequests::change_cursor_with_its_hold(const Requester& from, pb::Requ
     if (params.op() != pb::CursorChange::SET || params.hold() || params.hold_bytes_max() != 0)
         return send_error(clients_, from,
                           error(Errc::bad_input, "keeps_hold requires SET and cannot be combined with a hold"));
+
+    // The hold is copied from the applied state, so no entry in flight may be able to change it.
     const state::Cursor cursor = cursor_or_default(state_, params);
     const bool is_hold_known = cursor.hold ? has_applied_all_changes(id_of_cursor(params)) : has_applied_all_holds();
     if (!is_hold_known) return send_error(clients_, from, not_applied_error());
+
     params.clear_keeps_hold();
     params.set_hold(cursor.hold);
     params.set_hold_bytes_max(cursor.hold_bytes_max);
@@ -221,30 +243,40 @@ void CursorRequests::handle_change(const Requester& from, const pb::Request& req
     const pb::CursorChange& params = request.change_cursor();
     if (!check_cursor_permission(from, params)) return;
     if (params.keeps_hold()) return change_cursor_with_its_hold(from, request);
+
     const ClientConn& conn = *clients_.find(from.conn);
     const bool is_admin = conn.can_administer() && from.permissions().admin;
     if (const Result<void> valid = check_cursor_change(params); !valid)
         return send_error(clients_, from, valid.error());
     const bool remove = params.op() == pb::CursorChange::REMOVE;
-    // Reserve some cursors for admins, so that consumers cannot use them all.
+
+    // The last cursor slots are reserved for admins, so that consumers cannot use them all. Committed offsets have
+    // their own limit.
     const uint64_t count = cursors().count() - cursors().offset_count();
-    // A deleted topic must cause `no_topic` and no other error, because that tells a gateway to replace its cached ID.
+    // The cursor of a deleted topic does not count as new. Its request must fail with `no_topic` and no other error,
+    // because that tells a gateway to replace its cached ID.
     const bool is_new = !remove && !state_.is_deleted(TopicId{params.topic()}) &&
                         cursors().find(TopicId{params.topic()}, params.name()) == nullptr;
     if (is_new && !is_admin && !state::is_committed_offset(TopicId{params.topic()}, params.name())) {
         const uint64_t limit = state_.limits().retention.consumer_cursors_max();
         if (count >= limit) return send_error(clients_, from, explain_rejection(state_, Rejection::full));
-        // Pending changes may create cursors. Each cursor counts once, however often a client has it changed.
+        // Changes in flight may create cursors too. If they could reach the limit, the client must try again. Each
+        // cursor counts once, however often a client has it changed.
         const uint64_t changing = std::min(changing_cursors_.size(), pending_.change_count());
         if (count + changing >= limit) return send_error(clients_, from, busy_error());
     }
-    // A gateway's caller can lack the admin permission even in a cluster without TLS.
+
+    // The permission was checked against the applied holds, so a requester that may not change holds must wait until
+    // all are applied. Behind a gateway, a caller can lack that permission even in a cluster without TLS.
     const bool may_change_holds = conn.caller->permissions.admin && from.permissions().admin;
     if (!may_change_holds && !has_applied_all_holds()) return send_error(clients_, from, not_applied_error());
-    // Compare first, because a request that changes nothing must not invalidate other clients' preconditions.
+
+    // Compare the position before checking the precondition. That check invalidates the preconditions of other clients,
+    // which a request that changes nothing must not do.
     if (!check_expected_position(from, request)) return;
     const state::ChangeId last_change = cursors().changed_by(TopicId{params.topic()}, params.name());
     if (!pending_.check_precondition(from, request, subject_of(params), last_change)) return;
+
     auto on_applied = [this, id = id_of_cursor(params), is_hold = params.hold()](const Requester& to,
                                                                                  const state::ApplyResult& effects) {
         unmark_if_applied(id);
@@ -254,12 +286,15 @@ void CursorRequests::handle_change(const Requester& from, const pb::Request& req
                    is_hold ? explain_complete_reader_rejection(state_, rejection, id)
                            : explain_rejection(state_, rejection, id));
     };
+
+    // Remember the entry until it is applied, because the checks above must know that the applied state is not final.
     const auto entry = pending_.propose(from, identified_command_of(request), on_applied);
     if (entry && params.hold()) last_hold_ = {Term{entry->term}, Index{entry->index}};
     if (entry) mark_changing(id_of_cursor(params), *entry);
 }
 
 void CursorRequests::mark_changing(const CursorId& cursor, const EntryHeader& entry) {
+    // The marks of an earlier term are no longer needed, and the callbacks that remove them may never run.
     if (!changing_cursors_.empty() && changing_cursors_.begin()->second.term != Term{entry.term})
         changing_cursors_.clear();
     changing_cursors_[cursor] = id_of(entry);
@@ -283,20 +318,27 @@ bool CursorRequests::is_unchanged(const pb::CommitOffsets& commit) const {
 
 void CursorRequests::handle_commit_offsets(const Requester& from, const pb::Request& request) {
     const pb::CommitOffsets& commit = request.commit_offsets();
-    // A limited client commits only through a gateway, which has checked the group and the topics.
+
+    // The connection itself needs the unlimited read permission. A limited client therefore commits only through a
+    // gateway, which has checked the group and the topics.
     ClientConn& conn = *clients_.find(from.conn);
     if (auto denial = clients_.authorize(conn, *conn.caller, Permission::read))
         return send_error(clients_, from, *denial);
+
     if (auto valid = check_new_name("cursor", commit.name()); !valid) return send_error(clients_, from, valid.error());
     if (commit.ByteSizeLong() > kCommitBytesMax)
         return send_error(clients_, from,
                           error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kCommitBytesMax)));
     if (!pending_.check_precondition(from, request, "offsets " + commit.name())) return;
+
+    // A commit that changes nothing needs no log entry. A linearizable read confirms that this leader's state is
+    // current.
     if (is_unchanged(commit))
         return pending_.read(from, [this, commit](const Requester& to, Index) {
             if (is_unchanged(commit)) return send_response(clients_, to, make_retention_response(state_));
             send_error(clients_, to, error(Errc::unavailable, "the cursors changed during the request"));
         });
+
     const auto entry = pending_.propose(from, state::command_of(request),
                                         [this, commit](const Requester& to, const state::ApplyResult& effects) {
                                             send_commit_result(to, commit, effects);
@@ -310,12 +352,16 @@ void CursorRequests::send_commit_result(const Requester& to, const pb::CommitOff
                                         const state::ApplyResult& effects) {
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
         unmark_if_applied({TopicId{change.topic()}, commit.name()});
+
+    // The state skips the commit of a coordinator that has been replaced, and then reports no result.
     if (!effects.retention)
         return send_error(clients_, to, error(Errc::conflict, Reason::fenced, "another coordinator has taken over"));
+
     const Rejection rejection = effects.retention->rejection;
     if (rejection == Rejection::none) return send_response(clients_, to, make_retention_response(state_));
+
     const Error cause = explain_rejection(state_, rejection, {kNoTopic, commit.name()});
-    // A client would retry `unavailable` until its timeout.
+    // A full table is reported as a conflict, because a client would retry `unavailable` until its timeout.
     send_error(
         clients_, to,
         rejection == Rejection::full ? error(Errc::conflict, Reason::cursor_limit, cause.message, cause.hint) : cause);
@@ -345,30 +391,36 @@ void CursorRequests::send_cursor(const Requester& to, const CursorId& id) const 
 }
 
 /// Adds a page of the visible cursors that `query` selects to `page`, and returns the number of cursors examined. The
-/// next page starts at a topic or at a visible cursor,
+/// next page starts at a topic or at a visible cursor, so its key reveals no name that the requester may not see.
 uint64_t CursorRequests::add_cursor_page(const Requester& to, const pb::CursorRequest& query, pb::RetentionInfo& page) {
     const auto& all = cursors().all();
     const TopicId only{query.in_all_topics() ? 0 : query.topic()};
     const state::CursorKey first = state::parse_cursor_key(query.page()).value_or(state::CursorKey{});
     uint64_t examined = 0, metadata_bytes = 0;
+
+    // A page ends once it has taken enough work or has enough metadata.
     const auto ends_before = [&](TopicId topic, std::string_view name) {
         if (examined >= state_.limits().retention.cursors_max || metadata_bytes >= kPageMetadataBytes)
             page.set_next_page(state::cursor_key(name, topic));
         return !page.next_page().empty();
     };
+
     for (auto entry = all.lower_bound(std::max(only, first.topic)); entry != all.end(); ++entry) {
         const auto& [topic, named] = *entry;
         if ((only != kNoTopic && topic != only) || ends_before(topic, {})) break;
         auto range = std::pair(topic == first.topic ? named.lower_bound(first.name) : named.begin(), named.end());
         if (query.in_all_topics()) range = named.equal_range(query.name());
+        // A topic without a matching cursor also counts as work.
         examined += range.first == range.second;
         for (auto at = range.first; at != range.second; ++at, ++examined) {
             const CursorId id{topic, at->first};
             if (!is_visible(to, id, at->second)) continue;
             if (ends_before(topic, id.name)) return examined;
+
             if (query.of_groups() && !id.name.starts_with(kGroupCursorPrefix)) continue;
             if (!query.in_all_topics() && !query.of_groups()) lag_.refresh(id, at->second);
             if (query.of_groups()) lag_.refresh_final_gap(id, at->second);
+
             pb::CursorInfo& info = *page.add_cursors();
             lag_.describe(id, at->second, info);
             if (query.of_groups())
@@ -383,9 +435,13 @@ uint64_t CursorRequests::add_cursor_page(const Requester& to, const pb::CursorRe
 void CursorRequests::send_cursor_page(const Requester& to, const pb::CursorRequest& query) {
     pb::Response response = make_retention_response(state_);
     if (add_cursor_page(to, query, *response.mutable_retained()) >= kLongListCursors) pending_.defer_other_queries();
+
+    // The active groups come with the last page.
     if (query.of_groups() && response.retained().next_page().empty())
         add_active_groups(state_.gateways().contents(context_.dir.identity.cluster_id), to.permissions(), query.name(),
                           *response.mutable_retained()->mutable_groups());
+
+    // A client that does not ask for pages would take a partial list for the complete one.
     if (query.has_page() || response.retained().next_page().empty()) return send_response(clients_, to, response);
     send_error(clients_, to,
                error(Errc::conflict, "the cursors do not fit in one response, and the request has no page",

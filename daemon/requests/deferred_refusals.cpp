@@ -12,6 +12,7 @@ DeferredRefusals::DeferredRefusals(Context& context, Replica& replica)
 bool DeferredRefusals::try_add(const ClientId& client, const Refusal& refusal) {
     std::optional<Shares::Claim> slot = slots_.try_claim(client);
     if (!slot) return false;
+
     ReadId read = context_.next_read_id();
     waiting_.emplace(read, Waiting{refusal, replica_.core().term(), std::move(*slot)});
     replica_.step(context_.now, raft::ev::Read{read});

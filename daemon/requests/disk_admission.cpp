@@ -19,6 +19,7 @@ bool frees_space(const state::State& state, const pb::Request& command) {
         if (cursor == nullptr) return false;
         return change.op() == pb::CursorChange::REMOVE || (cursor->hold && Position{change.lsn()} > cursor->position);
     }
+
     if (command.has_commit_offsets()) {
         const pb::CommitOffsets& commit = command.commit_offsets();
         const auto removes_offset = [&](const pb::CommitOffsets::Cursor& change) {
@@ -26,10 +27,12 @@ bool frees_space(const state::State& state, const pb::Request& command) {
         };
         return state.can_commit(commit) && std::ranges::all_of(commit.cursors(), removes_offset);
     }
+
     if (command.has_trim_topic()) {
         const std::optional<state::NamedTopic> topic = state.topics().describe(TopicId{command.trim_topic().topic()});
         return topic && Position{command.trim_topic().before()} > state::floor_of(*topic, state.trim_point()).position;
     }
+
     return command.has_delete_topics();  // the leader has dropped the topics that do not exist
 }
 
@@ -53,10 +56,13 @@ DiskUse find_disk_use(const state::State& state, const pb::Request& command, boo
 
 std::optional<Error> DiskAdmission::check(const ClientConn& conn, const Requester& from, const pb::Request& command,
                                           uint64_t proposed_bytes) const {
-    // A gateway that names no caller passes on the request of an unknown client.
+    // A gateway that names no caller passes on the request of an unknown client, so it does not count as an
+    // administrator.
     const bool is_administrator =
         conn.caller->permissions.admin && from.permissions().admin && !from.caller->is_gateway;
     const DiskUse use = find_disk_use(state_, command, is_administrator);
+
+    // A command with which an operator recovers is never refused. Any other needs room on the leader and on a majority.
     if (use == DiskUse::recovery) return std::nullopt;
     if (disk_.capacity(use) <= proposed_bytes) return disk_.refusal();
     if (!is_majority_short_of(use)) return std::nullopt;
@@ -74,6 +80,8 @@ bool DiskAdmission::is_majority_short_of(DiskUse use) const {
         is_any_short |= is_short;
         return is_short ? 0 : 1;
     };
+
+    // A majority that is missing only because of lost connections is not a problem of disk space.
     const bool has_majority = raft::quorum_value(replica_.config_history().active().membership, has_room) != 0;
     return !has_majority && is_any_short;
 }

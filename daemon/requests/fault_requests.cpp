@@ -51,6 +51,7 @@ Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
                      fmt::format("on a test cluster, set faults = true under [debug] in {0}/raftd.toml, then "
                                  "run raftctl restart {0}",
                                  self_name));
+
     TRY(channels, channels_of(request));
     if (auto kind = kind_of(request.kind())) return inject(*kind, request, channels);
     switch (request.kind()) {
@@ -65,6 +66,7 @@ Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
             return error(Errc::bad_input, self_name + " does not support this type of fault",
                          "compare the output of raftctl version on both hosts");
     }
+
     context_.log(LogLevel::info, "fault_cleared")("message", "cleared on request");
     peers_.on_faults_changed();
     return {};
@@ -74,6 +76,7 @@ Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& reque
     Duration duration = capped_microseconds(request.for_ms() * 1000, kFaultDurationMax);
     if (request.for_ms() > 3'600'000 || duration < kFaultDurationMin)
         return error(Errc::bad_input, "the fault duration must be between 10ms and 1h", "the default is --for 1m");
+
     Fault fault{.until = context_.now + duration,
                 .per_million = request.per_million(),
                 .delay = capped_microseconds(request.delay_us(), kFaultDelayMax)};
@@ -82,6 +85,7 @@ Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& reque
         return error(Errc::bad_input, "the percentage of messages must be above 0 and at most 100", "");
     if (kind == FaultKind::delay && (fault.delay.ns == 0 || fault.delay > kFaultDelayMax))
         return error(Errc::bad_input, "the delay must be between 1us and 1m", "");
+
     for (auto [peer, direction] : channels) peers_.faults().set(kind, peer, direction, fault, context_.now);
     for (const std::string& line : peers_.fault_lines())
         context_.log(LogLevel::warn, "fault")("message", line)("for_ms", request.for_ms());
@@ -99,19 +103,24 @@ Result<void> FaultRequests::campaign() {
     if (core.leader() == NodeId{})
         return error(Errc::unavailable, self_name + " has no leader and will start an election on its own",
                      "raftctl wait leader");
+
+    // The core does not report whether it has campaigned, but an election raises the term.
     Term before = core.term();
     replica_.step(context_.now, raft::ev::Message{core.leader(), raft::msg::TimeoutNow{before}, {}});
     if (core.term() == before)
         return error(Errc::unavailable,
                      self_name + " cannot start an election: it is not a voter, or its disk is slow or full",
                      "raftctl why");
+
     context_.log(LogLevel::warn, "fault")("message", "fault timeout")("term", raw(core.term()));
     return {};
 }
 
 Result<FaultRequests::Channels> FaultRequests::channels_of(const pb::FaultRequest& request) const {
+    // A request that names no member applies to all links.
     if (request.to_size() + request.from_size() == 0)
         return Channels{{NodeId{}, Direction::outbound}, {NodeId{}, Direction::inbound}};
+
     Channels channels;
     for (Direction direction : {Direction::outbound, Direction::inbound}) {
         for (const std::string& name : direction == Direction::outbound ? request.to() : request.from()) {
@@ -139,6 +148,7 @@ void FaultRequests::fill(pb::Faults& faults) const {
         to.set_delay_us(static_cast<uint64_t>(active.fault.delay.ns / 1000));
         to.set_ends_in_ms(static_cast<uint64_t>((active.fault.until - context_.now).ms()));
     }
+
     const FaultInjector::Counts& counts = peers_.faults().counts();
     faults.set_lost(counts.lost);
     faults.set_late(counts.late);

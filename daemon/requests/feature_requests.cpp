@@ -38,6 +38,7 @@ Result<void> check_all_support(const pb::Features& features, uint32_t level) {
         else if (gateway.level_max() < level)
             lacking.push_back(fmt::format("gateway {} (older version, level {})", gateway.name(), gateway.level_max()));
     }
+
     if (!lacking.empty())
         return error(Errc::conflict,
                      fmt::format("feature level {} is not supported by {}; the level remains {}", level,
@@ -59,6 +60,7 @@ void FeatureRequests::handle_show(const Requester& from, const pb::Request&) {
 
 void FeatureRequests::handle_raise(const Requester& from, const pb::Request& request) {
     if (!pending_.check_accepting(from) || !gateways_.check_ready(from)) return;
+
     const pb::Features features = describe();
     const uint32_t level = request.raise_feature().to() != 0 ? request.raise_feature().to() : choose_level(features);
     if (level <= features.level()) return send_features(from, false);
@@ -72,6 +74,8 @@ void FeatureRequests::handle_raise(const Requester& from, const pb::Request& req
     command.mutable_request()->mutable_raise_feature()->set_to(level);
     const std::optional<EntryHeader> entry = pending_.propose(from, command, on_applied);
     if (!entry) return;
+
+    // From now on, no older gateway may register, although the raise is not applied yet.
     gateways_.require_feature_level(level);
     context_.log(LogLevel::info, "feature_raise")("level", level)("index", entry->index);
 }

@@ -63,6 +63,9 @@ Result<void> check_revoked_keys(const pb::ChangeTokens& params, const conf::TlsS
     for (const pb::RevokedKey& key : params.revoke_keys())
         if ((key.id() & kKeyIdFlag) == 0 || key.name().size() > proto::kCallerNameBytesMax)
             return error(Errc::bad_input, "a revoked key has an invalid ID or name");
+
+    // The certificate of a member or a gateway cannot be revoked. The request names the certificate's hosts for this
+    // check.
     if (params.certificate_hosts().empty()) return {};
     TRY(access, conf::parse_access_list(tls));
     if (!access.has_members())
@@ -144,6 +147,8 @@ bool GatewayService::update_term() {
     const bool is_ready = core.role() == raft::Role::leader && state_.point().term == core.term() && !context_.stopping;
     const Term term = is_ready ? core.term() : Term{};
     if (term == term_) return is_ready;
+
+    // Everything that this member knew as a leader belongs to the previous term.
     term_ = term;
     for (const auto& [id, lease] : std::exchange(leases_, {}))
         refuse_waiter(*lease, error(Errc::unavailable, "a leader change is in progress"));
@@ -152,6 +157,8 @@ bool GatewayService::update_term() {
     tokens_proposed_ = {};
     proposed_level_ = 0;
     failed_since_.clear();
+
+    // A gateway cannot renew its lease during an election, so each live one starts with a full lease.
     for (const GatewayInfo& row : contents().table().gateways())
         if (is_ready && row.state() == GatewayInfo::LIVE)
             leases_[row.id()] = std::make_unique<Lease>(Lease{row, context_.now + lease_period()});
@@ -171,18 +178,26 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
                                            has_permission(conn.principal->permissions, Permission::read)));
     if (!is_valid_description(row))
         return error(Errc::conflict, "the gateway's ID, name or addresses are invalid or too long");
+
+    // Alarms and reports change often, so they stay out of the replicated table.
     row.clear_alarms();
     row.clear_report();
+
+    // A standalone gateway without a broker ID gets an ID from its incarnation. The highest bit keeps it apart from the
+    // IDs of brokers and members.
     if (row.is_standalone()) {
         if (row.id() == 0) row.set_id(row.incarnation() | uint64_t{1} << 63);
         return row;
     }
+
+    // Any other gateway belongs to a member and takes its ID, so its certificate must be valid for that member.
     const bool is_external = conn.principal && !conn.principal->hosts.empty();
     if (conn.principal && !is_external && conn.principal->name != row.name())
         return error(Errc::denied,
                      fmt::format("the certificate of gateway {} is not valid for the gateway of member {}",
                                  conn.principal->name, row.name()),
                      fmt::format("raftctl tls gateway {}", row.name()));
+
     for (const auto& [id, member] : context_.members) {
         if (member.name != row.name() || (row.id() != 0 && row.id() != raw(id))) continue;
         if (is_external && !is_issued_for_member(*conn.principal, member))
@@ -207,12 +222,15 @@ Result<void> GatewayService::check_available(const GatewayInfo& row) const {
         return error(Errc::conflict, fmt::format("the cluster already has {} standalone gateways", standalone),
                      "stop one of them");
     }
+
+    // The ID is available to the process that holds it, and to any other once the holder has stopped or disconnected.
     const Lease& lease = *found->second;
     if (lease.row.incarnation() == row.incarnation() || lease.row.state() != GatewayInfo::LIVE ||
         lease.state_after_expiry == GatewayInfo::DISCONNECTED)
         return {};
     // A member's directory admits one gateway at a time, so the lease that this leader inherited is a predecessor's.
     if (!row.is_standalone() && lease.conn == io::kNoConn) return {};
+
     return error(Errc::conflict, fmt::format("the gateway at {} is registered with ID {}", lease.row.url(), row.id()),
                  "stop one of the two gateways, or give each standalone gateway its own broker_id");
 }
@@ -228,18 +246,24 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
     if (!row) return send_error(clients_, from, row.error());
     if (const Result<void> available = check_available(*row); !available)
         return send_error(clients_, from, available.error());
+
+    // While a gateway is connected, no client with another certificate may take over its lease.
     const std::string holder = certificate_name(*clients_.find(from.conn));
     std::unique_ptr<Lease>& lease = leases_[row->id()];
     if (lease && lease->holder.value_or(holder) != holder)
         return send_error(clients_, from, error(Errc::denied, "the lease belongs to another gateway's certificate"));
+
     // Only the newest connection renews a lease. After a partition, TCP still delivers what a gateway sent on a
     // connection that it has since abandoned. Closing is safer than an error, which a gateway that does use the older
     // connection would get until its lease expires.
     if (lease && from.conn < lease->conn) return clients_.close(from.conn);
+
     if (lease) refuse_waiter(*lease, error(Errc::conflict, "the gateway has sent a newer heartbeat"));
-    // A heartbeat waits for news. One on a new connection does not: it is a retry, so little of the lease may be left.
+    // A heartbeat waits for news, for up to a quarter of the lease. One on a new connection does not: it is a retry, so
+    // little of the lease may be left.
     const uint64_t wait_ms = lease && lease->conn == from.conn ? params.wait_ms() : 0;
     const Duration wait = milliseconds(static_cast<int64_t>(std::min(wait_ms, to_ms(lease_period() / 4))));
+
     lease = std::make_unique<Lease>(
         Lease{.row = *row,
               .expires_at = context_.now + lease_period(),
@@ -252,6 +276,8 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
               .holder = holder});
     if (params.has_report() && params.report().ByteSizeLong() <= kGatewayReportBytesMax)
         lease->report = params.report();
+
+    // The next turn updates the table and responds.
     deadline_ = context_.now;
 }
 
@@ -262,6 +288,8 @@ void GatewayService::refuse_waiter(Lease& lease, const Error& cause) {
 
 void GatewayService::on_client_closed(const ClientConn& conn) {
     std::erase_if(token_waiters_, [&](const auto& entry) { return entry.second.conn == conn.id; });
+
+    // A closed connection usually means that the gateway has died, so its lease ends unless it reconnects soon.
     for (const auto& [id, lease] : leases_) {
         if (lease->conn != conn.id) continue;
         *lease = {.row = std::move(lease->row),
@@ -282,6 +310,7 @@ void GatewayService::extend_leases() {
 
 void GatewayService::on_applied(const EntryHeader& header, const state::ApplyResult&) {
     if (header.kind == EntryKind::batch || !update_term()) return;
+
     const pb::GatewayTable& table = contents().table();
     if (table.version() == header.index || contents().tokens().version() == header.index) deadline_ = context_.now;
     if (table.epoch() == header.index)
@@ -292,10 +321,12 @@ void GatewayService::on_applied(const EntryHeader& header, const state::ApplyRes
 void GatewayService::begin_turn() {
     if (!update_term() || context_.now < deadline_) return;
     const Duration check_interval = lease_period() / 4;
+
     // Leases run out only while heartbeats can be served, which excludes a pause and a transfer of leadership.
     if (context_.now > checked_at_ + check_interval * 2 || !replica_.core().accepts_proposals()) extend_leases();
     checked_at_ = context_.now;
     deadline_ = context_.now + check_interval;
+
     if (!replica_.core().accepts_proposals()) return;
     std::erase_if(leases_, [this](const auto& entry) { return !advance(*entry.second); });
     retire_failed_gateways();
@@ -314,6 +345,8 @@ void GatewayService::retire_failed_gateways() {
         const Instant since = earlier.contains(row.id()) ? earlier.at(row.id()) : context_.now;
         failed_since_[row.id()] = since;
         if (context_.now < since + kFailureReportTime || (proto::is_broker(row) && !has_broker)) continue;
+
+        // A temporary lease carries the row until its removal is applied.
         leases_[row.id()] = std::make_unique<Lease>(Lease{row, context_.now});
         Lease& lease = *leases_.at(row.id());
         lease.row.set_state(GatewayInfo::STOPPED);
@@ -328,12 +361,16 @@ bool GatewayService::advance(Lease& lease) {
         refuse_waiter(lease, error(Errc::not_found, "the gateway's member was removed"));
         return false;
     }
+
+    // A lease cannot expire while the gateway waits for the leader's response.
     if (row.state() == GatewayInfo::LIVE && !lease.waiter && !lease.is_responding) {
         if (context_.now >= lease.expires_at)
             row.set_state(lease.state_after_expiry);
         else
             deadline_ = std::min(deadline_, lease.expires_at);
     }
+
+    // Bring the table up to date first, with one command at a time.
     if (lease.proposed > state_.applied()) return true;
     const pb::GatewayState& shared = contents();
     const GatewayInfo* stored = proto::find_gateway(shared.table(), row.id());
@@ -343,6 +380,8 @@ bool GatewayService::advance(Lease& lease) {
         propose_row(lease);
         return true;
     }
+
+    // Hold the heartbeat until there is news or its wait has ended. The lease of a gateway that is not live can go.
     if (!lease.waiter) return row.state() == GatewayInfo::LIVE;
     const Instant due_at = lease.waiter->arrived_at + lease.waiter->wait;
     const bool has_news = lease.waiter->table_version != shared.table().version() ||
@@ -351,6 +390,8 @@ bool GatewayService::advance(Lease& lease) {
         deadline_ = std::min(deadline_, due_at);
         return true;
     }
+
+    // Only a confirmed leader may grant a lease, so the response follows a linearizable read.
     const Waiter waiter = *std::exchange(lease.waiter, std::nullopt);
     lease.is_responding = true;
     pending_.read(waiter.from, [this, id = row.id(), waiter](const Requester&, Index) { respond(id, waiter); });
@@ -375,16 +416,21 @@ void GatewayService::respond(uint64_t id, const Waiter& waiter) {
         // A gateway is not at fault for a late response.
         lease.expires_at = std::max(lease.expires_at, context_.now + lease_period() - waiter.wait);
     }
+
     const pb::GatewayState& shared = contents();
     pb::Response response;
     pb::GatewayLease& granted = *response.mutable_gateway_lease();
     granted.set_id(id);
     granted.set_policies_changed(raw(state_.topic_retention().record().policies_changed));
     granted.set_lease_ms(to_ms(lease_period() + std::min(context_.now - waiter.arrived_at, waiter.wait)));
+
+    // Send only the tables that the gateway lacks. A coordinator also gets the stored groups if it has not seen its
+    // epoch yet.
     if (waiter.table_version != shared.table().version()) *granted.mutable_table() = shared.table();
     if (waiter.tokens_version != shared.tokens().version()) *granted.mutable_tokens() = shared.tokens();
     if (shared.table().coordinator() == id && waiter.table_version < shared.table().epoch())
         *granted.mutable_groups() = shared.groups();
+
     granted.set_voter_count(replica_.config_history().active().voter_count());
     for (const auto& [member, info] : context_.members) granted.add_members(raw(member));
     for (const auto& follower : replica_.core().status().followers)
@@ -400,14 +446,20 @@ void GatewayService::handle_store_groups(const Requester& from, const pb::Reques
     };
     if (!std::ranges::all_of(params.groups(), is_valid))
         return send_error(clients_, from, error(Errc::bad_input, "the name of a group or of its caller is too long"));
-    // The epoch is no secret. The coordinator may have to send a heartbeat to this leader first.
+
+    // Only the holder of the coordinator's lease may store groups, because the epoch is no secret. The error is
+    // temporary, because the coordinator may have yet to send a heartbeat to this leader.
     const auto coordinator = leases_.find(contents().table().coordinator());
     if (state_.gateways().is_current_epoch(params.epoch()) &&
         (coordinator == leases_.end() || coordinator->second->holder != certificate_name(*clients_.find(from.conn))))
         return send_error(clients_, from, error(Errc::unavailable, "the client does not hold the coordinator's lease"),
                           context_.dir.identity.id);
+    // An epoch is the index of the entry that began it. A future one would escape the check above, and could be current
+    // when the command is applied.
     if (params.epoch() > raw(state_.applied()))
         return send_error(clients_, from, error(Errc::bad_input, "the epoch has not begun"));
+
+    // The command reports no result, so the state has to show whether it took effect.
     const auto on_applied = [this, epoch = params.epoch(), serial = params.serial()](const Requester& to,
                                                                                      const state::ApplyResult&) {
         if (!state_.gateways().is_current_epoch(epoch))
@@ -415,11 +467,13 @@ void GatewayService::handle_store_groups(const Requester& from, const pb::Reques
                               error(Errc::conflict, Reason::fenced, "another coordinator has taken over"));
         if (contents().groups_serial() < serial)
             return send_error(clients_, to, error(Errc::conflict, "the table of consumer groups is full"));
+
         pb::Response response;
         response.mutable_gateways()->set_epoch(epoch);
         response.mutable_gateways()->set_applied_index(raw(state_.applied()));
         send_response(clients_, to, response);
     };
+
     pending_.propose(from, make_command(request), on_applied);
 }
 
@@ -438,10 +492,14 @@ void GatewayService::handle_change_tokens(const Requester& from, const pb::Reque
         return send_error(clients_, from, valid.error());
     if (const Result<void> valid = check_revoked_keys(request.change_tokens(), context_.options.settings.tls); !valid)
         return send_error(clients_, from, valid.error());
+
     if (tokens_proposed_ > state_.applied())
         return send_error(clients_, from, error(Errc::unavailable, "another change of the tokens is in progress"),
                           context_.dir.identity.id);
     if (!pending_.check_precondition(from, request, "tokens")) return;
+
+    // A change that exceeds a limit has no effect, so it leaves the version as it was. After any other, the response
+    // waits until the gateways have the change.
     const bool revokes_keys = !request.change_tokens().revoke_keys().empty();
     const auto entry = pending_.propose(
         from, make_command(request), [this, revokes_keys](const Requester& to, const state::ApplyResult&) {

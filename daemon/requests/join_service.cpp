@@ -40,6 +40,7 @@ bool has_quorum_of_later_members(const pb::ChangeMembers& change, const pb::Join
 }  // namespace
 
 void JoinService::on_frame(const io::Frame& frame) {
+    // Every volume learns that the cluster exists and who leads it, even if its request is refused.
     pb::JoinResponse response;
     response.set_stage(pb::JoinResponse::STARTED);
     response.set_name(context_.dir.identity.name);
@@ -48,6 +49,8 @@ void JoinService::on_frame(const io::Frame& frame) {
     response.set_genesis(snapshot::encode_genesis(context_.dir.genesis));
     if (const auto leader = context_.members.find(replica_.core().leader()); leader != context_.members.end())
         response.set_leader_peer(leader->second.peer);
+
+    // Only a volume that asks for this cluster can be admitted.
     pb::JoinRequest request;
     const bool is_valid = proto::decode_payload(frame.bytes.view(), request);
     if (is_valid && proto::get_id(request.cluster_id()) == context_.dir.identity.cluster_id) {
@@ -57,6 +60,7 @@ void JoinService::on_frame(const io::Frame& frame) {
         else
             encode_error(id.error(), *response.mutable_refusal());
     }
+
     peers_.respond_and_close(frame.conn, proto::encode_frame(proto::FrameType::join_response, response));
 }
 
@@ -64,8 +68,12 @@ void JoinService::on_frame(const io::Frame& frame) {
 /// only the leader can tell the volume more.
 Result<NodeId> JoinService::admit(const pb::JoinRequest& request, const std::optional<Principal>& principal) {
     const bool is_leader = replica_.core().role() == raft::Role::leader;
+    // A member that knows of no leader goes on, because the cluster may have lost its quorum, which the volume must
+    // learn.
     if (!is_leader && context_.members.contains(replica_.core().leader())) return NodeId{};
     TRY_VOID(authorize(request, principal));
+
+    // Remember which members have come back with a blank volume. If too many have, no leader can ever be elected.
     const Incarnation incarnation = proto::get_id(request.incarnation());
     const ConfigHistory& history = replica_.config_history();
     std::erase_if(claimed_at_, [&](const auto& claim) { return !context_.members.contains(claim.first); });
@@ -73,11 +81,14 @@ Result<NodeId> JoinService::admit(const pb::JoinRequest& request, const std::opt
         if (member.name == request.name() && member.incarnation != incarnation) claimed_at_[id] = context_.now;
     if (const auto lost = find_lost_majority(); !lost.empty()) return describe_lost_majority(lost);
     if (!is_leader) return error(Errc::unavailable, "the cluster has no leader");
+
     const MemberInfo* admitted = find_incarnation(history.active(), incarnation);
     if (admitted == nullptr) TRY_VOID(begin_admission(request));
-    // The ID of an uncommitted admission may still be given to another volume.
+    // The volume learns its ID only once the admission is committed, because that ID could otherwise go to another
+    // volume.
     if (admitted == nullptr || find_incarnation(history.committed(), incarnation) == nullptr)
         return error(Errc::unavailable, "the leader is adding this member");
+
     // A member that has ever connected has had a data directory, so the request comes from an old copy of its volume.
     if (admitted->name != request.name() || context_.dir.boots.peers.contains(admitted->id))
         return error(Errc::conflict, "this volume is an old copy of the volume of " + admitted->name,
@@ -94,6 +105,8 @@ Result<void> JoinService::authorize(const pb::JoinRequest& request, const std::o
                          : "start every member with raftctl run and the same RAFTD_INITIAL_MEMBERS");
     if (proto::get_id(request.incarnation()) == Incarnation{})
         return error(Errc::bad_input, "the request has no incarnation");
+
+    // Without TLS, there is no certificate to check.
     if (!principal) return {};
     // The certificate proves only a host name, so the member's name must be tied to that host.
     const std::string host = host_in(request.peer());
@@ -113,6 +126,7 @@ Result<void> JoinService::check_replaceable(NodeId id) const {
     if (id == context_.dir.identity.id || peers_.is_connected(id))
         return error(Errc::conflict, name + " is still running with its previous volume",
                      "stop the previous container, or give this member another name");
+
     const raft::Status status = replica_.core().status();
     for (const auto& follower : status.followers)
         if (follower.id == id &&
@@ -125,6 +139,7 @@ Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
     if (request.feature_level() < state_.feature_level())
         return error(Errc::too_new, fmt::format("the cluster requires feature level {}", state_.feature_level()),
                      "use the version that the other members run");
+
     pb::MemberList list;
     members_.fill(list);
     pb::ChangeMembers change;
@@ -135,6 +150,9 @@ Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
     joiner.set_peer(request.peer());
     joiner.set_client(request.client());
     *joiner.mutable_incarnation() = request.incarnation();
+
+    // Keep all other members. A member with the same name is replaced, and passes on its priority and its right to
+    // vote.
     std::optional<bool> has_voted;  // unset unless this is a replacement
     for (const pb::MemberInfo& member : list.members()) {
         if (member.name() != request.name()) {
@@ -147,7 +165,9 @@ Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
     }
     joiner.set_promote(has_voted.value_or(true));
     *change.add_target() = joiner;
-    // The membership change counts only the current voters, and would leave this learner waiting forever.
+
+    // Check the limit on voters here. The membership change counts only the current voters, and would leave this
+    // learner waiting forever.
     if (!has_voted && static_cast<size_t>(std::ranges::count_if(change.target(), will_vote)) > PlanInputs().voters_max)
         return error(Errc::conflict, fmt::format("a cluster can have at most {} voters", PlanInputs().voters_max),
                      "stop this member, or remove another with raftctl member remove");
@@ -156,6 +176,7 @@ Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
                      fmt::format("set RAFTD_CLUSTER_ID={} on all members, so that the initial members cannot create "
                                  "a second cluster",
                                  to_hex(context_.dir.identity.cluster_id)));
+
     TRY_VOID(members_.begin_change(change));
     context_.log(LogLevel::info, "member_admitted")("member", request.name())("id", joiner.id())("replacement",
                                                                                                  has_voted.has_value());
@@ -166,6 +187,8 @@ Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
 /// set.
 std::set<std::string> JoinService::find_lost_majority() const {
     if (claimed_at_.empty() || replica_.core().role() == raft::Role::leader) return {};
+
+    // A member counts as lost if a blank volume has recently claimed its name, and the member itself is not connected.
     std::set<NodeId> remaining;
     std::set<std::string> lost;
     for (const auto& [id, member] : context_.members) {
@@ -176,6 +199,7 @@ std::set<std::string> JoinService::find_lost_majority() const {
         else
             remaining.insert(id);
     }
+
     if (missing_voters(replica_.config_history().active().membership, remaining).empty()) return {};
     return lost;
 }

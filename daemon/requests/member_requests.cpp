@@ -87,6 +87,7 @@ std::optional<Error> validate_member(const MemberInfo& info, const MemberInfos& 
         return error(Errc::bad_input, fmt::format("invalid member name `{}`", info.name),
                      "use up to 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit");
     if (!fits_into_entry(info)) return error(Errc::bad_input, label + ": an address is too long");
+
     for (const std::string* address : {&info.peer, &info.client}) {
         if (!conf::parse_host_port(*address))
             return error(Errc::bad_input, fmt::format("{}: `{}` is not a valid HOST:PORT address", label, *address));
@@ -127,13 +128,16 @@ void MemberRequests::fill(pb::MemberList& list) const {
     const ClusterConfig& active = replica_.config_history().active();
     bool joint = active.membership.is_joint();
     const auto& target = joint ? active.membership.incoming : active.membership.current;
+
     list.set_config_index(raw(active.index));
     list.set_joint(joint);
     const bool is_committed = replica_.config_history().committed().index == active.index;
     list.set_settled(!joint && is_committed && !replica_.core().is_checking_writes());
+
     for (const Member& member : target) encode_member(active.infos.at(member.id), member, *list.add_members());
     for (const Member& member : active.membership.current)
         if (joint && std::ranges::count(target, member.id, &Member::id) == 0) list.add_leaving(raw(member.id));
+
     list.set_next_id(raw(next_id()));
     list.set_leader(raw(replica_.core().leader()));
     list.set_max_members(context_.dir.genesis.max_members);
@@ -144,11 +148,16 @@ void MemberRequests::handle_change(const Requester& from, const pb::Request& req
     PendingChange pending;
     pending.from = from;
     pending.expected_index = Index{params.expected_config_index()};
+
     if (pending_) return refuse(from, error_of(raft::ChangeRefusal::in_progress));
     if (auto err = parse_target(params, pending)) return refuse(from, *err);
     pending.dry_run = params.dry_run();
+
+    // Refuse at once if waiting cannot help. A dry run goes on, because its plan shows the step that fails.
     auto blocker = find_blocker(pending);
     if (blocker && !blocker->is_transient && !pending.dry_run) return refuse(from, blocker->cause);
+
+    // Probe each new member for its incarnation. The change continues when the last probe has finished.
     std::vector<std::pair<NodeId, std::string>> unknown;
     for (const auto& [id, info] : pending.infos)
         if (info.incarnation == Incarnation{}) unknown.emplace_back(id, info.peer);
@@ -180,15 +189,19 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
                         .incarnation = proto::get_id(from.incarnation()),
                         .learner = !from.voter(),
                         .priority = static_cast<uint8_t>(from.priority())};
+
         if (auto err = validate_member(info, current)) return err;
         if (from.priority() > 255)
             return error(Errc::bad_input, info.name + ": the priority must be between 0 and 255");
-        // A learner may have the name and the addresses of a voter that it is to replace. One that is
-        // promoted automatically would become a second voter of that name.
+
+        // Names and addresses must be unique among the voters and among the learners, so a learner may have those of a
+        // voter that it is to replace. A learner that is promoted automatically counts as a voter.
         const bool votes = !info.learner || from.promote();
         for (const std::string& text : {info.name, info.peer, info.client})
             if (!seen.insert((votes ? "voter " : "learner ") + text).second)
                 return error(Errc::bad_input, fmt::format("`{}` appears twice in the requested membership", text));
+
+        // An existing member keeps its data directory. A new member needs an ID that has never been used.
         auto before = current.find(info.id);
         if (before != current.end()) {
             bool id_reused = info.incarnation != Incarnation{} && info.incarnation != before->second.incarnation;
@@ -203,9 +216,11 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
             return error(Errc::bad_input, fmt::format("{}: member ID {} is too far above the next free ID ({})",
                                                       info.name, info.id, next_id()));
         }
+
         pending.target.current.push_back({info.id, info.learner, from.promote() && info.learner, info.priority});
         pending.infos.emplace(info.id, std::move(info));
     }
+
     std::ranges::sort(pending.target.current, {}, &Member::id);
     if (pending.infos.size() != pending.target.current.size())
         return error(Errc::bad_input, "a member ID appears twice in the requested membership");
@@ -221,6 +236,7 @@ std::optional<Error> MemberRequests::check_member_limit(const MemberInfos& targe
         return names.size();
     };
     size_t names = names_of(target);
+    // A cluster that is already above the limit may still make changes that do not add a name.
     if (max == 0 || names <= max || names <= names_of(replica_.config_history().active().infos)) return std::nullopt;
     return error(Errc::conflict,
                  fmt::format("cannot grow to {} members: the cluster was created with --max-members {}", names, max),
@@ -231,12 +247,15 @@ std::optional<Error> MemberRequests::check_member_limit(const MemberInfos& targe
 MemberRequests::MemberHealth MemberRequests::assess_members() const {
     MemberHealth health;
     health.inputs.ids_used_upto = replica_.core().max_member_id();
+
+    // A member whose only problem is a full disk still counts as up, although it cannot accept appends.
     const auto add_by_flags = [&](NodeId id, uint32_t flags) {
         if (const char* problem = describe_problem(flags)) health.problems[id] = problem;
         const uint32_t unfit = flags & proto::kTrailerCannotLead;
         if (unfit == proto::kTrailerDiskFull) health.inputs.full.insert(id);
         if (unfit == proto::kTrailerDiskFull || unfit == 0) health.inputs.up.insert(id);
     };
+
     add_by_flags(context_.dir.identity.id, disk_.unfit_flags());
     for (const auto& follower : replica_.core().status().followers) {
         const auto& trailer = peers_.trailer(follower.id);
@@ -268,6 +287,7 @@ Error MemberRequests::explain(Error err, const PendingChange& pending, const Mem
         err.message += (first.empty() ? ": " : ", ") + name_of(pending, id) + " " + problem->second;
         if (first.empty()) first = name_of(pending, id);
     }
+
     if (!first.empty())
         err.hint = fmt::format(
             "start or repair {0} (run raftctl why for details) and try again; if it is lost, run raftctl "
@@ -279,9 +299,11 @@ Error MemberRequests::explain(Error err, const PendingChange& pending, const Mem
 /// Returns an error if the change depends on members that are known to be unable to write. The core has less
 /// information: it does not see closed connections or distinguish a full disk from a broken one.
 std::optional<Error> MemberRequests::check_health(const PendingChange& pending, const MemberHealth& health) const {
+    // The change passes through a joint configuration, which needs a majority of both the old and the new voters.
     const Configuration& present = replica_.config_history().active().membership;
     const auto missing = missing_voters({pending.target.current, present.current, false}, health.inputs.up);
     if (!missing.empty()) return explain(error_of(raft::ChangeRefusal::would_lose_quorum), pending, health, missing);
+
     // The core would postpone the promotion of an impaired learner indefinitely, so report the cause now.
     const bool can_append = missing_voters(present, accepting_members(health.inputs)).empty();
     for (const Member& member : pending.target.current) {
@@ -297,13 +319,18 @@ std::optional<Error> MemberRequests::check_health(const PendingChange& pending, 
 
 std::optional<MemberRequests::Blocker> MemberRequests::find_blocker(const PendingChange& pending) const {
     using raft::ChangeRefusal;
+
+    // Report the core's refusals as they are, except for those about the members' health, which can be explained better
+    // here.
     const std::optional<ChangeRefusal> refusal = replica_.core().check_change(pending.target);
     if (refusal && refusal != ChangeRefusal::would_lose_quorum && refusal != ChangeRefusal::would_stop_appends)
         return Blocker{error_of(*refusal),
                        refusal == ChangeRefusal::not_caught_up || refusal == ChangeRefusal::no_commit_in_term};
+
     const MemberHealth health = assess_members();
     if (auto err = check_health(pending, health)) return Blocker{*err, true};
     if (refusal) return Blocker{explain(error_of(*refusal), pending, health, raft::voters_of(pending.target)), true};
+
     if (pending.expected_index != replica_.config_history().active().index)
         return Blocker{error(Errc::conflict,
                              fmt::format("the membership changed concurrently: expected configuration {}, "
@@ -319,6 +346,7 @@ std::optional<MemberRequests::Blocker> MemberRequests::find_blocker(const Pendin
 void MemberRequests::try_to_begin(PendingChange pending) {
     auto blocker = find_blocker(pending);
     if (!blocker) return begin(std::move(pending));
+
     if (pending.expires_at == kNever)
         pending.expires_at = context_.now + context_.options.settings.raft.election_timeout;
     if (!blocker->is_transient || context_.now >= pending.expires_at) return refuse(pending.from, blocker->cause);
@@ -336,8 +364,10 @@ void MemberRequests::begin_turn() {
 void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
     // Ignore probes that belong to an earlier, refused change.
     if (!pending_ || pending_->probes.erase(probe.number) == 0) return;
+
     auto found = pending_->infos.find(probe.id);
     if (!probe.remote && pending_->dry_run) pending_->absent.insert(probe.id);
+    // A new member that does not answer cancels the change. A dry run only counts that member as down.
     if (!probe.remote && !pending_->dry_run) {
         PendingChange failed = std::move(*pending_);
         pending_.reset();
@@ -348,6 +378,7 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
                                         found->second.peer, reason),
                             hint.empty() ? "start the new member there first, and check the address" : hint));
     }
+
     // An outdated member would store the log and could become a voter before it exits at the entry of the raise.
     if (probe.remote && probe.remote->feature_level < state_.feature_level()) {
         const PendingChange failed = *std::exchange(pending_, std::nullopt);
@@ -358,6 +389,7 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
                                         name_of(failed, probe.id), probe.remote->feature_level, state_.feature_level()),
                             "start the new member with the version that the other members run"));
     }
+
     if (probe.remote) found->second.incarnation = probe.remote->incarnation;
     if (!pending_->probes.empty()) return;
     PendingChange ready = *std::exchange(pending_, std::nullopt);
@@ -370,9 +402,11 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
 void MemberRequests::send_plan(const PendingChange& pending) {
     MemberHealth health = assess_members();
     const ClusterConfig& active = replica_.config_history().active();
+
     for (const auto& [id, info] : pending.infos)
         if (!active.infos.contains(id) && !pending.absent.contains(id)) health.inputs.up.insert(id);
     Plan planned = plan_change(active.membership, pending.target, health.inputs);
+
     pb::Response response;
     pb::MemberPlan& proto_plan = *response.mutable_member_plan();
     proto_plan.set_config_index(raw(active.index));
@@ -392,6 +426,7 @@ void MemberRequests::send_plan(const PendingChange& pending) {
         for (const auto& voter_set : step.voter_sets)
             to.add_needs(fmt::format("{} of {}", voter_set.majority, voter_set.voters));
     }
+
     if (planned.rejection) {
         proto_plan.set_refused(
             explain(error_of(planned.rejection->reason), pending, health, planned.rejection->missing).message);
@@ -414,14 +449,17 @@ void MemberRequests::begin(PendingChange pending) {
 void MemberRequests::end_turn() {
     const raft::Core& core = replica_.core();
     if (!pending_ || !pending_->first_entry || core.is_checking_writes()) return;
+
     const PendingChange finished = *std::exchange(pending_, std::nullopt);
     if (core.role() != raft::Role::leader || core.term() != finished.first_entry->term)
         return refuse(finished.from, error_of(raft::ChangeRefusal::not_leader));
+    // The core appends a configuration only if the write check has succeeded.
     if (replica_.config_history().active().index < finished.first_entry->index) {
         const Error err = explain_failed_check(finished);
         context_.log(LogLevel::warn, "members_change_failed")("message", err.message);
         return refuse(finished.from, err);
     }
+
     pb::Response response;
     fill(*response.mutable_member_list());
     send_response(clients_, finished.from, response);
@@ -436,6 +474,7 @@ Error MemberRequests::explain_failed_check(const PendingChange& pending) const {
     };
     note_progress(context_.dir.identity.id, view.durable);
     for (const auto& follower : view.followers) note_progress(follower.id, follower.match);
+
     // If the test entry is committed, the old voters are not the cause.
     Configuration needed = pending.target;
     if (view.commit < pending.first_entry->index) needed.incoming = view.membership.members.current;

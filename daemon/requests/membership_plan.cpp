@@ -51,12 +51,15 @@ std::optional<Plan::Rejection> validate_target(const Configuration& from, const 
                                                const PlanInputs& inputs) {
     if (from.is_joint()) return Plan::Rejection{0, raft::ChangeRefusal::in_progress, {}};
     if (to.is_joint() || !raft::is_well_formed(to)) return Plan::Rejection{0, raft::ChangeRefusal::malformed, {}};
+
+    // A cluster that is already above a limit may still make changes that do not add to the excess.
     const size_t voters = raft::voters_of(to).size();
     const bool adds_too_many_voters = voters > inputs.voters_max && voters > raft::voters_of(from).size();
     const bool adds_too_many_members =
         to.current.size() > inputs.members_max && to.current.size() > from.current.size();
     if (adds_too_many_voters || adds_too_many_members)
         return Plan::Rejection{0, raft::ChangeRefusal::too_many_members, {}};
+
     std::vector<NodeId> used;
     for (const Member& member : to.current)
         if (!contains_member(from.current, member.id) && member.id <= inputs.ids_used_upto) used.push_back(member.id);
@@ -70,10 +73,14 @@ std::optional<Plan::Rejection> check_step(const PlanStep& step, size_t number, c
     // A new voter that never catches up would block the change.
     if (auto absent = unavailable_new_voters(step, before, inputs.up); !absent.empty())
         return Plan::Rejection{number, raft::ChangeRefusal::not_caught_up, absent};
+
+    // A step needs a quorum both before and after it.
     for (const Configuration* members : {&before, &step.after}) {
         const std::vector<NodeId> missing = missing_voters(*members, inputs.up);
         if (!missing.empty()) return Plan::Rejection{number, raft::ChangeRefusal::would_lose_quorum, missing};
     }
+
+    // A step must not make appends depend on members whose disks are full.
     const std::set<NodeId> accepting = accepting_members(inputs);
     if (!missing_voters(before, accepting).empty()) return std::nullopt;  // appends are refused already
     for (const auto& unavailable :
@@ -106,6 +113,8 @@ Plan plan_change(const Configuration& from, const Configuration& to, const PlanI
     Plan result;
     result.rejection = validate_target(from, to, inputs);
     if (result.rejection || from.current == to.current) return result;
+
+    // A change of the voters passes through a joint configuration, and new members first catch up as learners.
     const std::set<NodeId> accepting = accepting_members(inputs);
     std::vector<PlanStep> steps;
     if (raft::voters_of(from.current) == raft::voters_of(to.current)) {
@@ -116,6 +125,8 @@ Plan plan_change(const Configuration& from, const Configuration& to, const PlanI
         steps.push_back(make_step(Kind::joint, {all, to.current, true}, accepting));
         steps.push_back(make_step(Kind::leave_joint, {to.current, {}, false}, accepting));
     }
+
+    // The plan ends with the first step that would be refused.
     const Configuration* before = &from;
     for (PlanStep& step : steps) {
         result.rejection = check_step(step, result.steps.size(), *before, inputs);

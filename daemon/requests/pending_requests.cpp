@@ -54,6 +54,8 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from, cons
     const uint64_t bytes_max =
         properties.may_be_large ? context_.options.settings.raft.batch_bytes_max : kSmallChangeBytes;
     if (bytes > bytes_max) return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", bytes_max));
+
+    // Commands and appends that have been proposed may not be on disk yet, so they count against the free space.
     const uint64_t proposed_bytes = change_bytes_.used() + clients_.admitted_bytes();
     if (auto refusal = disk_.check(*clients_.find(from.conn), from, request, proposed_bytes)) return refusal;
     if (bytes > kSmallChangeBytes && !claim.admits(bytes)) return busy_error();
@@ -65,6 +67,8 @@ std::optional<EntryHeader> PendingRequests::propose(
     const Requester& from, pb::Command command,
     std::function<void(const Requester&, const state::ApplyResult&)> callback) {
     if (!check_accepting(from)) return std::nullopt;
+
+    // The shares are checked first, because that adds the owner to the command and thus changes its size.
     std::unique_ptr<TableShares::Claim> claim;
     if (from.permissions().is_limited()) {
         auto admitted = shares_.admit(*from.caller, command, replica_.core().term());
@@ -74,11 +78,13 @@ std::optional<EntryHeader> PendingRequests::propose(
         }
         claim = std::move(*admitted);
     }
+
     Shares::Claim bytes(change_bytes_, from.client());
     if (auto err = check_capacity(from, command, bytes)) {
         send_error(clients_, from, *err, context_.dir.identity.id);  // do not redirect the client
         return std::nullopt;
     }
+
     const EntryHeader entry = replica_.propose(context_, command);
     count_command(from, command.request(), entry);
     changes_.push_back({Index{entry.index}, std::move(bytes), from, std::move(callback), std::move(claim)});
@@ -101,6 +107,7 @@ state::ChangeId precondition_of(const pb::Request& request) {
 bool PendingRequests::check_precondition(const Requester& from, const pb::Request& request, const std::string& subject,
                                          std::optional<state::ChangeId> applied) {
     const Term term = replica_.core().term();
+    // No precondition is valid beyond its term.
     if (precondition_term_ != term) subjects_.clear();
     precondition_term_ = term;
 
@@ -111,6 +118,7 @@ bool PendingRequests::check_precondition(const Requester& from, const pb::Reques
         record.changed_by = presented;
     };
 
+    // A precondition is valid if this leader issued it after the subject's last change.
     const bool was_issued = presented.term == raw(term) && presented.serial <= last_serial_;
     const bool is_valid = was_issued && presented.serial > record.expired_upto;
     if (is_valid || !request.has_precondition()) {
@@ -118,6 +126,8 @@ bool PendingRequests::check_precondition(const Requester& from, const pb::Reques
         return true;
     }
 
+    // A client that presents an outdated precondition is retrying, and must learn whether another change has superseded
+    // its own. If this leader does not remember the last change, it must first apply that change.
     const bool is_retry = presented.term != 0;
     const bool was_changed = record.changed_by.has_value();
     const bool may_have_unapplied_change = !was_changed && state_.applied() < record.known_after;
@@ -126,11 +136,12 @@ bool PendingRequests::check_precondition(const Requester& from, const pb::Reques
         return false;
     }
 
-    // The client will repeat its own change. Expire the preconditions of other clients, so that a change in between has
-    // a greater ID than the precondition in this response.
+    // If the last change was the client's own, the client will repeat it. Expire the preconditions of other clients, so
+    // that a change in between has a greater ID than the precondition in this response.
     const bool is_latest = (was_changed ? record.changed_by : applied) == presented;
     if (is_retry && is_latest) note_change();
 
+    // Refuse the request, and issue a precondition for the next attempt.
     pb::Response response;
     pb::Error& refusal = *response.mutable_error();
     refusal.set_code(static_cast<uint32_t>(Errc::conflict));
@@ -184,6 +195,8 @@ void PendingRequests::on_read_confirmed(ReadId read, Index index) {
     auto node = queries_.extract(read);
     if (node.empty()) return;
     node.mapped().upto = index;
+
+    // The query must see every entry that was committed before it arrived.
     if (index <= state_.applied())
         add_ready(std::move(node.mapped()));
     else
@@ -206,11 +219,13 @@ void PendingRequests::on_applied(const EntryHeader& header, const state::ApplyRe
         refuse_unknown(changes_.front());
         changes_.pop_front();
     }
+
     if (!changes_.empty() && changes_.front().index == index) {
         const PendingChange change = std::move(changes_.front());
         changes_.pop_front();
         change.callback(change.from, effects);
     }
+
     while (!confirmed_.empty() && confirmed_.begin()->first <= index)
         add_ready(std::move(confirmed_.extract(confirmed_.begin()).mapped()));
 }
@@ -234,8 +249,10 @@ void PendingRequests::refuse_unapplied() {
 // A list of all cursors can exceed a megabyte, and any client with the read permission can request it. Limit
 // the response bytes per turn, so that the leader still sends its heartbeats on time.
 void PendingRequests::end_turn() {
-    // A member applies only the entries that are on its own disk, even if the others have committed more.
+    // A member applies only the entries that are on its own disk, even if the others have committed more. A former
+    // leader with a stalled disk would therefore keep its clients waiting indefinitely.
     if (monitor_.is_stalled() && replica_.core().role() != raft::Role::leader) refuse_unapplied();
+
     const uint64_t upto = clients_.response_bytes() + kResponseBytesPerTurn;
     for (queries_left_ = kQueriesPerTurn; queries_left_ != 0 && !ready_.empty() && clients_.response_bytes() < upto;) {
         --queries_left_;

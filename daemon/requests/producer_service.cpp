@@ -58,6 +58,8 @@ void ProducerService::on_proposed(const EntryHeader& header) {
 bool ProducerService::catch_up() {
     const raft::Core& core = replica_.core();
     if (core.role() != raft::Role::leader) return false;
+
+    // The log may have changed while another member led, so a new term starts again from the applied state.
     if (term_ != core.term()) {
         table_.reset();
         term_ = core.term();
@@ -66,9 +68,11 @@ bool ProducerService::catch_up() {
         owner_scans_ = {};
     }
     if (state_.applied() > table_.last_index()) table_.on_applied(state_.applied());
+
     const LogBuffer& buffer = replica_.buffer();
     std::vector<Slice> entry;
-    // Entries that have left the buffer are committed and will be applied shortly.
+    // Add the entries that the table lacks. If one has left the buffer, the table stays incomplete for now. Such an
+    // entry is committed and will be applied shortly.
     while (table_.last_index() < buffer.last() && buffer.contains(table_.last_index() + 1)) {
         Index next = table_.last_index() + 1;
         EntryHeader header = buffer.header(next);
@@ -76,10 +80,13 @@ bool ProducerService::catch_up() {
             table_.push(header, {});
             continue;
         }
+
+        // Only a command needs its body.
         entry.clear();
         buffer.slices(next, next, entry);
         table_.push(header, entry.front().view().subspan(kEntryHeaderBytes));
     }
+
     return table_.last_index() == buffer.last();
 }
 
@@ -104,17 +111,20 @@ Result<void> ProducerService::check_name(const Requester& from, const pb::OpenPr
     const ClientConn& conn = *clients_.find(from.conn);
     const bool is_limited = from.permissions().is_limited();
     const std::string& name = params.name();
+
     if (name.size() > state::kProducerNameBytesMax)
         return error(Errc::bad_input,
                      fmt::format("a producer name must be at most {} bytes long", state::kProducerNameBytesMax));
     if (!is_limited && name.starts_with(state::kOwnedProducerPrefix))
         return error(Errc::bad_input,
                      fmt::format("producer names that start with {} are reserved", state::kOwnedProducerPrefix));
+
     if (params.is_proxied()) {
         if (!is_gateway_or_admin(conn)) return error(Errc::denied, "only a gateway may open a proxied producer");
         if (name.empty() || params.id() != 0) return error(Errc::bad_input, "a proxied producer is opened by name");
         return {};
     }
+
     if (name.starts_with(kKafkaProducerPrefix))
         return error(Errc::bad_input, "this producer name is reserved for Kafka clients");
     return {};
@@ -123,31 +133,44 @@ Result<void> ProducerService::check_name(const Requester& from, const pb::OpenPr
 void ProducerService::handle_open(const Requester& from, const pb::Request& request) {
     const pb::OpenProducer& params = request.open_producer();
     if (!check_ready(from, params.id())) return;
+
     const ClientConn& conn = *clients_.find(from.conn);
     if (auto valid = check_name(from, params); !valid) return send_error(clients_, from, valid.error());
     if (params.is_proxied()) return open_proxied(from, request);
+
     if (params.id() == 0 && params.epoch() != 0)
         return refuse(from, Errc::bad_input, "an epoch requires a producer ID");
+
+    // A request with an outdated epoch changes nothing. This leader may have been deposed, so only a linearizable read
+    // can establish that the client is fenced.
     if (params.epoch() != 0) {
         // Sequence 0 is never valid, so this lookup checks only the epoch.
         auto kind = table_.look_up(params.id(), params.epoch(), 0, 0).kind;
         if (kind == DedupResult::Kind::fenced || kind == DedupResult::Kind::expired)
             return pending_.read(from, [this, params](const Requester& to, Index) { send_fenced(to, params); });
     }
+
     pb::Command command = state::command_of(request);
     pb::OpenProducer& stored = *command.mutable_request()->mutable_open_producer();
     stored.clear_initial_records();
     stored.set_name(stored_name_of(*from.caller, params.name()));
     if (!check_removal_applied(from, stored)) return;
+
+    // Opening a name fences its current user, so a delayed request must not do that again.
     const bool is_by_name = params.id() == 0 && !params.name().empty();
     if (is_by_name && !pending_.check_precondition(from, request, "producer " + stored.name())) return;
+
+    // Quotas apply to a client's name, or without TLS to its connection.
     std::string client = conn.principal ? conn.principal->name : fmt::format("#{}", static_cast<uint64_t>(conn.id));
     // Each caller of a gateway has its own quota.
     if (from.caller != conn.caller) client += "/" + from.caller->name.substr(0, proto::kCallerNameBytesMax);
+
+    // A new producer needs a slot. If its name was evicted, it continues that name's sequence numbers.
     const bool is_new = table_.would_register(stored);
     if (is_new) {
         if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(stored.name()));
-        // A name can be shared with native clients on purpose, but they could only have guessed this ID.
+        // An unnamed producer of a gateway is reserved for gateways, because a native client could only have guessed
+        // its ID. A name may be shared with native clients on purpose.
         command.set_is_gateway_only(params.name().empty() && conn.principal && conn.principal->is_gateway);
         if (!plan_replacement(*from.caller, false, command) && !plan_evictions(client, command)) {
             refused_at_ = context_.now;
@@ -155,6 +178,7 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
                           fmt::format("all {} producer slots are in use", state_.limits().producers_max));
         }
     }
+
     const auto entry = propose(from, command);
     if (!entry || !is_new) return;
     owners_.emplace(entry->index, client);
@@ -166,9 +190,11 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
 void ProducerService::open_proxied(const Requester& from, const pb::Request& request) {
     const pb::OpenProducer& params = request.open_producer();
     const bool is_new = table_.would_register(params);
+    // A gateway that sends no record count only wants to reopen an existing producer.
     if (is_new && !params.has_initial_records()) return refuse(from, Errc::not_found, "no such producer");
     if (!check_removal_applied(from, params)) return;
     if (!pending_.check_precondition(from, request, "proxied producer " + params.name())) return;
+
     pb::Command command = state::command_of(request);
     command.set_is_gateway_only(true);
     const bool needs_slot = is_new && !plan_replacement(*from.caller, true, command);
@@ -176,13 +202,15 @@ void ProducerService::open_proxied(const Requester& from, const pb::Request& req
         const uint64_t victim =
             state_.producers().find_idle_proxied(ages_.idle_limit(state_.limits().proxied_idle_ms),
                                                  [this](uint64_t id) { return !table_.has_unapplied_entry(id); });
-        // A client would retry `unavailable` until its timeout, and the wait can be much longer.
+        // The error is a conflict, because a client would retry `unavailable` until its timeout, and the wait can be
+        // much longer.
         if (victim == 0)
             return refuse(
                 from, Errc::conflict,
                 fmt::format("all {} slots for Kafka producers are in use", state_.producers().count_max(true)));
         command.add_evict(victim);
     }
+
     propose(from, command);
 }
 
@@ -205,9 +233,12 @@ bool ProducerService::plan_replacement(const Principal& caller, bool is_proxied,
         return false;
     const state::StateLimits& limits = state_.limits();
     const state::IdleLimit idle = ages_.idle_limit(is_proxied ? limits.proxied_idle_ms : limits.producer_idle_ms);
+
+    // A scan visits all producers, so its result is reused, and an owner gets at most one scan per interval.
     OwnerScan& scan = owner_scans_[is_proxied][owner_of(caller)];
     if (scan.idle.empty() && context_.now >= scan.at + kOwnerScanInterval)
         scan = {context_.now, state_.producers().find_idle_of(owner_of(caller), is_proxied, idle)};
+
     // The victim stays in the list, because the request may still be refused for another reason.
     while (!scan.idle.empty() && !is_evictable(scan.idle.back(), idle)) scan.idle.pop_back();
     if (!scan.idle.empty()) command.add_evict(scan.idle.back());
@@ -227,12 +258,15 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
     if (table_.producer_count() < limit) return true;
     size_t needed = table_.producer_count() - limit + 1;
     const state::IdleLimit idle = ages_.idle_limit(state_.limits().producer_idle_ms);
+
+    // A client that is over its quota gives up one of its own idle producers first.
     if (const uint64_t own = needed == 1 ? pick_own_victim(client, idle) : 0; own != 0) {
         command.add_evict(own);
         return true;
     }
-    // Scanning all producers is expensive, so cache the result: either a list of idle producers, or a
-    // limit that covers none.
+
+    // Otherwise evict the producers that have been idle longest. Scanning all producers is expensive, so the result is
+    // cached: either a list of idle producers, or a limit that covers none.
     const auto evictions = [&] { return static_cast<size_t>(command.evict_size()); };
     const bool may_find_idle = idle.before > none_idle_.before || idle.upto > none_idle_.upto;
     for (bool scanned = false; evictions() < needed; idle_.pop_back()) {
@@ -248,6 +282,8 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
         }
         if (is_evictable(idle_.back(), idle)) command.add_evict(idle_.back());
     }
+
+    // As a last resort, take an active producer from the client that has the most.
     if (evictions() == 0 && needed == 1)
         if (uint64_t id = pick_over_quota_victim(client)) command.add_evict(id);
     return evictions() == needed && needed <= state::kEvictionsPerCommandMax;
@@ -275,6 +311,7 @@ uint64_t ProducerService::pick_over_quota_victim(const std::string& client) cons
     if (largest == owned_counts_.end() ||
         largest->second <= std::max(quota, own == owned_counts_.end() ? 0 : own->second))
         return 0;
+
     const state::Producer* victim = nullptr;
     for (const auto& [id, owner] : owners_) {
         const state::Producer* producer =
@@ -333,6 +370,7 @@ void ProducerService::send_result(const Requester& to, const state::ApplyResult&
         return refuse(to, Errc::unavailable, "all producer slots are in use");
     if (effects.producer.change == state::ProducerChange::unknown)
         return refuse(to, Errc::not_found, "no such producer");
+
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
     if (effects.producer.change == state::ProducerChange::opened)
@@ -343,12 +381,14 @@ void ProducerService::send_result(const Requester& to, const state::ApplyResult&
 /// Responds to a request to open a producer with a stale epoch.
 void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& params) const {
     const state::Producer* producer = state_.producers().find(params.id());
-    // The ID may have been unknown when the request was authorized.
+    // Check the access again, because the ID may have been unknown when the request was authorized.
     if (producer == nullptr ||
         !has_access(*clients_.find(to.conn), *to.caller, {producer->is_gateway_only, producer->owner}))
         return refuse(to, Errc::not_found, "no such producer");
+
     if (producer->epoch == params.epoch())
         return refuse(to, Errc::unavailable, "the producer is being opened by another client");
+
     pb::Response response;
     fill(*response.mutable_producer(), *producer);
     response.mutable_producer()->set_fenced(true);
@@ -362,6 +402,7 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
     if (producer != nullptr &&
         !has_access(*clients_.find(to.conn), *to.caller, {producer->is_gateway_only, producer->owner}))
         return send_error(clients_, to, foreign_producer_error(*to.caller, producer->id));
+
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
     if (producer != nullptr) {
@@ -370,6 +411,8 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
         fill_evicted(info, owner_of(*to.caller), name);
         info.set_name(query.name());
     }
+
+    // Add the result of the requested batch and of those before it, as far as they are still retained.
     const uint64_t sequence = query.sequence();
     const state::BatchResult* result = producer == nullptr || sequence == 0 ? nullptr : producer->result_of(sequence);
     if (result != nullptr) fill(*info.mutable_sequence(), *result);
@@ -377,6 +420,7 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
         result = producer->result_of(sequence - i);
         if (result != nullptr) fill(*info.add_before(), *result);
     }
+
     send_response(clients_, to, response);
 }
 

@@ -58,10 +58,12 @@ void ProducerTable::project(Index index, TailEntry& entry) {
         entry.checksum = proto::content_tag_of(entry.sequence);
         entry.sequence = proto::untag_sequence(entry.sequence, view->last_sequence);
     }
+
     if (view == nullptr || view->epoch != entry.epoch || view->last_sequence + 1 != entry.sequence) {
         entry.producer = 0;
         return;
     }
+
     entry.previous = view->last_batch;
     view->last_sequence = entry.sequence;
     view->last_batch = view->touched_index = index;
@@ -70,13 +72,18 @@ void ProducerTable::project(Index index, TailEntry& entry) {
 void ProducerTable::project(Index index, const pb::Command& command) {
     const pb::Request& request = command.request();
     if (!(request.has_open_producer() || request.has_close_producer()) || !state::is_within_bounds(command)) return;
+
+    // This must have the same effects as ProducerRegistry::apply_command(), in the same order.
     for (uint64_t evicted_id : command.evict()) remove(evicted_id, index);
+
     if (request.has_close_producer()) {
         const pb::CloseProducer& params = request.close_producer();
         const ProducerView* view = find(params.id());
         if (view != nullptr && view->epoch == params.epoch()) remove(params.id(), index);
         return;
     }
+
+    // Register a new producer, whose ID is the index of this entry.
     const pb::OpenProducer& params = request.open_producer();
     const std::string& name = params.name();
     uint64_t id = params.id();
@@ -97,6 +104,8 @@ void ProducerTable::project(Index index, const pb::Command& command) {
                               command.owner()};
         return;
     }
+
+    // Reopen an existing producer with the next epoch.
     ProducerView* view = find(id);
     if (view == nullptr || view->epoch == UINT32_MAX) return;
     ++view->epoch;
@@ -116,11 +125,14 @@ void ProducerTable::remove(uint64_t id, Index removed_at) {
 /// Sets `id` to the producer that has the name in `params` at the end of the log. Returns false if there is none.
 bool ProducerTable::resolve_name(const pb::OpenProducer& params, uint64_t& id) const {
     const bool is_proxied = params.is_proxied();
+
+    // An entry of this term that has changed the name takes precedence over the applied state.
     auto changed = names_[is_proxied].find(params.name());
     if (changed != names_[is_proxied].end()) {
         id = changed->second.id;
         return id != 0;
     }
+
     const state::Producer* producer = state_.producers().find(params.name(), is_proxied);
     if (producer == nullptr) return false;
     id = producer->id;
@@ -129,10 +141,12 @@ bool ProducerTable::resolve_name(const pb::OpenProducer& params, uint64_t& id) c
 
 void ProducerTable::on_applied(Index upto_index) {
     if (upto_index > last_index()) return reset();
+
     while (applied_ < upto_index) {
         tail_.pop_front();
         ++applied_;
     }
+
     // Drop the views of producers whose removal has been applied to the state.
     while (!removed_.empty()) {
         auto view = views_.find(removed_.front());
@@ -172,19 +186,24 @@ std::optional<ProducerTable::Access> ProducerTable::access_to(uint64_t producer)
 }
 
 DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const {
+    // A view has the producer's state at the end of the log. Without one, no entry in the tail concerns the producer.
     auto found = views_.find(producer);
     const ProducerView* view = found == views_.end() ? nullptr : &found->second;
     const state::Producer* applied = view == nullptr ? state_.producers().find(producer) : nullptr;
     if (view != nullptr ? !view->exists : applied == nullptr)
         return {DedupKind::expired, view != nullptr ? view->touched_index : applied_};
+
     uint32_t current_epoch = view != nullptr ? view->epoch : applied->epoch;
     Index opened = view != nullptr ? view->opened_index : Index{applied->opened_index};
     if (epoch != current_epoch) return {DedupKind::fenced, opened, nullptr, current_epoch};
+
+    // The sequence field of a proxied producer also has the tag that identifies the batch's contents.
     uint64_t last = view != nullptr ? view->last_sequence : applied->last_sequence;
     if (view != nullptr ? view->is_proxied : applied->is_proxied) {
         checksum = proto::content_tag_of(sequence);
         sequence = proto::untag_sequence(sequence, last);
     }
+
     if (sequence == last + 1) return {DedupKind::next};
     if (sequence == 0 || sequence > last)
         return {DedupKind::out_of_order, view != nullptr ? view->touched_index : applied_, nullptr, last};
@@ -193,10 +212,13 @@ DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t s
 
 DedupResult ProducerTable::look_up_older(uint64_t producer, const ProducerView* view, uint64_t sequence,
                                          uint64_t checksum) const {
+    // Look for the batch in the tail, by following the producer's batches from the newest one back.
     Index at = view != nullptr ? view->last_batch : Index{};
     while (at > applied_ && entry_at(at).sequence > sequence) at = entry_at(at).previous;
     if (at > applied_ && entry_at(at).sequence == sequence)
         return {entry_at(at).checksum == checksum ? DedupKind::pending : DedupKind::sequence_reused, at};
+
+    // Otherwise the batch has been applied. If its result is no longer retained, its contents cannot be compared.
     const state::Producer* applied = state_.producers().find(producer);
     const state::BatchResult* result = applied == nullptr ? nullptr : applied->result_of(sequence);
     if (result != nullptr && result->body_checksum != checksum)

@@ -38,16 +38,19 @@ void ProgressReporter::end_turn() {
     const raft::Core& core = replica_.core();
     const bool has_committed = core.commit() > commit_;
     const bool has_advanced = has_committed || is_advancing_;
+
     // The log is slow if one entry takes long, or if many quick ones form a long queue.
     const Duration waited = std::max(context_.now - committed_at_, appends_.window().backlog_age());
     const bool is_slow = waited >= interval() || appends_.window().waiting_bytes() != 0;
     const bool is_idle = core.commit() == core.last();
+
     commit_ = core.commit();
     is_advancing_ = false;
     if (has_committed || is_idle) committed_at_ = context_.now;
 
     const bool is_due = core.role() == raft::Role::leader && context_.now >= reported_at_ + interval();
     if (!is_due || !is_slow || !has_advanced) return;
+
     reported_at_ = context_.now;
     clients_.for_each([this](ClientConn& conn) {
         if (conn.in_flight_bytes + conn.waiting_appends + conn.open_requests != 0) report_to(conn);

@@ -17,6 +17,7 @@ uint64_t bytes_below(const state::State& state, Lsn lsn, Counted counted) {
     const auto select = [counted](uint64_t all_bytes, uint64_t own_age_bytes) {
         return counted == Counted::all ? all_bytes : all_bytes - std::min(all_bytes, own_age_bytes);
     };
+
     const state::ArchiveBounds& archives = state.archives();
     const auto& marks = archives.marks();
     auto after = std::ranges::upper_bound(marks, lsn, {}, &state::ArchiveMark::lsn_first);
@@ -25,6 +26,7 @@ uint64_t bytes_below(const state::State& state, Lsn lsn, Counted counted) {
     const uint64_t bytes = select(mark.record_bytes_before, mark.own_age_bytes_before);
     const uint64_t next = after == marks.end() ? select(archives.record_bytes_total(), archives.own_age_bytes_total())
                                                : select(after->record_bytes_before, after->own_age_bytes_before);
+
     if (lsn <= from || to <= from || next <= bytes) return bytes;
     const double fraction = static_cast<double>(std::min(lsn, to) - from) / static_cast<double>(to - from);
     return bytes + static_cast<uint64_t>(fraction * static_cast<double>(next - bytes));
@@ -70,6 +72,7 @@ uint64_t bytes_between(const state::State& state, Lsn begin, Lsn end, Counted co
 
 Lsn lsn_of_newest(const state::State& state, uint64_t keep_bytes, Counted counted) {
     const Lsn end = state.point().lsn_next;
+    // Search for the highest LSN from which on the records have at least `keep_bytes`.
     uint64_t low = raw(state.trim_point()), high = raw(end) + 1;
     while (high - low > 1) {
         const uint64_t middle = low + (high - low) / 2;
@@ -78,6 +81,7 @@ Lsn lsn_of_newest(const state::State& state, uint64_t keep_bytes, Counted counte
         else
             high = middle;
     }
+
     return std::max(Lsn{low}, state.retention().size_limit_mark(state.archives(), keep_bytes, counted).lsn_first);
 }
 
@@ -131,6 +135,7 @@ void add_rule_infos(const state::State& state, const LogReader& reader, pb::Rete
     std::map<const state::Rule*, TopicSizes> by_rule;
     TopicSizes by_settings;
     uint64_t uncompacted_kept_bytes = 0;
+
     state.topics().visit({}, [&](const state::NamedTopic& topic) {
         const uint64_t compacted_bytes = estimate_bytes_before(state, topic, find_compacted_end(state, topic));
         uncompacted_kept_bytes += estimate_bytes_before(state, topic, cleaned_end) - compacted_bytes;
@@ -152,6 +157,7 @@ void add_rule_infos(const state::State& state, const LogReader& reader, pb::Rete
         out.set_topics(sizes.topics);
         out.set_bytes(sizes.bytes + std::min(sizes.compacted_bytes, compacted_bytes_max));
     };
+
     for (const auto& rule : topic_retention.rules()) {
         pb::RuleInfo& added = *info.add_rules();
         describe_rule(rule, added);

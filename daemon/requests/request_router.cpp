@@ -124,27 +124,42 @@ bool is_topic_creation(ByteView bytes) {
     const auto tag_of = [](uint32_t field) { return field << 3 | 2; };  // 2 means length-delimited
     google::protobuf::io::CodedInputStream input(reinterpret_cast<const uint8_t*>(bytes.data()),
                                                  static_cast<int>(bytes.size()));
+
+    // The request must be a single create_topics field that extends to the end.
     uint32_t length = 0;
     if (input.ReadTag() != tag_of(ControlRequest::kCreateTopics) || !input.ReadVarint32(&length)) return false;
     if (length != bytes.size() - static_cast<size_t>(input.CurrentPosition())) return false;
+
     const auto skip_value = [&input](uint64_t bytes_max) {
         uint32_t value_bytes = 0;
         return input.ReadVarint32(&value_bytes) && value_bytes <= bytes_max &&
                input.Skip(static_cast<int>(value_bytes));
     };
+
+    // The fields are expected in the order in which protobuf serializes them.
     for (uint64_t count = 0;
          count < kTopicsPerCommandMax && input.ExpectTag(tag_of(pb::CreateTopics::kNamesFieldNumber)); ++count)
         if (!skip_value(kTopicNameBytesMax)) return false;
+
     // `is_exclusive` has wire type 0, and its value is a varint of one byte.
     if (input.ExpectTag(pb::CreateTopics::kIsExclusiveFieldNumber << 3) && !input.Skip(1)) return false;
     constexpr uint32_t kSettingsBytesMax = 64;
     if (input.ExpectTag(tag_of(pb::CreateTopics::kSettingsFieldNumber)) && !skip_value(kSettingsBytesMax)) return false;
+
     return input.ExpectAtEnd();
 }
 
 Error not_a_gateway_error(const ClientConn& conn) {
     return error(Errc::denied, fmt::format("client {} does not have a gateway's certificate", conn.caller->name),
                  "raftctl tls gateway NAME --host HOST; with another CA, list the name in `gateways` under [tls]");
+}
+
+/// Returns the error of the member `name`, which follows `leader`. That ID is 0 if the member knows of no leader.
+Error not_leader_error(const std::string& name, NodeId leader) {
+    const bool has_leader = leader != NodeId{};
+    return error(Errc::unavailable,
+                 fmt::format("{} is not the leader{}", name, has_leader ? "" : ", and no leader is known"),
+                 has_leader ? "raftctl status shows the leader" : "raftctl why explains why there is no leader");
 }
 
 /// Returns the permission that a client needs before its request is parsed, because parsing a large request costs time
@@ -165,11 +180,15 @@ std::pair<Permission, Subject> permission_to_parse(const ClientConn& conn, ByteV
 Result<std::shared_ptr<const Principal>> identify_caller(const ClientConn& conn, const ControlRequest& request) {
     const bool is_trusted = may_act_as_gateway(conn);
     if (!request.has_caller_permissions() && (request.caller().empty() || !is_trusted)) return conn.caller;
+
+    // The request names a caller or its permissions. Only a gateway may combine that with limited permissions, or
+    // choose the name.
     const std::optional<Permissions> permissions =
         request.has_caller_permissions() ? parse_permissions(request.caller_permissions()) : conn.caller->permissions;
     if (!permissions) return error(Errc::bad_input, "the caller's permissions are invalid");
     if (!is_trusted && (permissions->is_limited() || conn.caller->permissions.is_limited()))
         return not_a_gateway_error(conn);
+
     const bool has_name = is_trusted || request.caller() == conn.caller->name;
     return std::make_shared<const Principal>(Principal{{}, {}, *permissions, has_name ? request.caller() : ""});
 }
@@ -182,15 +201,21 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
     if (const auto [needed, subject] = permission_to_parse(conn, bytes);
         !check_permission(clients_, from, needed, subject))
         return true;
+
     ControlRequest request;
     if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return false;
     // Some requests become log entries. An unknown field would enter the log unvalidated, and a newer member
     // would apply it.
     request.DiscardUnknownFields();
+
     const auto caller = identify_caller(conn, request);
     if (caller) from.caller = *caller;
+
     const raft::Core& core = replica_.core();
     const auto* route = std::ranges::find(kRoutes, request.body_case(), &Route::request);
+
+    // The first check that fails determines the response. A client is redirected only if it is authorized, and only a
+    // request that reaches its handler uses a slot.
     if (route == std::end(kRoutes))
         send_error(clients_, from,
                    error(Errc::bad_input, "this member does not support the request",
@@ -203,13 +228,7 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
     else if (route->sender == Sender::gateway && !may_act_as_gateway(conn))
         send_error(clients_, from, not_a_gateway_error(conn));
     else if (route->runs_on == RunsOn::leader && core.role() != raft::Role::leader)
-        send_error(clients_, from,
-                   error(Errc::unavailable,
-                         fmt::format("{} is not the leader{}", context_.dir.identity.name,
-                                     core.leader() != NodeId{} ? "" : ", and no leader is known"),
-                         core.leader() != NodeId{} ? "raftctl status shows the leader"
-                                                   : "raftctl why explains why there is no leader"),
-                   core.leader());
+        send_error(clients_, from, not_leader_error(context_.dir.identity.name, core.leader()), core.leader());
     else if (claim_slot(conn, request, from))
         route->handler(handlers_, from, request);
     return true;
@@ -221,6 +240,8 @@ bool RequestRouter::claim_slot(ClientConn& conn, const ControlRequest& request, 
         send_error(clients_, from, error(Errc::bad_input, "the name in charged_to is too long or not printable"));
         return false;
     }
+
+    // A gateway loses its lease if its heartbeats are delayed, so its connection may use the reserve for urgent work.
     if (request.has_gateway_heartbeat()) clients_.make_urgent(conn);
     std::optional<Shares::Claim> slot = clients_.requests().try_claim(conn.payer(request.charged_to()));
     if (!slot) {

@@ -65,6 +65,8 @@ void RetentionRequests::handle_trim(const Requester& from, const pb::Request& re
     if (before > replica_.buffer().end().lsn_next)
         return send_error(clients_, from, explain_rejection(state_, Rejection::beyond_end));
     if (!pending_.check_precondition(from, request, "trim")) return;
+
+    // A hold may have shortened the trim, so the response says where the trim stopped and why.
     auto on_applied = [this, before](const Requester& to, const state::ApplyResult& effects) {
         pb::Response response = make_retention_response(state_);
         response.mutable_retained()->set_held_at(raw(effects.retention->limit.lsn));
@@ -93,25 +95,30 @@ void RetentionRequests::handle_set_policy(const Requester& from, const pb::Reque
 
 void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequest& query) const {
     pb::Response response = describe_policy(query);
-    // The name of a hold is not for limited clients.
+
+    // Tell what delays the erasure of dead records. A limited client does not get this, because it would learn the
+    // names of holds.
     const bool asks_for_obstacle = query.before() != 0 || query.with_rules();
     if (asks_for_obstacle && !to.permissions().is_limited()) {
         const Lsn before = state_.cleaning().find_erasure_end(Lsn{query.before()});
         describe_erasure(before, *response.mutable_retained());
         *response.mutable_retained()->mutable_erasure() = judge_dead_records(before);
     }
+
     send_response(clients_, to, response);
 }
 
 pb::Response RetentionRequests::describe_policy(const pb::RetentionRequest& query) const {
     const state::RetentionPolicy& policy = state_.retention().policy();
     const Lsn first = state_.trim_point();
+
     pb::Response response = make_retention_response(state_);
     pb::RetentionInfo& info = *response.mutable_retained();
     info.set_bytes(policy.bytes);
     info.set_age_ms(policy.age_ms);
     info.set_records(policy.records);
     info.set_time_ms(raw(replica_.read_clock(context_).time()));
+
     info.set_data_bytes(retained_record_bytes(state_, reader_));
     info.set_below_bytes(bytes_between(state_, first, Lsn{query.before()}, Counted::default_age));
     const Counted counted = query.counts_all() ? Counted::all : Counted::default_age;
@@ -130,18 +137,24 @@ bool RetentionRequests::check_caught_up(const Requester& from) {
 
 void RetentionRequests::handle_change_rule(const Requester& from, const pb::Request& request) {
     const pb::RuleChange& params = request.change_rule();
+
     const Result<Pattern> pattern = Pattern::parse(params.op() == pb::RuleChange::RESUME ? "*" : params.pattern());
     if (!pattern) return send_error(clients_, from, pattern.error());
+    // Only a restore pauses retention.
     if (!pb::RuleChange::Op_IsValid(params.op()) || params.op() == pb::RuleChange::PAUSE)
         return send_error(clients_, from, error(Errc::bad_input, "this member does not support the operation"));
+
     if (!check_caught_up(from)) return;
-    // A change of one rule can shorten the retention of another rule's topics, so all rules are one subject.
+    // All rules share one precondition, because a change of one rule can shorten the retention of another rule's
+    // topics.
     if (!pending_.check_precondition(from, request, "rules", state_.topic_retention().record().rules_changed_by))
         return;
-    // Without a precondition, a client would take this refusal for that of a leader that does not know rules.
+
     if (params.op() == pb::RuleChange::SET)
         if (const Result<void> usable = check_rule_pattern(state_, *pattern); !usable)
             return send_error(clients_, from, usable.error());
+
+    // The request is valid, so the state can reject it only because there are too many rules.
     pb::Command command = state::command_of(request);
     command.set_precondition_serial(request.precondition().serial());
     pending_.propose(from, command, [this](const Requester& to, const state::ApplyResult& effects) {
@@ -160,15 +173,19 @@ void RetentionRequests::handle_trim_topic(const Requester& from, const pb::Reque
         return send_error(clients_, from, error(Errc::bad_input, "the trim needs a topic and a position above 0"));
     if (request.trim_topic().lsn() != 0 || request.trim_topic().bytes_max() != 0)
         return send_error(clients_, from, error(Errc::bad_input, "only the leader sets lsn and bytes_max in a trim"));
+
     if (!check_topic_permission(state_, clients_, pending_, from, Permission::admin, id)) return;
     if (!check_not_divergent(from) || !check_located_time(from, request) || !check_caught_up(from)) return;
+
     const Position before{request.trim_topic().before()};
-    // The search needs every acknowledged append, and an append is acknowledged before it is applied.
+    // The leader must search its log for the LSN of the position. A linearizable read comes first, because the search
+    // needs every acknowledged append, and an append is acknowledged before it is applied.
     pending_.read(from, [this, id, before](const Requester& to, Index) { find_topic_trim(to, id, before); });
 }
 
 void RetentionRequests::find_topic_trim(const Requester& from, TopicId id, Position before) {
     trims_.find_position(from.client(), id, before, [this, from, id, before](const Result<TopicCut>& cut) {
+        // The search can take several turns, and a proposal needs the client's connection.
         if (clients_.find(from.conn) == nullptr) return;
         if (cut) return propose_topic_trim(from, id, *cut);
         const bool is_invalid = cut.error().code == Errc::not_found;
@@ -177,14 +194,18 @@ void RetentionRequests::find_topic_trim(const Requester& from, TopicId id, Posit
 }
 
 void RetentionRequests::propose_topic_trim(const Requester& from, TopicId id, const TopicCut& cut) {
+    // Check again, because a member may have diverged during the search.
     if (!check_not_divergent(from)) return;
+
     pb::Command command;
     pb::TrimTopic& trim = *command.mutable_request()->mutable_trim_topic();
     trim.set_topic(raw(id));
     trim.set_before(raw(cut.before));
     trim.set_lsn(raw(cut.lsn));
+
     pending_.propose(from, command, [this, id, cut](const Requester& to, const state::ApplyResult& effects) {
         if (effects.topic_retention->is_rejected) return send_error(clients_, to, explain_invalid_trim(id, cut.before));
+
         pb::Response response = make_retention_response(state_);
         pb::RetentionInfo& info = *response.mutable_retained();
         describe_erasure(state::loss_end_of(*state_.topics().describe(id), state_.trim_point()), info);
@@ -208,9 +229,11 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
     const TopicId id{request.change_settings().topic()};
     if (id == kNoTopic || !pb::TopicSettings::Cleanup_IsValid(request.change_settings().settings().cleanup()))
         return send_error(clients_, from, error(Errc::bad_input, "the change needs a topic and valid settings"));
+
     if (!check_topic_permission(state_, clients_, pending_, from, Permission::admin, id)) return;
     // The change also applies to the topic's partitions. A grant for `t` covers the name `t:1`, but not `t:1:1`.
     if (!check_permission(clients_, from, Permission::admin, partition_name(state_.topics().name_of(id), 1))) return;
+
     if (request.change_settings().only_validates())
         return pending_.read(from, [this, request](const Requester& to, Index) {
             Result<void> allowed = check_settings(state_, to.permissions(), request.change_settings());
@@ -218,10 +241,13 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
             if (!allowed) return send_error(clients_, to, allowed.error());
             send_response(clients_, to, make_retention_response(state_));
         });
+
     if (!check_caught_up(from)) return;
     if (!pending_.check_precondition(from, request, fmt::format("settings {}", id))) return;
     if (const Result<void> allowed = check_settings(state_, from.permissions(), request.change_settings()); !allowed)
         return send_error(clients_, from, allowed.error());
+
+    // The command is rejected if an earlier entry has deleted the topic or used up the space for its texts.
     const auto on_applied = [this, change = request.change_settings()](const Requester& to,
                                                                        const state::ApplyResult& effects) {
         if (!effects.topic_retention->is_rejected) return send_response(clients_, to, make_retention_response(state_));
@@ -233,11 +259,15 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
 
 void RetentionRequests::handle_erase(const Requester& from, const pb::Request& request) {
     const pb::EraseRequest& params = request.erase();
+    // A request with a ticket only asks about an earlier erasure.
     if (params.has_ticket())
         return pending_.read(
             from, [this, ticket = params.ticket()](const Requester& to, Index) { follow_erasure(to, ticket); });
 
     if (!check_not_divergent(from) || !check_caught_up(from)) return;
+
+    // The ticket identifies the records that the request covers, so that any later leader can tell whether they are
+    // gone.
     pending_.propose(from, state::command_of(request), [this, params](const Requester& to, const state::ApplyResult&) {
         pb::ErasureTicket ticket;
         proto::set_id(*ticket.mutable_cluster_id(), context_.dir.identity.cluster_id);
@@ -257,6 +287,7 @@ void RetentionRequests::follow_erasure(const Requester& from, const pb::ErasureT
             clients_, from,
             error(Errc::conflict, Reason::wrong_cluster, "the ticket is from another cluster", "start a new erasure"));
 
+    // A valid ticket can refer only to a request and to records that the state already knows.
     const Lsn before{ticket.before()}, before_max = std::max(state_.cleaning().record().dirty_end, Lsn{1});
     const bool is_requested =
         ticket.index() != 0 && Index{ticket.index()} <= state_.cleaning().erasure().erase_requested;
@@ -321,6 +352,7 @@ void RetentionRequests::describe_topic_retention(pb::RetentionInfo& info) const 
     info.set_erase_index(raw(std::max(erasure.last_death, erasure.erase_requested)));
     info.set_purged_at(raw(erasure.purged_at));
     info.set_purged_before(raw(erasure.purged_upto.lsn));
+
     // The leader does not wait for a log time that is ahead of its clock.
     const LogTime death_ms = std::min(erasure.death_ms, log_time_if_in_sync(context_.wall_time()));
     const Duration delay = CleaningDelays(context_.options.settings.snapshot.clean_delay).erase;

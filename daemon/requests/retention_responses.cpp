@@ -43,6 +43,7 @@ Error explain_rejection(const state::State& state, Rejection rejection, const Cu
                                "idle for too long",
                                "run raftctl checkpoint put again");
         case Rejection::no_topic: return deleted_topic_error({});
+
         case Rejection::full:
             return error(Errc::unavailable, Reason::cursor_limit,
                          fmt::format("all cursor slots are in use: the cluster has {} cursors",
@@ -59,11 +60,13 @@ Error explain_rejection(const state::State& state, Rejection rejection, const Cu
                 fmt::format("the committed offsets have {} bytes of metadata, and the limit is {}",
                             state.retention().cursors().metadata_bytes(), state.limits().retention.metadata_bytes_max),
                 "raftctl group delete GROUP");
+
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
         case Rejection::other_pattern:
             return proto::other_pattern_error(cursor.name,
                                               state.retention().cursors().find(kNoTopic, cursor.name)->read().pattern);
+
         case Rejection::trimmed:
             return error(Errc::not_found, Reason::trimmed,
                          fmt::format("the requested LSN was trimmed; the oldest available LSN is {}", first));
@@ -75,6 +78,7 @@ Error explain_rejection(const state::State& state, Rejection rejection, const Cu
         case Rejection::beyond_end:
             return beyond_end_error(cursor.scope(),
                                     state::end_of(cursor.scope(), state.point().lsn_next, state.topics()) - 1);
+
         case Rejection::stale_checkpoint:
             return error(Errc::conflict, "a checkpoint at the same or a later LSN already exists",
                          "raftctl checkpoint list");
@@ -90,8 +94,10 @@ Error explain_rejection(const state::State& state, Rejection rejection, const Cu
 
 Error explain_complete_reader_rejection(const state::State& state, Rejection rejection, const CursorId& cursor) {
     const Lsn gapless = state.gapless_lsn();
+    // The usual explanation names the trim point, which is misleading only if the gapless point is later.
     if (rejection != Rejection::trimmed || gapless == state.trim_point())
         return explain_rejection(state, rejection, cursor);
+
     const bool is_hold = !cursor.name.empty();
     return error(Errc::not_found, Reason::trimmed,
                  fmt::format("a {} needs the complete log, but the records that topics have lost may be missing "
@@ -107,6 +113,7 @@ bool check_topic_permission(const state::State& state, Clients& clients, Pending
                             const Requester& from, Permission needed, TopicId topic) {
     const std::string_view name = state.topics().name_of(topic);
     if (!is_hidden(from.permissions(), name)) return check_permission(clients, from, needed, name);
+
     // This leader may not know the topic yet, so only a linearizable read can establish that it is hidden or missing.
     pending.read(from, [&state, &clients, topic](const Requester& to, Index) {
         const bool is_still_hidden = is_hidden(to.permissions(), state.topics().name_of(topic));

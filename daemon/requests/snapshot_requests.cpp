@@ -37,11 +37,14 @@ bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
             core.leader());
         return true;
     }
+
     const state::State& state = applier_.state();
     const state::ArchiveBounds& archives = state.archives();
     pb::Response response;
     pb::SnapshotStarted& begun = *response.mutable_snapshot_started();
-    // If the entries after the last archive change nothing, the snapshot at that boundary is sufficient.
+
+    // An existing boundary is sufficient if it includes the requested entry, or if the entries after it change nothing.
+    // Otherwise the request waits for a new boundary, unless the rate limit requires the client to come back later.
     const Index end = archives.open_first() - 1;
     if (end >= pending.covers || archives.open().changes == 0) {
         begun.set_index(raw(end));
@@ -51,6 +54,7 @@ bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
         begun.set_covers(raw(pending.covers));
         begun.set_wait_ms(wait_ms);
     }
+
     send_response(clients_, pending.from, response);
     return true;
 }
@@ -70,6 +74,7 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest
     snapshots.set_written_bytes(context_.counters.archived_bytes + context_.counters.kept_bytes_written);
     const LogPoint begin = reader_.base();
     snapshots.set_first_lsn(raw(begin.lsn_next));
+
     const auto& newest = files_.current();
     if (!newest) return;
     snapshots.set_index(raw(newest->at.index));
@@ -79,6 +84,7 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest
     snapshots.set_kept_digest(newest->cleaning.digest);
     snapshots.set_kept_files(newest->kept.size());
     snapshots.set_kept_file_bytes(newest->kept_file_bytes);
+
     const auto& archives = request.kept() ? newest->kept : newest->archives;
     const Index from{request.from()};
     auto next = std::ranges::partition_point(archives, [from](const auto& archive) { return archive.last() < from; });

@@ -25,11 +25,14 @@ std::optional<uint64_t> bytes_until_limit(const state::State& state, uint64_t re
     const state::RetentionPolicy& policy = state.retention().policy();
     const uint64_t count = state.point().lsn_next - state.trim_point();
     uint64_t limit = policy.bytes != 0 ? policy.bytes : UINT64_MAX;
+
+    // Convert a limit on the number of records into bytes, using their mean size.
     if (policy.records != 0 && count != 0) {
         if (count >= policy.records) return 0;
         const uint64_t mean_bytes = record_bytes / count + 1;
         if (policy.records < limit / mean_bytes) limit = policy.records * mean_bytes;
     }
+
     if (limit == UINT64_MAX) return std::nullopt;
     return limit - std::min(limit, record_bytes);
 }
@@ -39,13 +42,16 @@ std::optional<uint64_t> bytes_until_limit(const state::State& state, uint64_t re
 std::optional<double> seconds_until_limit(const state::State& state) {
     const uint64_t age_max_ms = state.retention().policy().age_ms;
     if (age_max_ms == 0) return std::nullopt;
+
     // Cleaning discards the marks of the oldest records, so their age is unknown.
     if (state.gapless_lsn() != state.trim_point()) return 0;
+
     const state::ArchiveBounds& archives = state.archives();
     const LogTime end = state.point().timestamp_ms;
     LogTime start = archives.find_mark(state.retention().trim_index(archives)).timestamp_ms;
     // The first archive of a cluster has no start time, so its end time is used instead.
     if (start == LogTime{}) start = archives.marks().size() > 1 ? archives.marks()[1].timestamp_ms : end;
+
     const uint64_t age_ms = raw(end) - raw(start);
     return static_cast<double>(age_max_ms - std::min(age_max_ms, age_ms)) / 1000;
 }
@@ -54,6 +60,7 @@ std::optional<double> seconds_until_limit(const state::State& state) {
 PartitionLimits survey_limits(const state::State& state) {
     PartitionLimits limits{.other_bytes = static_cast<double>(state.archives().record_bytes_total())};
     if (!state.has_plan() || state.topic_retention().is_paused()) return limits;
+
     limits.held_bytes = static_cast<double>(held_record_bytes(state));
     state.topics().visit({}, [&](const state::NamedTopic& topic) {
         const uint64_t limit = topic.details.policy.bytes_max;
@@ -92,14 +99,17 @@ std::vector<std::pair<const char*, uint64_t>> named_counters(const Counters& c, 
             {"appends_repeated", c.appends_duplicate},
             {"tail_bytes", c.tail_bytes},
             {"tail_frames", c.tail_frames},
+
             {"peer_messages_in", c.peer_messages_in},
             {"peer_messages_out", c.peer_messages_out},
             {"peer_frames_bad", c.peer_frames_bad},
+
             {"archived_bytes", c.archived_bytes},
             {"kept_bytes_written", c.kept_bytes_written},
             {"archive_yields", c.archive_yields},
             {"files_sent_bytes", c.files_sent_bytes},
             {"transfer_steps", c.transfer_steps},
+
             {"scrub_passes", c.scrub_passes},
             {"scrub_percent", c.scrub_percent},
             {"scrub_bytes", c.scrub_bytes},
@@ -109,10 +119,12 @@ std::vector<std::pair<const char*, uint64_t>> named_counters(const Counters& c, 
             {"repaired_files", c.repaired_files},
             {"snapshots_installed_in_place", c.snapshots_installed_in_place},
             {"adoptions", c.adoptions},
+
             {"log_reads", c.log_reads},
             {"late_sends", c.delayed_sends},
             {"chain_mismatches", c.chain_mismatches},
             {"elections", c.elections},
+
             {"wal_groups", w.groups},
             {"wal_group_entries", w.group_entries},
             {"wal_syncs", w.syncs},
@@ -148,6 +160,9 @@ pb::Status reduce_for_limited_client(const pb::Status& full) {
     status.set_applied_index(full.applied_index());
     status.set_has_committed_in_term(full.has_committed_in_term());
     *status.mutable_members() = full.members();
+
+    // A client avoids a member that is installing a snapshot or has a disk problem, so it learns of those without the
+    // details.
     if (full.has_install()) status.mutable_install();
     for (const std::string& alarm : full.alarms())
         for (const AlarmKind kind :
@@ -186,8 +201,10 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
 void StatusRequests::end_turn() {
     if (context_.now < next_sample_at_) return;
     next_sample_at_ = context_.now + kDiskSampleInterval;
+
     // The download of a snapshot does not predict the growth that follows it.
     if (installer_.progress()) forecast_ = DiskForecast();
+
     const state::State& state = applier_.state();
     const uint64_t record_bytes = retained_record_bytes(state, reader_);
     // A policy trims entire archives, so the growth of the open archive does not show that the log exceeds it.
@@ -210,6 +227,7 @@ void StatusRequests::handle_ping(const Requester& from, const pb::Request&) {
     pong.set_commit_index(raw(context_.committed.index));
     pong.set_commit_lsn(raw(context_.committed.lsn_next) - 1);
     pong.set_applied_index(raw(applier_.state().applied()));
+
     const bool has_disk_problem =
         disk_.is_full() || disk_.failure() != 0 || disk_.is_stalled() || disk_.has_stalled_read();
     pong.set_is_blocked(has_disk_problem || installer_.progress().has_value());
@@ -222,8 +240,11 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
     fill_status(status);
     fill_records(status);
     backups_.fill_status(status);
+
     if (from.permissions().is_limited()) status = reduce_for_limited_client(status);
+
     if (request.status().with_metrics()) {
+        // The metrics name other clients, so a limited client may not request them.
         if (!check_permission(clients_, from, Permission::any)) return;
         gateways_.add_gateways(status);
         encode_histogram(appends_.latencies().exported_commits, *status.mutable_append_latency());
@@ -232,11 +253,13 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
             proto::set_id(*status.add_replaced_clusters(), id);
         for (const LimitUsage& limit : limits_.limits()) proto::set_limit(*status.add_limits(), limit);
         for (const ClientBytes& writer : clients_.largest_writers()) proto::set_writer(*status.add_writers(), writer);
+
         // Every client may request the status, but the names of cursors require the read permission.
         const bool can_read = has_permission(clients_.find(from.conn)->caller->permissions, Permission::read) &&
                               has_permission(from.permissions(), Permission::read);
         if (can_read && status.has_committed_in_term()) cursor_lag_.add_cursors(status);
     }
+
     send_response(clients_, from, response);
 }
 
@@ -247,18 +270,21 @@ void StatusRequests::handle_latencies(const Requester& from, const pb::Request&)
         while (end != buckets.begin() && end[-1] == 0) --end;
         to.Add(buckets.begin(), end);
     };
+
     pb::Response response;
     pb::Times& to = *response.mutable_times();
     fill(*to.mutable_log_waits(), disk_.latencies().waits);
     fill(*to.mutable_log_syncs(), disk_.latencies().syncs);
     fill(*to.mutable_commits(), appends_.latencies().commits);
     fill(*to.mutable_turns(), appends_.latencies().turns);
+
     for (const auto& [id, times] : follower_latencies_.followers()) {
         pb::Times::Follower& follower = *to.add_followers();
         follower.set_id(raw(id));
         fill(*follower.mutable_ack_latencies(), times.acks);
         fill(*follower.mutable_round_trips(), times.round_trips);
     }
+
     send_response(clients_, from, response);
 }
 
@@ -294,6 +320,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_role(role_text(view, identity.id));
     status.set_term(raw(view.term));
     status.set_leader(raw(view.leader));
+
     const LogPoint& committed = context_.committed;
     status.set_commit_index(raw(committed.index));
     status.set_commit_lsn(raw(committed.lsn_next) - 1);
@@ -301,6 +328,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_last_index(raw(view.last));
     status.set_last_term(raw(replica_.buffer().end().term));
     status.set_last_lsn(raw(replica_.buffer().end().lsn_next) - 1);
+
     const state::State& state = applier_.state();
     // With a plan, the kept files have the live records before the archives.
     status.set_first_lsn(
@@ -311,6 +339,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
                                  state.topic_retention().can_remove_records(state.topics()));
     status.set_clients(clients_.count());
     status.set_tails(clients_.tail_count());
+
     status.set_applied_index(raw(applier_.state().applied()));
     status.set_producers(applier_.state().producers().count());
     status.set_uptime_ms(static_cast<uint64_t>((context_.now - context_.started_at).ms()));
@@ -320,6 +349,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_client(context_.self_info.client);
     status.set_config_index(raw(view.membership.index));
     status.set_config_joint(view.membership.members.is_joint());
+
     status.set_sync_p99_ms(disk_.latencies().writes.quantile(0.99).fractional_ms());
     status.set_sync_max_ms(disk_.latencies().writes.max().fractional_ms());
     status.set_unsynced_ms(static_cast<uint64_t>(disk_.oldest_unsynced_age().ms()));
@@ -328,9 +358,11 @@ void StatusRequests::fill_status(pb::Status& status) const {
     status.set_election_timeout_ms(static_cast<uint64_t>(context_.options.settings.raft.election_timeout.ms()));
     status.set_transfer_to(raw(view.transfer_to));
     status.set_appends_refused(std::string(appends_.refusal_reason()));
+
     // Once an entry of this term is applied, the state is up to date and the first LSN is accurate.
     status.set_has_committed_in_term(view.role == raft::Role::leader &&
                                      replica_.core().term_at(applier_.state().applied()) == view.term);
+
     fill_disk(status);
     fill_files(status);
     fill_members(status, view);
@@ -376,10 +408,12 @@ void StatusRequests::handle_events(const Requester& from, const pb::Request& req
     const pb::EventsRequest& params = request.events();
     pb::Response response;
     pb::Events& events = *response.mutable_events();
+
     const uint64_t boot = context_.dir.boots.own.nonce;  // boot numbers repeat in a new data directory
     uint64_t after = params.boot() == boot ? params.after() : 0;
     events.set_boot(boot);
     events.set_name(context_.dir.identity.name);
+
     for (const MemberEvent& event : context_.events.since(after, kEventsPerResponse)) {
         pb::MemberEvent& to = *events.add_events();
         to.set_number(event.number);
@@ -393,6 +427,7 @@ void StatusRequests::handle_events(const Requester& from, const pb::Request& req
 
 void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) const {
     for (const std::string& alarm : context_.alarms()) status.add_alarms(alarm);
+
     for (const auto& follower : view.followers) {
         pb::FollowerStatus& to = *status.add_followers();
         to.set_id(raw(follower.id));
@@ -402,6 +437,7 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         to.set_caught_up(follower.caught_up);
         if (auto point = replica_.point_at(follower.match)) to.set_match_lsn(raw(point->lsn_next) - 1);
     }
+
     for (const auto& [id, member] : context_.members) {
         pb::MemberInfo& to = *status.add_members();
         to.set_id(raw(id));
@@ -412,6 +448,7 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         to.set_priority(member.priority);
         for (const Member& current : view.membership.members.current)
             if (current.id == id) to.set_promote(current.promote);
+
         if (id == context_.dir.identity.id) continue;
         const Peers::Failure failure = peers_.link_failure(id);
         pb::LinkStatus& link = *status.add_links();
@@ -420,10 +457,12 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         link.set_failure(failure.message);
         link.set_hint(failure.hint);
     }
+
     for (const Member& member : view.membership.members.current)
         if (!member.learner) status.add_voters(raw(member.id));
     for (const Member& member : view.membership.members.incoming)
         if (!member.learner) status.add_next_voters(raw(member.id));
+
     status.set_certificates_expiry_s(static_cast<uint64_t>(context_.options.certificates_expiry_s));
     for (const auto& [name, value] : named_counters(context_.counters, wal_.counters()))
         (*status.mutable_counters())[name] = value;
@@ -434,6 +473,7 @@ std::string StatusRequests::dump_text() const {
     const LogPoint& committed = context_.committed;
     std::string text;
     auto line = [&text](std::string_view key, const auto& value) { text += fmt::format("{}={}\n", key, value); };
+
     line("member", context_.dir.identity.name);
     line("role", role_text(view, context_.dir.identity.id));
     line("term", raw(view.term));
@@ -446,11 +486,13 @@ std::string StatusRequests::dump_text() const {
     line("delivered", raw(committed.index));
     line("delivered_lsn", raw(committed.lsn_next) - 1);
     line("delivered_chain", to_hex(committed.chain));
+
     line("buffer_first", raw(replica_.buffer().first()));
     line("buffer_bytes", replica_.buffer().bytes());
     line("chunk_bytes", Chunk::live_bytes());
     line("clients", clients_.count());
     line("tail_visits", tails_.visit_count());
+
     const state::State& state = applier_.state();
     line("state_applied", raw(state.applied()));
     line("state_stored", raw(applier_.stored_index()));
@@ -465,6 +507,7 @@ std::string StatusRequests::dump_text() const {
     line("state_checkpoints", state.retention().checkpoints().all().size());
     line("state_archives", state.archives().marks().size());
     line("state_bytes", state.memory_bytes());
+
     for (const std::string& alarm : context_.alarms()) line("alarm", alarm);
     for (const auto& follower : view.followers)
         text += fmt::format("follower={} mode={} match={} next={} in_flight={} {}\n", follower.id,

@@ -95,8 +95,10 @@ private:
         if (state_.is_deleted(topic)) return;
         const state::Cursor* existing = state_.retention().cursors().find(topic, name);
         const bool was_own = existing != nullptr && existing->owner == owner_;
+        // Overwriting another owner's cursor adds to this owner's holding only if the cursor changes hands.
         const bool is_own = state::owner_after_write(existing, metadata_bytes, owner_) == owner_;
         const uint64_t held_bytes = was_own ? std::min<uint64_t>(existing->metadata.size(), metadata_bytes) : 0;
+
         add(state::is_committed_offset(topic, name) ? SharedTable::kafka_offsets : SharedTable::cursors,
             {is_own && !was_own, 1});
         add(SharedTable::kafka_offset_metadata_bytes, {is_own ? metadata_bytes - held_bytes : 0, metadata_bytes});
@@ -108,6 +110,7 @@ private:
             add(SharedTable::topics, {is_new, 1});
             add(SharedTable::topic_name_bytes, {is_new ? name.size() : 0, name.size()});
         }
+
         // Partitions have no set of their own. A topic that exists counts, because an earlier entry may delete it.
         const auto is_own_base = [](std::string_view name) { return base_name_of(name) == name; };
         if (std::ranges::any_of(params.names(), is_own_base)) add_set(0, params.settings());
@@ -123,6 +126,7 @@ private:
         if (change.texts().empty()) return;
         const state::SettingTexts& texts = state_.setting_texts();
         const Result<std::string> lines = texts.plan_change(previous, change);
+        // A set that another topic already has is free, and the old set is released if this topic was its last user.
         const uint64_t added = lines && texts.id_of(*lines) == 0 ? lines->size() : 0;
         const uint64_t freed = texts.is_last_use(previous, owner_) ? texts.find(previous).size() : 0;
         add(SharedTable::setting_sets, {added != 0 && freed == 0, 1, true});
@@ -132,6 +136,7 @@ private:
     /// Relies on ProducerService, which evicts no producer twice and reopens no name whose removal is unapplied.
     void add_producer(const pb::Command& command) {
         const pb::OpenProducer& params = command.request().open_producer();
+        // A request by ID only reopens a producer.
         if (params.id() != 0) return;
         const bool exists = state_.producers().find(params.name(), params.is_proxied()) != nullptr;
         const bool replaces_own = std::ranges::any_of(command.evict(), [this](uint64_t id) {
@@ -182,26 +187,37 @@ Result<std::unique_ptr<TableShares::Claim>> TableShares::admit(const Principal& 
                                                                Term term) {
     const uint64_t owner = owner_of(caller);
     const Demands demands(state_, owner, command);
+
     Amounts written{};
     bool needs_name = state_.owner_infos().contains(owner);
     for (size_t table = 0; table < state::kSharedTables; ++table) {
         const Demand& demand = demands[table];
         if (demand.written == 0) continue;
-        // The commands of earlier leaders have no claims.
+
+        // Wait until the commands of earlier leaders are applied, because they have no claims.
         if (state_.point().term != term) return not_applied_error();
+
+        // A command that exceeds the share in the applied state is refused for good.
         const state::Holding holding = holding_of(caller, table);
         if (exceeds(holding, demand.growth)) {
             note_exhausted(caller, table);
             return share_error(caller, table, holding, demand.growth);
         }
+
+        // One that fits only if the owner's unapplied commands add nothing has to be retried.
         const uint64_t claimed = claimed_[table].of(owner);
         const uint64_t growth = demand.depends_on_order && claimed != 0 ? demand.written : demand.growth;
         if (exceeds({holding.used + claimed, holding.share}, growth)) return not_applied_error();
+
         written[table] = demand.written;
         needs_name |= 2 * (holding.used + claimed + demand.written) >= holding.share;
     }
+
+    // A full share of remembered names refuses nothing, because the oldest name is dropped. It only raises an alarm.
     if (command.request().has_open_producer() && is_used_up(caller, SharedTable::producer_names))
         note_exhausted(caller, static_cast<size_t>(SharedTable::producer_names));
+
+    // Once an owner has half of a share, the state stores its name, so that every member can name it in an alarm.
     command.set_owner(owner);
     const state::OwnerInfo info{caller.name.substr(0, state::kOwnerNameBytesMax), caller.permissions.topics_max};
     const auto stored = state_.owner_infos().find(owner);
@@ -209,6 +225,7 @@ Result<std::unique_ptr<TableShares::Claim>> TableShares::admit(const Principal& 
         command.set_owner_name(info.name);
         command.set_owner_topics_max(info.topics_max);
     }
+
     return std::make_unique<Claim>(*this, owner, written);
 }
 
@@ -239,7 +256,9 @@ void TableShares::note_exhausted(const Principal& caller, size_t table) {
 void TableShares::add_alarms(std::vector<std::string>& alarms) const {
     for (const auto& [detail, at] : exhausted_at_)
         if (context_.now < at + kExhaustionAlarmTime) alarms.push_back(format_alarm(AlarmKind::limit_reached, detail));
-    // The clients that are near a share must not hide one whose requests fail.
+
+    // A share is near its limit at 80%. The two kinds of alarm are limited separately, so that the clients that are
+    // near a share do not hide one whose requests fail.
     std::vector<std::string> reached, near;
     for (const auto& [owner, owner_info] : state_.owner_infos())
         for (size_t table = 0; table < state::kSharedTables; ++table) {
@@ -249,6 +268,7 @@ void TableShares::add_alarms(std::vector<std::string>& alarms) const {
             std::vector<std::string>& details = exceeds(holding, info.step) ? reached : near;
             if (details.size() < kShareAlarmsMax) details.push_back(format_share(info.name, owner_info.name));
         }
+
     for (const std::string& detail : reached) alarms.push_back(format_alarm(AlarmKind::limit_reached, detail));
     for (const std::string& detail : near) alarms.push_back(format_alarm(AlarmKind::limit_near, detail));
 }

@@ -12,8 +12,12 @@ using state::NamedRule;
 Result<void> check_against_rule(const NamedRule* rule, const Permissions& permissions, std::string_view name,
                                 const state::TopicSettings& settings) {
     if (rule == nullptr) return {};
+
+    // Settings that do not change the rule's policy are always acceptable.
     const state::TopicPolicy stated = rule->second.policy();
     if (state::override_policy(stated, settings) == state::override_policy(stated, {})) return {};
+
+    // Settings can override only a rule for a prefix, and a limited client needs the admin grant to do so.
     const bool is_prefix = rule->first.is_prefix();
     if (is_prefix && (!permissions.is_limited() || has_permission(permissions, Permission::admin, name))) return {};
     return error(
@@ -36,6 +40,7 @@ void describe_topic_policy(const state::State& state, const state::NamedTopic& t
     if (const NamedRule* rule = state.topic_retention().rule_of(topic)) describe_rule(*rule, *info.mutable_rule());
     if (topic.details.settings != state::TopicSettings{})
         state::encode_settings(topic.details.settings, *info.mutable_settings());
+
     const state::PolicySource source = state.topic_retention().source_of(topic);
     if (source == state::PolicySource::by_default) return;
     const state::TopicPolicy policy = state.topic_retention().policy_of(topic);
@@ -62,6 +67,7 @@ Result<void> check_settings(const state::State& state, const Permissions& permis
     if (!base) return {};
     TRY_VOID(state.plan_texts(change));
     TRY(partitions, Pattern::parse(base->name));
+
     Result<void> result;
     const auto check = [&](const state::NamedTopic& topic) {
         if (!result || !partitions.covers(topic.name)) return;
@@ -71,6 +77,7 @@ Result<void> check_settings(const state::State& state, const Permissions& permis
         result = check_against_rule(rule, permissions, topic.name,
                                     state::decode_settings(change.settings(), topic.details.settings));
     };
+
     check(*base);
     state.topics().visit(partitions.text() + ":", check);
     return result;

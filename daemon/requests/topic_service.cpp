@@ -30,9 +30,11 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const state::State& state,
     info.set_replication_factor(topic.details.replication_factor);
     info.set_end_lsn(raw(topic.details.end_lsn));
     info.set_has_gaps(topic.details.has_gaps != 0);
+
     info.set_bytes(state::estimate_live_bytes(topic, state.trim_point()));
     info.set_appended_bytes(topic.details.bytes);
     info.set_last_write_ms(raw(topic.details.last_write_ms));
+
     const state::TopicFloor floor = state::floor_of(topic, state.trim_point());
     info.set_position_floor(raw(floor.position));
     info.set_is_position_floor_exact(state::is_position_floor_exact(topic.details, state.trim_point()));
@@ -85,12 +87,16 @@ using RankRanges = std::map<size_t, size_t>;
 /// Returns the topics on which `permissions` allow `action`. Visits the partitions of each exact grant.
 RankRanges find_ranks(const state::TopicTable& topics, const Permissions& permissions, Permission action) {
     if (!permissions.is_limited()) return {{0, topics.size()}};
+
+    // The names with a prefix are adjacent, so a grant is one range of ranks.
     std::vector<std::pair<size_t, size_t>> found;
     for (const Grant& grant : permissions.grants) {
         if (!has_permission({.grants = {grant}}, action, Subject::some())) continue;
         const std::string literal(grant.pattern.literal());
         const char after = grant.pattern.is_prefix() ? '\x7f' : '\0';  // no name has either character
         found.emplace_back(topics.rank_of(literal), topics.rank_of(literal + after));
+
+        // An exact grant also covers the topic's partitions, between which there may be other names.
         if (grant.pattern.is_prefix()) continue;
         size_t rank = topics.rank_of(literal + ":");
         topics.visit(literal + ":", [&](const state::NamedTopic& topic) {
@@ -101,6 +107,8 @@ RankRanges find_ranks(const state::TopicTable& topics, const Permissions& permis
             ++rank;
         });
     }
+
+    // Merge the ranges that overlap or touch.
     std::ranges::sort(found);
     RankRanges ranges;
     for (const auto& [begin, end] : found) {
@@ -131,12 +139,14 @@ bool may_add_partitions(const ClientConn& conn, const Requester& from, const pb:
 /// Projects the entries that were added to the log since the last call. Returns false if some of them have left the
 /// buffer. Such entries are committed and will be applied shortly.
 bool TopicService::catch_up() {
+    // The log may have changed while another member led, so a new term starts again from the applied state.
     if (term_ != replica_.core().term()) {
         term_ = replica_.core().term();
         projected_.clear();
         creating_.clear();
         projected_upto_ = {};
     }
+
     projected_upto_ = std::max(projected_upto_, state_.applied());
     const LogBuffer& buffer = replica_.buffer();
     while (buffer.contains(projected_upto_ + 1)) project(buffer.header(++projected_upto_));
@@ -147,6 +157,7 @@ void TopicService::project(const EntryHeader& header) {
     const Index index{header.index};
     if (header.topic != kNoTopic) projected_[header.topic] = {header.position + header.record_count, index};
     if (header.kind != EntryKind::command) return;
+
     std::vector<Slice> entry;
     replica_.buffer().slices(index, index, entry);
     const pb::Command command = state::decode_command(entry.front().view().subspan(kEntryHeaderBytes));
@@ -167,13 +178,18 @@ void TopicService::forget_if_applied(TopicId topic) {
 std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic, const Permissions& permissions,
                                                              Permission action) {
     if (!catch_up()) return std::nullopt;
+
     const Index created = creation_index(topic);
-    // An unapplied batch shows that the topic exists, but a grant also needs the topic's name.
+    // If the topic's creation is not applied yet, the client has to retry. An unapplied batch does show that the topic
+    // exists, but that is not enough for a limited client, whose grants need the topic's name.
     const bool is_unapplied = created > state_.applied() && created <= projected_upto_;
     if (is_unapplied && (permissions.is_limited() || !projected_.contains(topic))) return std::nullopt;
+
     const std::string_view name = permissions.is_limited() ? state_.topics().name_of(topic) : std::string_view();
     if (!has_permission(permissions, action, name))
         return TopicEnd{{}, state_.applied(), !is_hidden(permissions, name)};
+
+    // An unapplied batch or deletion takes precedence over the applied table.
     if (const auto found = projected_.find(topic); found != projected_.end()) return found->second;
     const state::TopicRecord* applied = state_.topics().find(topic);
     return TopicEnd{applied != nullptr ? applied->next_position : Position{}, state_.applied()};
@@ -204,6 +220,7 @@ Result<std::vector<std::string_view>> TopicService::plan_creation(const Principa
 void TopicService::handle_create(const Requester& from, const pb::Request& request) {
     pb::Command command = state::command_of(request);
     pb::CreateTopics& params = *command.mutable_request()->mutable_create_topics();
+
     if (auto valid = state::check_topic_count(params.names_size()); !valid) return refuse(from, valid.error());
     for (const std::string& name : params.names()) {
         if (auto valid = check_topic_name(name); !valid) return refuse(from, valid.error());
@@ -211,18 +228,25 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
     }
     if (!pb::TopicSettings::Cleanup_IsValid(params.settings().cleanup()))
         return refuse(from, error(Errc::bad_input, "the settings of the topics are invalid"));
-    // The command carries the restriction, because an unapplied entry may create a topic or delete a partition.
+
+    // Only an admin may add partitions to an existing topic. The command carries that restriction, because an unapplied
+    // entry may create a topic or delete a partition.
     if (!may_add_partitions(*clients_.find(from.conn), from, params)) params.set_keeps_partition_counts(true);
+
     const auto missing = plan_creation(*from.caller, params);
-    // The applied state may be stale, so only a linearizable read can establish which topics exist.
+    // A request that fails or has nothing to create needs no entry. The applied state may be stale, so only a
+    // linearizable read can establish which topics exist.
     if (!missing || missing->empty())
         return pending_.read(from, [this, params](const Requester& to, Index) { send_created(to, params, {}); });
-    // A new leader may not have applied the rules yet.
+
+    // Settings are checked against the rules, which a new leader may not have applied yet.
     if (params.has_settings() && state_.point().term != replica_.core().term())
         return refuse(from, not_applied_error());
     if (auto allowed = check_settings(state_, from.permissions(), params); !allowed)
         return refuse(from, allowed.error());
-    // The command also creates the existing topics again if an earlier entry deletes them.
+
+    // A client's limit on topics must also cover its unapplied creations. Each command counts with all its names,
+    // because it creates the existing topics again if an earlier entry deletes them.
     const uint64_t count = from.permissions().topics_max != 0 ? static_cast<uint64_t>(params.names_size()) : 0;
     if (count != 0) {
         const bool is_current = catch_up() && state_.point().term == term_;
@@ -231,8 +255,10 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
             (unapplied != creating_.end() && unapplied->second + missing->size() > count_creatable(from.permissions())))
             return refuse(from, not_applied_error());
     }
+
     if (params.only_validates())
         return pending_.read(from, [this, params](const Requester& to, Index) { send_validated(to, params); });
+
     const auto on_applied = [this, params, count, term = term_](const Requester& to, const state::ApplyResult&) {
         if (count != 0 && term == term_) {
             auto& unapplied_count = creating_[to.caller->name];
@@ -241,6 +267,7 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
         }
         send_created(to, params, state_.applied());
     };
+
     if (params.replication_factor() == 0)
         params.set_replication_factor(replica_.config_history().active().voter_count());
     if (pending_.propose(from, command, on_applied) && count != 0) creating_[from.caller->name] += count;
@@ -250,11 +277,15 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
 void TopicService::send_validated(const Requester& to, const pb::CreateTopics& params) {
     const auto missing = plan_creation(*to.caller, params);
     if (!missing) return refuse(to, missing.error());
+
     pb::Command command;
     *command.mutable_request()->mutable_create_topics() = params;
     if (auto fits = pending_.shares().check(*to.caller, command); !fits) return refuse(to, fits.error());
+
     pb::Response response = make_response(to);
     if (missing->empty()) return send_response(clients_, to, response);
+
+    // Describe the topic as the state would create it.
     state::NamedTopic topic{};
     topic.name = missing->front();
     topic.details.settings = state::decode_settings(params.settings());
@@ -273,6 +304,8 @@ void TopicService::send_created(const Requester& to, const pb::CreateTopics& par
     pb::Response response = make_response(to);
     for (const std::string& name : params.names()) {
         const state::TopicRecord* topic = state_.topics().find(name);
+        // The command reports no result. If a topic is missing, or is not the one that an exclusive request has
+        // created, planning again yields the reason.
         if (topic == nullptr || (params.is_exclusive() && creation_index(topic->id) != created_at)) {
             const auto missing = plan_creation(*to.caller, params);
             return refuse(
@@ -286,12 +319,15 @@ void TopicService::send_created(const Requester& to, const pb::CreateTopics& par
 void TopicService::handle_delete(const Requester& from, const pb::Request& request) {
     if (auto valid = state::check_topic_count(request.delete_topics().topics_size()); !valid)
         return refuse(from, valid.error());
+
+    // Describe the topics now, because they are gone by the time of the response.
     pb::Response response = make_response(from);
     Index depends_on{};
     for (const pb::TopicInfo& requested : request.delete_topics().topics()) {
         const TopicId id{requested.id()};
         const std::optional<TopicEnd> end = find_end(id, from.permissions(), Permission::admin);
         const std::string_view name = state_.topics().name_of(id);
+        // A topic whose creation is not applied has no name yet.
         if (!end || (end->next_position != Position{} && name.empty())) return refuse(from, not_applied_error());
         if (end->is_denied && !check_permission(clients_, from, Permission::admin, name)) return;
         if (end->next_position == Position{})
@@ -299,17 +335,22 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
         else
             extend_to(end->next_position, replica_.buffer().end().lsn_next, add_topic_info(response, state_, id));
     }
+
     // Another request's deletion must be committed before this request reports that the topic is gone.
     if (depends_on > state_.applied()) return refuse(from, error(Errc::unavailable, "the topic is being deleted"));
+    // There is nothing to delete, but only a linearizable read can establish that.
     if (response.topics().topics().empty())
         return pending_.read(from,
                              [this, response](const Requester& to, Index) { send_response(clients_, to, response); });
+
+    // The command has the names too, so that a restore to an earlier point can report which topics it lacks.
     pb::Command command;
     for (const pb::TopicInfo& topic : response.topics().topics()) {
         pb::TopicInfo& deleted = *command.mutable_request()->mutable_delete_topics()->add_topics();
         deleted.set_id(topic.id());
         deleted.set_name(topic.name());
     }
+
     pending_.propose(from, command, [this, response](const Requester& to, const state::ApplyResult&) mutable {
         response.mutable_topics()->set_total(make_response(to).topics().total());
         send_response(clients_, to, response);
@@ -319,15 +360,20 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
 void TopicService::handle_get(const Requester& from, const pb::Request& request) {
     const pb::GetTopics& query = request.get_topics();
     ClientConn& conn = *clients_.find(from.conn);
+
+    // Both the connection and the caller behind it need the read permission for a list or a suggestion. A limited
+    // client gets filtered results instead.
     bool can_read = true;  // may learn names that the request does not contain
     for (const Principal* principal : {conn.caller.get(), from.caller.get()}) {
         if (principal->permissions.is_limited() || has_permission(principal->permissions, Permission::read)) continue;
         if (query.names().empty()) return refuse(from, clients_.authorize(conn, *principal, Permission::read).value());
         can_read = false;
     }
+
     if (auto valid = state::check_topic_count(query.names_size()); !valid) return refuse(from, valid.error());
     for (const std::string& name : query.names())
         if (!check_permission(clients_, from, Permission::describe, name)) return;
+
     pending_.read(from, [this, query, can_read](const Requester& to, Index) {
         if (query.names().empty()) return send_list(to, query);
         send_named(to, query, can_read);
@@ -337,6 +383,7 @@ void TopicService::handle_get(const Requester& from, const pb::Request& request)
 void TopicService::send_named(const Requester& to, const pb::GetTopics& query, bool can_read) {
     pb::Response response = make_response(to);
     bool needs_suggestion = can_read && !query.with_partitions() && context_.now >= next_suggestion_at_;
+
     for (const std::string& name : query.names()) {
         if (query.with_partitions() && response.topics().topics_size() >= static_cast<int>(kListedTopicsMax)) {
             response.mutable_topics()->set_more(true);
@@ -352,6 +399,7 @@ void TopicService::send_named(const Requester& to, const pb::GetTopics& query, b
             next_suggestion_at_ = context_.now + kSuggestionPausePerName * considered;
         }
     }
+
     send_response(clients_, to, response);
 }
 
@@ -360,11 +408,14 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
     const uint32_t limit = query.limit() == 0 ? kListedTopicsMax : std::min(query.limit(), kListedTopicsMax);
     pb::Response response = make_response(to);
     pb::Topics& page = *response.mutable_topics();
+
     const RankRanges ranges = find_ranks(topics, to.permissions(), Permission::describe);
     if (to.permissions().is_limited()) pending_.defer_other_queries();  // an exact grant visits all of its partitions
     page.set_total(count_ranks(ranges));
     std::string prefix = query.prefix();
     if (prefix.ends_with('*')) prefix.pop_back();  // Reads and rules write a prefix this way, and no name has a `*`.
+
+    // The page starts at the prefix, or directly after the last name of the previous page.
     const size_t first = topics.rank_of(std::max(prefix, query.after() + '\0'));
     for (const auto& [begin, end] : ranges)
         for (size_t rank = std::max(begin, first); rank < end && !page.more(); ++rank) {
@@ -373,6 +424,7 @@ void TopicService::send_list(const Requester& to, const pb::GetTopics& query) {
             page.set_more(page.topics_size() == static_cast<int>(limit));
             if (!page.more()) add_topic_info(response, state_, topic.record.id);
         }
+
     send_response(clients_, to, response);
 }
 

@@ -31,12 +31,14 @@ void VerifyRequests::handle_chain(const Requester& from, const pb::Request& cont
     pb::Chain& chain = *response.mutable_chain();
     fill(chain);
     if (fill_from_memory(request, chain)) return send_response(clients_, from, response);
+
     std::optional<Shares::Claim> slot = read_slots_.try_claim(from.client());
     if (!slot)
         return send_error(
             clients_, from,
             error(Errc::unavailable, "too many concurrent queries for old entries", "try again in a moment"),
             replica_.core().leader());
+
     reads_.emplace(++last_read_id_, ChainRead{from, std::move(*slot)});
     auto done = [this, read_id = last_read_id_, request](wal::ReadResult result) {
         // A read is also discarded if the log is truncated concurrently. Do not report that as a trim.
@@ -44,6 +46,8 @@ void VerifyRequests::handle_chain(const Requester& from, const pb::Request& cont
             result.code = wal::ReadCode::failed;
         on_read_done(read_id, Index{request.lsn() != 0 ? 0 : request.index()}, result);
     };
+
+    // The request is for the first entry only, so the read has a size limit of one byte.
     const Index upto = std::min(context_.committed.index, replica_.core().status().durable);
     if (request.lsn() != 0)
         reader_.read_from_files({wal::ReadRequest::By::lsn, request.lsn(), 1, upto}, ReadFrom::segments_or_archives,
@@ -57,12 +61,15 @@ void VerifyRequests::handle_chain(const Requester& from, const pb::Request& cont
 bool VerifyRequests::fill_from_memory(const pb::ChainRequest& request, pb::Chain& chain) const {
     const LogPoint base = reader_.base();
     const LogPoint& committed = context_.committed;
+
+    // A request by LSN is answered here only if the record is out of range.
     if (request.lsn() != 0) {
         chain.set_index(0);
         if (request.lsn() < raw(base.lsn_next)) chain.set_availability(pb::Chain::TRIMMED);
         if (request.lsn() >= raw(committed.lsn_next)) chain.set_availability(pb::Chain::NOT_COMMITTED);
         return chain.availability() != pb::Chain::NOT_REQUESTED;
     }
+
     const Index index{request.index()};
     chain.set_index(raw(index));
     if (index == Index{}) return true;
@@ -70,6 +77,8 @@ bool VerifyRequests::fill_from_memory(const pb::ChainRequest& request, pb::Chain
         chain.set_availability(index < base.index ? pb::Chain::TRIMMED : pb::Chain::NOT_COMMITTED);
         return true;
     }
+
+    // The entry at the base is no longer in the log, but its chain and its term are known.
     if (index == base.index) {
         chain.set_availability(pb::Chain::AVAILABLE);
         chain.set_chain(base.chain);
@@ -77,6 +86,7 @@ bool VerifyRequests::fill_from_memory(const pb::ChainRequest& request, pb::Chain
         chain.set_lsn_first(raw(base.lsn_next));
         return true;
     }
+
     std::vector<Slice> slices;
     if (!reader_.read_from_memory(index, index, 1, slices)) return false;
     EntryCursor cursor(slices.front().view());
@@ -91,11 +101,13 @@ void VerifyRequests::on_read_done(uint64_t read_id, Index index, const wal::Read
     if (found == reads_.end()) return;
     const Requester from = found->second.from;
     reads_.erase(found);
+
     pb::Response response;
     pb::Chain& chain = *response.mutable_chain();
     fill(chain);
     chain.set_index(raw(index));
     chain.set_message(result.message);
+
     EntryCursor cursor(result.entries.view());
     const EntryHeader* header = result.code == wal::ReadCode::ok ? cursor.next() : nullptr;
     if (header != nullptr) {
@@ -140,12 +152,16 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     const pb::VerifyRequest& request = control.verify();
     if (request.run() == 0)
         return send_error(clients_, from, error(Errc::bad_input, "a verification request requires a run number"));
+    // A requested run may replace the background run, but not the run of another request.
     if (scrubber_.is_running() && !scrubber_.is_background_run() && scrubber_.report().run != request.run())
         return send_error(clients_, from,
                           error(Errc::conflict, "another verification is running on this member",
                                 "run raftctl verify --deep again after it finishes"));
+
+    // The client polls by repeating its request, so a known run number starts nothing.
     if (scrubber_.report().run != request.run())
         scrubber_.begin_verify(request.run(), Lsn{request.from_lsn()}, replica_.core().status().durable);
+
     const Scrubber::Report& report = scrubber_.report();
     pb::Response response;
     pb::VerifyProgress& verified = *response.mutable_verify_progress();
@@ -156,6 +172,7 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     verified.set_bytes(report.bytes);
     verified.set_upto(raw(report.upto));
     verified.set_archives(report.archives);
+
     for (const Scrubber::Corruption& corruption : report.corruptions) {
         pb::Corruption& to = *verified.add_corruptions();
         to.set_file(corruption.file);
@@ -164,6 +181,7 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
         to.set_last(raw(corruption.last));
         to.set_lsn(raw(corruption.lsn));
     }
+
     verified.set_state_index(raw(report.state_index));
     verified.set_state_digest(report.state_digest);
     if (const std::optional<uint64_t> digest = report.done ? applier_.state_digest() : std::nullopt) {
