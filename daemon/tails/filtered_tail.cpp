@@ -7,13 +7,17 @@ namespace raftd::daemon {
 
 void FilteredTail::read_ranges(uint64_t& budget) {
     if (!advance_to_range()) return;
+
     LogReader& reader = shared_.reader;
-    // Memory may still have records that compaction has removed from the kept files, and whose tombstones are gone.
+    // Entries before the archives must come from the kept files, even if they are in memory. Memory may still have
+    // records that compaction has removed, and whose tombstones are gone.
     const bool is_in_kept_files = state_.has_plan() && next_ <= reader.base().index;
     if (is_in_kept_files || !reader.is_in_memory(next_)) {
         if (!defer_read(Phase::streaming)) read_range_from_files(found_.ranges.front().last);
         return;
     }
+
+    // Collect as many ranges as are in memory into one frame.
     Frame frame{.bytes_max = credit_};
     while (budget != 0 && advance_to_range()) {
         std::vector<Slice> entries;
@@ -22,6 +26,7 @@ void FilteredTail::read_ranges(uint64_t& budget) {
         const LogPoint before = shared_.replica.buffer().point_at(next_ - 1).value();
         if (!filter_into(before, entries, frame) || frame.bytes >= kFrameBytesMax) break;
     }
+
     if (!frame.batches.empty()) send(frame);
 }
 
@@ -43,6 +48,7 @@ void FilteredTail::read_range_from_files(Index last) {
     // After an empty read the tail tries again, because the entries are only in memory. But if kept files have no
     // entries in the range, a rewrite has removed them since the search.
     const Index after_empty_read = next_ <= shared_.reader.base().index ? last + 1 : next_;
+
     // The read may stop short of the range's end. The credit does not limit it, because most entries may be filtered
     // out; filter() enforces the credit instead.
     read_any_files({wal::ReadRequest::By::index, raw(next_), UINT64_MAX, last}, after_empty_read);
@@ -56,9 +62,11 @@ void FilteredTail::read_any_files(const wal::ReadRequest& request, Index after_e
 
 void FilteredTail::on_read(const wal::ReadResult& result) {
     phase_ = Phase::streaming;
+    // Floors may have risen, or topics may have been deleted, during the read.
     if (!revalidate()) return;
     if (result.code == wal::ReadCode::past_end) next_ = after_empty_read_;
     if (result.code != wal::ReadCode::ok) return;  // if the file was replaced, the tail tries again
+
     Frame frame{.bytes_max = file_frame_bytes_max()};
     filter_into(result.before, {result.entries}, frame);
     if (!frame.batches.empty()) send(frame);
@@ -67,6 +75,7 @@ void FilteredTail::on_read(const wal::ReadResult& result) {
 void FilteredTail::send_batches(ByteView fixed, const Frame& frame) {
     send_prefix(fixed, frame.bytes);
     if (frame.bytes == 0) return;
+
     const bool hides_chain = caller_->permissions.is_limited();  // see visible_chain()
     const Slice batches = Chunk::allocate(static_cast<uint32_t>(frame.bytes));
     std::byte* out = batches.data();

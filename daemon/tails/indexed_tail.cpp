@@ -24,10 +24,12 @@ std::optional<state::NamedTopic> IndexedTail::start_read(TopicRead& read) {
     Clients& clients = shared_.clients;
     const state::TopicRecord* topic = state_.topics().find(read.id);
     const std::string_view name = state_.topics().name_of(read.id);
+    // A topic that is hidden from the client must look like one that does not exist.
     if (topic == nullptr || is_hidden(caller_->permissions, name))
         end_for(read, proto::TailCode::no_topic, {});
     else if (clients.authorize(*clients.find(key_.first), *caller_, Permission::read, name))
         end_for(read, proto::TailCode::denied, {});
+
     read.index_min = creation_index(read.id) + 1;
     return is_done_ ? std::nullopt : state_.topics().describe(read.id);
 }
@@ -38,16 +40,23 @@ std::optional<state::NamedTopic> IndexedTail::refresh(TopicRead& read) {
         end_for(read, proto::TailCode::no_topic, {});
         return topic;
     }
+
     read.floor = state::floor_of(*topic, shared_.trim_point());
     read.start = state_.topic_retention().find_start(*topic, shared_.trim_point());
+
+    // This member cannot serve the topic if its files are ahead of its state, or still have values whose tombstones the
+    // other members have removed.
     if (shared_.has_later_files() || (read.floor.has_gaps && shared_.has_unswept_files())) {
         end(proto::TailCode::lagging);
         return std::nullopt;
     }
+
     read.floor.lsn = std::max(read.floor.lsn, Lsn{1});
-    // Once compaction has passed the end of the read, only later records have the current values of some keys.
+    // Once compaction has passed the end of the read, only later records have the current values of some keys, so the
+    // read is extended to the topic's present end.
     const bool can_extend = read.floor.has_gaps && read.stop_lsn != Lsn{} && !read.is_finished();
     if (can_extend && find_compact_before(state_, read.id) > read.stop_lsn) read.stop_at_end_of(*topic);
+
     if (read.is_start_open) read.position = std::max(read.position, read.floor.position);
     return topic;
 }
@@ -70,9 +79,12 @@ void IndexedTail::search(std::span<const TopicRead> reads, std::function<void()>
         const Position first = starts_at_floor ? read.floor.position : read.position;
         queries.push_back({read.id, first, next_, read.by_record_time ? read.time_ms : 0});
     }
+
+    // Only a search of files counts against the client's share of the disk.
     phase_ = Phase::reading;
     std::optional<uint64_t> id;
     if (shared_.topic_index.needs_files(next_)) id = shared_.disk.on_started(client());
+
     auto on_found = [&disk = shared_.disk, id, self = weak(this), then = std::move(on_done)](TopicRanges found) {
         if (id) disk.on_finished(*id);
         if (const std::shared_ptr<IndexedTail> tail = self.lock()) {
@@ -81,29 +93,38 @@ void IndexedTail::search(std::span<const TopicRead> reads, std::function<void()>
         }
         if (then) then();
     };
+
     shared_.topic_index.find(queries, std::move(on_found));
 }
 
 IndexedTail::Verdict IndexedTail::judge_batch(TopicRead& read, const EntryHeader& header, ByteView entry,
                                               const Frame& frame) {
     const uint64_t trimmed = read.floor.count_dead(header);
+    // A batch that starts at or before the position, or that has dead records, shows that no unreadable file had the
+    // next live record.
     if (header.position <= read.position || trimmed != 0) read.may_need_unreadable = false;
+
     const bool is_earlier = header.position + header.record_count <= read.position;
     if (is_earlier) note_earlier_batch(read, header);
     if (is_earlier || trimmed >= header.record_count) return Verdict::skip;
+
+    // A tail that starts at a time skips batches until one is late enough.
     if (read.time_ms != 0) {
         const bool is_late_enough = read.by_record_time ? has_record_since(header, entry, trimmed, read.time_ms)
                                                         : header.timestamp_ms >= read.time_ms;
         if (!is_late_enough) return Verdict::skip;
     }
+
     const Position available = header.position + trimmed;
     // Within a frame, the client passes the gaps of a compacted topic by itself. It takes the position of the frame
     // only to find the first requested record.
     const bool can_pass_in_frame = trimmed == 0 && read.time_ms == 0 && available < read.stop;
+    // Any other gap must be handled between frames, so the batches collected so far are sent first.
     if (available > read.position && !(can_pass_in_frame && read.accepts_gap())) {
         if (!frame.batches.empty()) return Verdict::stop;
         if (!skip_gap(read, available)) return Verdict::stop;
     }
+
     return read.is_finished() ? Verdict::stop : Verdict::take;
 }
 
@@ -117,8 +138,10 @@ void IndexedTail::note_earlier_batch(TopicRead& read, const EntryHeader& header)
 void IndexedTail::take_batch(TopicRead& read, const EntryHeader& header, ByteView entry, Frame& frame) {
     frame.batches.push_back(entry);
     frame.bytes += entry.size();
+
     // A search by record time has omitted the rows that have only earlier times, which are requested from now on.
     if (read.by_record_time && read.time_ms != 0) found_ = {};
+
     read.position = header.position + header.record_count;
     read.is_start_open = false;
     read.time_ms = 0;
@@ -128,14 +151,20 @@ void IndexedTail::take_batch(TopicRead& read, const EntryHeader& header, ByteVie
 
 bool IndexedTail::skip_gap(TopicRead& read, Position available) {
     const bool is_untrimmed = read.lsn_min >= read.floor.lsn && read.position >= read.floor.position;
+
+    // Compaction explains a gap at a position that is certainly live.
     if (read.accepts_gap()) {
         read.position = std::min(available, read.stop);
         return true;
     }
+
+    // Otherwise the records were trimmed or cannot be found. Try the remedies before failing.
     const bool starts_at_floor = read.start.first_max == read.floor.position;
     if (read.floor.has_gaps && starts_at_floor && read.position < read.floor.position) {
+        // The position is before the floor, and the floor is known to be the first live position.
         end_for(read, proto::TailCode::trimmed, read.floor.position);
     } else if (read.may_have_missed() && read.looked_back_to != read.floor.lsn) {
+        // An earlier live record would prove that the position is live. Look for one, once for each floor.
         read.looked_back_to = read.floor.lsn;
         looks_back_ = true;
         search_again(Index{1});  // one pass settles the doubts of all reads
@@ -148,10 +177,12 @@ bool IndexedTail::skip_gap(TopicRead& read, Position available) {
         read.uses_index = false;
         search_again(read.index_min);
     } else if (is_untrimmed) {
+        // The record is live, and even a scan of all entries has not found it.
         end_for(read, proto::TailCode::damaged, {});
     } else if (!read.is_start_open) {
         end_for(read, proto::TailCode::trimmed, available);
     } else {
+        // The client asked for no particular position, so the tail starts at the first available one.
         read.position = available;
         return true;
     }

@@ -43,11 +43,14 @@ void LogTail::wait_for_start() {
 void LogTail::find_start() {
     if (shared_.has_later_files()) return end(TailCode::lagging);
     if (starts_in_future()) return wait_for_start();
+
     const Index end_index = shared_.committed.index + 1;
     const Lsn end_lsn = shared_.committed.lsn_next;
     const Lsn first = shared_.trim_point();
     if (!follows_) stop_at_ = shared_.committed.index;
     initial_end_ = end_lsn;
+
+    // Start at once where the entry is known, because a lookup by LSN or time may have to read files.
     switch (from_) {
         case TailFrom::first:
             if (first < shared_.gapless_lsn()) return end_before_gapless(first);
@@ -68,10 +71,12 @@ void LogTail::find_start() {
 }
 
 void LogTail::start_at_lsn(Lsn lsn) {
+    // A tail that follows the log may start at its end. Any other needs an existing record.
     if (lsn >= shared_.committed.lsn_next) {
         if (follows_) return start_streaming(shared_.committed.index + 1);
         return end_at(TailCode::beyond_end, last_committed_lsn());
     }
+
     if (lsn < shared_.gapless_lsn()) return end_before_gapless(lsn);
     if (auto index = shared_.replica.buffer().index_of(lsn)) return start_streaming(*index);
     locate(wal::ReadRequest::By::lsn, raw(lsn));
@@ -111,6 +116,8 @@ void LogTail::locate(wal::ReadRequest::By by, uint64_t value) {
 
 bool LogTail::serve(uint64_t& budget) {
     if (phase_ == Phase::awaiting_start && !starts_in_future()) find_start();
+
+    // Send frames until the tail has to wait. A frame with topic names also waits until their creation is applied.
     while (is_streaming() && awaited_creation_ <= state_.applied()) {
         if (!is_announced_) announce_if_at_end();
         if (is_done_) return false;
@@ -118,6 +125,7 @@ bool LogTail::serve(uint64_t& budget) {
             end_at(TailCode::end, last_committed_lsn());
             return false;
         }
+
         if (next_ > shared_.committed.index || !can_send()) return false;
         if (is_lingering()) return false;
         if (budget == 0) return true;
@@ -152,6 +160,7 @@ bool LogTail::send_from_memory(uint64_t& budget) {
     std::vector<Slice> entries;
     const auto last = shared_.reader.read_from_memory(next_, last_to_send(), bytes_max, entries);
     if (!last || !before) return false;
+
     uint64_t bytes = 0;
     for (const Slice& slice : entries) bytes += slice.size();
     send(*before, buffer.point_at(*last).value(), entries);
@@ -192,6 +201,7 @@ void LogTail::on_read(const wal::ReadResult& result) {
 /// Handles entries after `before` that the gapless point has passed. They may have dead records, so they are not sent
 /// even if a segment or memory still has them.
 void LogTail::on_overtaken(const LogPoint& before) {
+    // A tail that has not announced its start can move up to the complete log if that skips no record.
     const bool is_start_open = !is_announced_ && from_ != TailFrom::index;
     if (is_start_open && before.lsn_next >= shared_.gapless_lsn())
         return start_streaming(state_.retention().advanced_to().first);  // only internal entries are skipped
@@ -202,6 +212,7 @@ void LogTail::on_overtaken(const LogPoint& before) {
 void LogTail::end_before_gapless(std::optional<Lsn> next) {
     if (shared_.has_later_files()) return end(TailCode::lagging);
     const Lsn first = shared_.trim_point();
+    // The records are either trimmed, or still live in a part of the log that the client must read with a sparse tail.
     if (first == shared_.gapless_lsn() || next.value_or(first) < first) return end_at(TailCode::trimmed, first);
     end_at(TailCode::has_gaps, shared_.gapless_lsn());
 }
@@ -209,16 +220,20 @@ void LogTail::end_before_gapless(std::optional<Lsn> next) {
 /// Sends `entries`, which lie between the log points `before` and `after`.
 void LogTail::send(const LogPoint& before, const LogPoint& after, const std::vector<Slice>& entries) {
     const LogPoint& committed = shared_.committed;
-    // The requested record may have been trimmed during the lookup.
+
+    // The requested record may have been trimmed during the lookup, and the gapless point may have passed the entries
+    // during a read.
     if (!is_announced_ && from_ == TailFrom::lsn && Lsn{from_value_} < shared_.gapless_lsn())
         return end_before_gapless(Lsn{from_value_});
     if (!entries.empty() && before.index + 1 < state_.retention().advanced_to().first) return on_overtaken(before);
+
     uint64_t bytes = 0;
     for (const Slice& slice : entries) bytes += slice.size();
     const uint32_t flags = after.index >= committed.index ? proto::kTailCaughtUp : 0;
     // The first frame reports the end of the log as of the seek. The client counts the last N records from that
     // LSN, and the log may have grown while files were read.
     const Lsn lsn_end = is_announced_ ? committed.lsn_next : initial_end_;
+
     ByteWriter names;
     if (wants_names_ && !add_topic_names(entries, names)) return;
     const auto size = static_cast<uint32_t>(sizeof(proto::TailData) + names.view().size());
@@ -228,6 +243,7 @@ void LogTail::send(const LogPoint& before, const LogPoint& after, const std::vec
     fixed.put_bytes(names.view());
     send_prefix(fixed.view(), bytes);
     if (!entries.empty()) context_.world.network.send(key_.first, entries);
+
     next_ = after.index + 1;
     on_sent(bytes + names.view().size(), next_ > committed.index);
     if (to_ != Lsn{} && after.lsn_next > to_) end_at(TailCode::end, last_committed_lsn());
@@ -240,6 +256,7 @@ bool LogTail::add_topic_names(const std::vector<Slice>& entries, ByteWriter& out
         for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();)
             if (header->topic != kNoTopic && (topics.empty() || topics.back() != header->topic))
                 topics.push_back(header->topic);
+
     if (!topics.empty()) awaited_creation_ = creation_index(std::ranges::max(topics));
     put_topic_names(std::move(topics), out);
     return awaited_creation_ <= state_.applied();
@@ -251,6 +268,8 @@ bool LogTail::waits_for_commit() const {
 
 std::optional<TailWait> LogTail::find_wait() const {
     TailWait wait;
+
+    // The tail stops waiting for its start when the log reaches that start, or passes the last requested record.
     if (phase_ == Phase::awaiting_start) {
         if (from_ == TailFrom::lsn)
             wait.lsn_next = from_value_;
@@ -259,6 +278,9 @@ std::optional<TailWait> LogTail::find_wait() const {
         if (to_ != Lsn{} && raw(to_) < wait.lsn_next) wait.lsn_next = raw(to_) + 1;
         return wait;
     }
+
+    // A tail that has not announced its position can do so one entry earlier, when the log ends directly before its
+    // start.
     if (!is_following_at_end()) return std::nullopt;
     wait.index = raw(is_announced_ ? next_ : next_ - 1);
     return wait;

@@ -17,21 +17,30 @@ bool has_flag(const proto::TailOpen& open, uint32_t flag) { return (open.flags &
 
 /// Returns true if the flags, the start and the limits of a request fit together.
 bool is_valid(const proto::TailOpen& open) {
+    // A set of topics is always linearizable, and has a start of its own for each topic.
     if (open.flags == (proto::kTailTopicSet | proto::kTailLinearizable))
         return open.from == TailFrom::first && open.to_lsn == 0 && open.max_lag_ms == 0;
+
     const uint32_t known_flags =
         proto::kTailFollow | proto::kTailLinearizable | proto::kTailTopic | proto::kTailPattern | proto::kTailSparse;
     if ((open.flags & ~known_flags) != 0 || open.from > TailFrom::time_ms) return false;
+
     const bool has_topic = has_flag(open, proto::kTailTopic);
     const bool has_pattern = has_flag(open, proto::kTailPattern);
     if (has_topic && has_pattern) return false;
+
+    // A sparse tail covers a bounded range of the entire log.
     if (has_flag(open, proto::kTailSparse)) {
         if (has_topic || has_pattern || open.to_lsn == 0) return false;
         if (open.from == TailFrom::index || open.from == TailFrom::end) return false;
     }
+
+    // A filtered tail cannot start at an entry, and a pattern has no count of its records.
     if (open.from == TailFrom::index && (has_topic || has_pattern)) return false;
     if (open.from == TailFrom::last_n && has_pattern) return false;
+    // A linearizable tail is never stale, so a limit on its lag is a mistake.
     if (open.max_lag_ms != 0 && has_flag(open, proto::kTailLinearizable)) return false;
+    // LSNs, positions and indexes start at 1.
     const bool needs_value = open.from == TailFrom::lsn || open.from == TailFrom::index;
     return !needs_value || open.value != 0;
 }
@@ -47,6 +56,7 @@ std::shared_ptr<Tail> open_log(TailContext& shared, ClientConn& conn, const Tail
     if (!is_valid(request.open)) return refuse(shared, request, TailCode::bad_request);
     if (shared.clients.authorize(conn, *conn.caller, Permission::read, Subject()))
         return refuse(shared, request, TailCode::denied);
+
     proto::TailOpenWithOptions open;
     const bool wants_names = proto::read_fixed(bytes, open) && (open.options & proto::kTailTopicNames) != 0;
     if (has_flag(request.open, proto::kTailSparse))
@@ -57,10 +67,12 @@ std::shared_ptr<Tail> open_log(TailContext& shared, ClientConn& conn, const Tail
 std::shared_ptr<Tail> open_pattern(TailContext& shared, ClientConn& conn, const TailRequest& request, ByteView bytes) {
     proto::PatternTailOpen open;
     if (!proto::read_fixed(bytes, open)) return nullptr;
+
     const std::string_view text = as_text(bytes.first(open.request.open.size).subspan(sizeof open));
     const Result<Pattern> pattern = Pattern::parse(text);
     if (!is_valid(request.open) || !pattern || !text.ends_with('*'))
         return refuse(shared, request, TailCode::bad_request);
+
     if (shared.clients.authorize(conn, *conn.caller, Permission::read, Subject(pattern->text())))
         return refuse(shared, request, TailCode::denied);
     return std::make_shared<PatternTail>(shared, request, *pattern, open.accepted_loss, open.as_of);
@@ -81,6 +93,8 @@ std::shared_ptr<Tail> open_set(TailContext& shared, const TailRequest& request, 
     if (!proto::read_fixed(bytes, open)) return nullptr;
     const ByteView starts = bytes.first(open.open.size).subspan(sizeof open);
     if (starts.size() > proto::kTopicSetSizeMax * sizeof(proto::TopicStart)) return nullptr;
+
+    // The topics must be in strict order of ID, because the tail finds them with a binary search.
     std::vector<TopicRead> reads;
     for (ByteReader reader(starts); !reader.is_at_end();) {
         const auto start = reader.get<proto::TopicStart>();
@@ -88,6 +102,7 @@ std::shared_ptr<Tail> open_set(TailContext& shared, const TailRequest& request, 
         if (!reads.empty() && start.topic <= reads.back().id) return nullptr;
         reads.push_back({start.topic, start.position});
     }
+
     if (!is_valid(request.open)) return refuse(shared, request, TailCode::bad_request);
     return std::make_shared<TopicSetTail>(shared, request, std::move(reads));
 }

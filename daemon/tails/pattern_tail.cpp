@@ -25,13 +25,17 @@ PatternTail::PatternTail(TailContext& shared, const TailRequest& request, Patter
 
 void PatternTail::seek(uint64_t&) {
     const Lsn log_end = state_.point().lsn_next;
+
+    // A new reader disregards the deletions so far. One that resumes presents the entry at which its read began.
     if (as_of_ == Index{}) as_of_ = state_.applied();
     deletions_checked_ = as_of_;
+
     next_lsn_ = Lsn{from_ == TailFrom::lsn ? from_value_ : 1};
     if (from_ == TailFrom::end) next_lsn_ = log_end;
     if (from_ == TailFrom::lsn && next_lsn_ >= log_end && !follows_) return end_at(TailCode::beyond_end, log_end - 1);
     is_start_open_ = from_ == TailFrom::first || from_ == TailFrom::time_ms;
     if (from_ == TailFrom::time_ms) time_ms_ = from_value_;
+
     if (!follows_) stop_ = log_end;
     if (to_ != Lsn{} && to_ < stop_) stop_ = to_ + 1;
     start_streaming(Index{1});
@@ -41,12 +45,16 @@ bool PatternTail::serve(uint64_t& budget) {
     while (is_streaming() && send_capacity() != 0) {
         if (budget == 0) return true;
         if (!check_losses(budget)) return false;
+
+        // Skip what cannot have a requested record. At the end of the log, only a start time that is still ahead keeps
+        // the start open.
         if (!is_announced_) skip_to_extent(budget);
         next_ = shared_.topic_index.skip_files(next_, next_lsn_, LogTime{time_ms_});
         if (next_ > state_.applied()) {
             advance(state_.point());
             is_start_open_ = time_ms_ != 0;
         }
+
         report_progress();
         if (is_finished())
             end_at(TailCode::end, state_.point().lsn_next - 1);
@@ -73,6 +81,7 @@ void PatternTail::update_extent(uint64_t& budget) {
 /// records that supersede the omitted ones would otherwise not be sent.
 void PatternTail::extend_past_compaction(uint64_t& budget) {
     if (to_ != Lsn{} || !state_.has_plan()) return;
+    // Compaction does not go beyond the plan, so the topics need not be visited.
     if (state_.cleaning().plan()->upto.lsn <= stop_) return;
     update_extent(budget);
     if (extent_.compact_before > stop_) stop_ = state_.point().lsn_next;
@@ -90,12 +99,18 @@ bool PatternTail::check_deletions() {
 /// Returns true if the tail may skip the entries that files omit after its position. Otherwise ends the tail.
 bool PatternTail::check_losses(uint64_t& budget) {
     if (is_finished()) return true;
+
+    // A tail that has not found its first record yet has missed nothing, so it accepts all losses so far.
     if (is_start_open_) {
         update_extent(budget);
         accepted_loss_ = std::max(accepted_loss_, extent_.loss_end);
     }
+
     extend_past_compaction(budget);
     if (!check_deletions()) return false;
+
+    // Before the gapless point, the files may omit dead records, so only the loss ends can reveal a loss. From there
+    // on, add_batch() sees every dead record.
     if (shared_.is_lagging_at(next_lsn_)) {
         end(TailCode::lagging);
     } else if (next_lsn_ < shared_.gapless_lsn()) {
@@ -111,7 +126,9 @@ bool PatternTail::check_losses(uint64_t& budget) {
 void PatternTail::skip_to_extent(uint64_t& budget) {
     const Lsn log_end = state_.point().lsn_next;
     const uint64_t records_left = log_end - std::min(next_lsn_, log_end);
-    // A gateway that is short of memory reopens its followers after every append, which must not visit their topics.
+
+    // Visiting the topics is not worthwhile if few records remain. In particular, a gateway that is short of memory
+    // reopens its followers after every append.
     const bool is_near_end =
         next_lsn_ >= shared_.gapless_lsn() && records_left <= state_.topics().size() / kTopicsPerRecord;
     Index last = state_.applied();
@@ -121,6 +138,8 @@ void PatternTail::skip_to_extent(uint64_t& budget) {
         last = extent_.last_index;
     }
     found_ = {{{Index{1}, last}}, state_.applied()};
+
+    // If the start is in memory, go there directly. Otherwise the first read of files looks it up.
     const LogBuffer& buffer = shared_.replica.buffer();
     std::optional<Index> start = time_ms_ != 0 ? buffer.index_at(LogTime{time_ms_}) : std::nullopt;
     if (!start) start = buffer.index_of(next_lsn_);
@@ -171,8 +190,12 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
     const Lsn wanted = std::max(first, next_lsn_);
     const Lsn stop = std::min(first + header.record_count, stop_);
     if (header.topic == kNoTopic || wanted >= stop || header.timestamp_ms < time_ms_) return true;
+
     const std::optional<state::NamedTopic> topic = state_.topics().describe(header.topic);
     if (!topic || !pattern_.covers(topic->name)) return true;
+
+    // A requested record that is dead is a loss, unless the client has accepted it. The batches before it are still
+    // delivered.
     const Lsn trim_point = shared_.trim_point();
     const Lsn live = std::max(wanted, first + state::floor_of(*topic, trim_point).count_dead(header));
     if (live > wanted && state_.topic_retention().find_start(*topic, trim_point).loss_end > accepted_loss_) {
@@ -184,6 +207,7 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
         return false;
     }
     if (live >= stop) return true;
+
     frame.descriptions.put(proto::PatternBatch{visible_chain(previous_chain), static_cast<uint32_t>(live - first),
                                                topic->details.has_gaps});
     frame.topics.push_back(header.topic);
@@ -204,9 +228,12 @@ void PatternTail::send(const Frame& frame) {
     reported_lsn_ = next_lsn_;
     report_at_ = context_.now + kProgressInterval;
     was_caught_up_ = next_lsn_ >= state_.point().lsn_next;
+
+    // Tell a client that did not name an LSN if records may have been lost after its requested start.
     const bool has_start = time_ms_ == 0;
     const bool is_clipped = has_start && from_ != TailFrom::lsn && accepted_loss_ > start_min_;
     const uint32_t flags = (was_caught_up_ ? proto::kTailCaughtUp : 0) | (is_clipped ? proto::kTailClipped : 0);
+
     ByteWriter names;
     put_topic_names(frame.topics, names);
     const uint64_t extra_bytes = frame.descriptions.view().size() + names.view().size();
@@ -216,6 +243,7 @@ void PatternTail::send(const Frame& frame) {
                                  accepted_loss_, as_of_});
     fixed.put_bytes(frame.descriptions.view());
     fixed.put_bytes(names.view());
+
     send_batches(fixed.view(), frame);
     on_sent(frame.bytes + extra_bytes, was_caught_up_);
 }

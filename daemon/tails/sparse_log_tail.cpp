@@ -17,9 +17,11 @@ SparseLogTail::SparseLogTail(TailContext& shared, const TailRequest& request, bo
 void SparseLogTail::seek(uint64_t&) {
     const Lsn log_end = state_.point().lsn_next;
     if (log_end < stop_) return end(TailCode::lagging);  // the client has the LSN from another member
+
     next_lsn_ = Lsn{from_ == TailFrom::lsn ? from_value_ : 1};
     if (from_ == TailFrom::last_n) next_lsn_ = log_end - std::min(from_value_, raw(log_end) - 1);
     if (from_ == TailFrom::time_ms) time_ms_ = from_value_;
+
     frame_start_ = next_lsn_;
     report_at_ = context_.now + kProgressInterval;
     start_streaming(Index{1});
@@ -30,6 +32,9 @@ bool SparseLogTail::serve(uint64_t& budget) {
         if (budget == 0) return true;
         if (!revalidate()) return false;
         skip_omitted_entries();
+
+        // A long stretch without live records would look like a stalled stream, so the tail also sends frames without
+        // batches.
         const bool has_progress = frame_start_ != next_lsn_;
         if (is_finished()) {
             if (has_progress || !is_announced_) send({});
@@ -52,6 +57,7 @@ bool SparseLogTail::revalidate() {
         frame_start_ = std::max(frame_start_, first);
         next_lsn_ = std::max(next_lsn_, first);
     }
+
     if (shared_.is_lagging_at(next_lsn_))
         end(TailCode::lagging);
     else if (next_lsn_ < std::min(first, stop_))
@@ -65,6 +71,7 @@ void SparseLogTail::skip_omitted_entries() {
     const auto late_enough = std::ranges::partition_point(
         kept, [&](const snapshot::ArchiveInfo& file) { return file.end.timestamp_ms < LogTime{time_ms_}; });
     if (late_enough != kept.begin()) advance(std::prev(late_enough)->end);
+
     next_ = shared_.topic_index.skip_files(next_, next_lsn_);
     const snapshot::ArchiveInfo* file = snapshot::find_archive(kept, next_);
     advance(file != nullptr ? file->before : shared_.reader.base());
@@ -75,6 +82,7 @@ void SparseLogTail::skip_omitted_entries() {
 void SparseLogTail::advance(const LogPoint& point) {
     if (point.timestamp_ms >= LogTime{time_ms_}) time_ms_ = 0;
     next_lsn_ = std::max(next_lsn_, std::min(point.lsn_next, stop_));
+    // The records before the start time are not requested, so the client must not see them as a gap.
     if (time_ms_ != 0) frame_start_ = next_lsn_;
 }
 
@@ -107,6 +115,7 @@ void SparseLogTail::add_batch(const EntryHeader& header, uint64_t previous_chain
     const Lsn first{header.lsn_first};
     const Lsn live = std::max(next_lsn_, first + count_dead(header));
     if (live >= std::min(first + header.record_count, stop_)) return;
+
     frame.descriptions.put(proto::PatternBatch{visible_chain(previous_chain), static_cast<uint32_t>(live - first)});
     frame.topics.push_back(header.topic);
     frame.batches.push_back(entry);
@@ -124,6 +133,7 @@ void SparseLogTail::send(const Frame& frame) {
     ByteWriter names;
     if (wants_names_) put_topic_names(frame.topics, names);
     const uint64_t size = sizeof(proto::SparseData) + frame.descriptions.view().size() + names.view().size();
+
     ByteWriter fixed;
     fixed.put(proto::SparseData{static_cast<uint32_t>(size), static_cast<uint32_t>(frame.batches.size()), frame_start_,
                                 next_lsn_, state_.point().lsn_next - 1, shared_.trim_point()});
@@ -131,6 +141,7 @@ void SparseLogTail::send(const Frame& frame) {
     fixed.put_bytes(names.view());
     send_batches(fixed.view(), frame);
     on_sent(size + frame.bytes, false);
+
     frame_start_ = next_lsn_;
     report_at_ = context_.now + kProgressInterval;
 }

@@ -52,6 +52,7 @@ void Tail::on_sent(uint64_t bytes, bool is_caught_up) {
     is_announced_ = true;
     if (bytes != 0) idle_visits_ = 0;
     credit_ -= std::min(credit_, bytes);
+    // Only a tail that has caught up delays entries in order to batch them.
     if (is_caught_up) linger_until_ = context_.now + linger_;
     ++context_.counters.tail_frames;
     context_.counters.tail_bytes += bytes;
@@ -84,6 +85,8 @@ void Tail::read_files(wal::ReadRequest request, ReadFrom from) {
     const uint64_t id = shared_.disk.on_started(client());
     request.bytes_max = std::min({request.bytes_max, read_bytes_, shared_.disk.bytes_per_read()});
     read_bytes_ = std::min(read_bytes_ * kReadGrowth, kReadBytesMax);
+
+    // The tail may be closed during the read, but its client's share must be released in any case.
     const auto on_done = [&disk = shared_.disk, id, self = weak_from_this()](const wal::ReadResult& result) {
         disk.on_finished(id);
         if (const std::shared_ptr<Tail> tail = self.lock()) tail->on_read_done(result);

@@ -33,6 +33,8 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     if (!proto::read_fixed(frame.bytes.view(), open)) return false;
     const TailKey key{conn.id, frame.stream};
     if (active_.contains(key) || parked_.contains(key)) return false;
+
+    // A gateway can charge the tail to the share of its caller.
     const std::optional<std::string_view> charged_to = find_charged_to(frame.bytes.view());
     if (charged_to && !proto::is_account_name(*charged_to)) {
         send_tail_end(shared_.clients, key, TailCode::bad_request);
@@ -43,17 +45,22 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
         send_tail_end(shared_.clients, key, TailCode::busy);
         return true;
     }
+
     ++open_count_;
     const std::shared_ptr<Tail> tail =
         open_tail(shared_, conn, frame, open, std::make_shared<const Shares::Claim>(std::move(*claim)));
     if (!tail) return false;
     ++conn.tails;
+
     // The core requires read ids to be unique across restarts.
     const ReadId read_id{context_.dir.boots.own.number << 40 | open_count_};
     const bool follows = (open.flags & proto::kTailFollow) != 0;
     const Duration max_lag = milliseconds(follows ? 0 : open.max_lag_ms);
     Slot& slot = active_.emplace(key, Slot{tail, read_id, max_lag}).first->second;
     if (tail->is_done()) return true;
+
+    // Decide how fresh this member must be. A topic that it does not know may just have been created, which only a new
+    // read index can tell. A limit on the lag can reuse the latest round.
     if ((open.flags & proto::kTailLinearizable) != 0 || tail->names_unknown_topic())
         start_round(key, slot);
     else if (max_lag > Duration{} && last_confirmed_)
@@ -70,6 +77,8 @@ void TailService::deny(const ClientConn& conn, uint32_t stream) {
 bool TailService::on_credit(ClientConn& conn, const io::Frame& frame) {
     proto::TailCredit grant;
     if (!proto::read_fixed(frame.bytes.view(), grant)) return false;
+
+    // The tail may be parked, and only an active tail can use its credit.
     wake({conn.id, frame.stream});
     const auto found = active_.find({conn.id, frame.stream});
     if (found == active_.end()) return true;  // the tail has already ended
@@ -84,6 +93,7 @@ bool TailService::on_close(ClientConn& conn, const io::Frame& frame) {
 }
 
 void TailService::on_client_closed(const ClientConn& conn) {
+    // Waking a tail also removes it from `waits_`.
     for (auto at = parked_.lower_bound({conn.id, 0}); at != parked_.end() && at->first.first == conn.id;)
         wake((at++)->first);
     active_.erase(active_.lower_bound({conn.id, 0}), active_.upper_bound({conn.id, UINT32_MAX}));
@@ -141,6 +151,7 @@ std::vector<io::ConnId> TailService::conns_awaiting_read_index() const {
 
 void TailService::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
     const Index index{header.index};
+    // A gap in the indexes means that a snapshot has replaced the state, which may have changed any floor.
     if (effects.topic_retention || !effects.deleted_topics.empty() || index != shared_.last_applied + 1)
         shared_.last_floor_change = index;
     shared_.last_applied = index;
@@ -150,9 +161,12 @@ void TailService::on_applied(const EntryHeader& header, const state::ApplyResult
 bool TailService::serve(const LogPoint& committed) {
     shared_.committed = committed;
     wake_tails();
+
+    // The tails that had to wait in earlier turns go first, so that the order of the keys cannot starve them.
     for (TurnBudget* budget : budgets_.all()) budget->bytes = TurnBudget::kBytesMax;
     bool needs_turn = serve_awaiting_reads();
     for (TurnBudget* budget : budgets_.all()) needs_turn |= serve_awaiting_budget(*budget);
+
     has_waiters_ = false;
     for (auto next = active_.begin(); next != active_.end();) {
         const auto at = next++;
@@ -161,11 +175,14 @@ bool TailService::serve(const LogPoint& committed) {
         const bool has_more = visit(at->first, at->second);
         DCHECK(tail.check_invariants());
         needs_turn |= has_more;
+
         if (tail.is_done()) {
             if (ClientConn* conn = shared_.clients.find(at->first.first)) --conn->tails;
             active_.erase(at);
             continue;
         }
+
+        // Decide what the tail waits for.
         if (tail.phase() == Tail::Phase::catching_up || tail.waits_for_commit()) has_waiters_ = true;
         if (tail.is_read_deferred()) needs_turn |= await_read(at->first, at->second);
         if (has_more) await_budget(at->first, at->second);
@@ -242,8 +259,11 @@ bool TailService::visit(const TailKey& key, Slot& slot) {
             start_round(key, slot);
         return !tail.is_done();
     }
+
     uint64_t& budget = tail.select_budget(budgets_).bytes;
     if (budget == 0 && tail.is_expensive_to_start()) return true;
+
+    // The tail may start once this member has every entry up to the read index.
     if (tail.phase() == Tail::Phase::catching_up) {
         if (slot.round.index <= std::min(shared_.committed.index, tail.last_readable())) {
             tail.seek(budget);
@@ -290,11 +310,15 @@ void TailService::wake(const TailKey& key) {
 /// Wakes the tails that are concerned by anything that has happened since the previous call.
 void TailService::wake_tails() {
     const state::State& state = shared_.state;
+
+    // A change of floors or files can end any tail, so it wakes all of them.
     const TailInputs inputs{shared_.floors_changed(), shared_.trim_point(), shared_.reader.base().index,
                             shared_.has_later_files(), shared_.has_unswept_files()};
     if (inputs_ != inputs)
         while (!parked_.empty()) wake(parked_.begin()->first);
     inputs_ = inputs;
+
+    // Wake the tails that wait for a point of the log or for a batch of certain topics.
     std::vector<TailKey> keys;
     // After a restart, the state can be ahead of the known commit index.
     waits_.find_reached(shared_.committed.index > state.applied() ? shared_.committed : state.point(), keys);
@@ -303,6 +327,8 @@ void TailService::wake_tails() {
     for (TopicId topic : appended_topics_) waits_.find_readers(topic, state.topics().name_of(topic), keys);
     appended_topics_.clear();
     for (const TailKey& key : keys) wake(key);
+
+    // Advance `scanned_` only now. The tails that were woken above must still examine the new entries.
     const bool has_new_records = scanned_.lsn_next != state.point().lsn_next;
     scanned_ = state.point();
     if (context_.now >= reports_at_)

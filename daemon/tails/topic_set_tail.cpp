@@ -16,6 +16,8 @@ constexpr uint64_t kBudgetPerSetSearch = 64u << 10;  // for each search of the i
 
 void TopicSetTail::seek(uint64_t& budget) {
     budget -= std::min(budget, reads_.size() * kBudgetPerSetStart);
+
+    // The tail starts with the oldest of its topics.
     Index first = state_.applied() + 1;
     for (TopicRead& read : reads_) {
         const std::optional<state::NamedTopic> topic = start_read(read);
@@ -23,6 +25,7 @@ void TopicSetTail::seek(uint64_t& budget) {
         read.stop_at_end_of(*topic);
         first = std::min(first, read.index_min);
     }
+
     drop_finished_topics();
     start_streaming(first);
 }
@@ -34,10 +37,12 @@ bool TopicSetTail::serve(uint64_t& budget) {
             end(proto::TailCode::end);
             return false;
         }
+
         if (!can_send()) return false;
         if (budget == 0) return true;
         budget -= std::min(budget, reads_.size() * kBudgetPerSetTopic);
         if (!check_topics()) continue;
+
         if (next_ > found_.upto)
             find_ranges(budget);
         else
@@ -60,6 +65,9 @@ bool TopicSetTail::check_topics() {
         last_index_min = topic->record.last_index;
         ends_first = &read;
     }
+
+    // If the tail has passed the last batch of a topic that is not finished, the remaining positions of that topic have
+    // no records.
     next_ = shared_.topic_index.skip_files(next_, live_min);
     if (next_ <= last_index_min) return true;
     const Position topic_end = state_.topics().find(ends_first->id)->next_position;
@@ -75,12 +83,15 @@ bool TopicSetTail::can_use_index() const { return std::ranges::all_of(reads_, &T
 void TopicSetTail::find_ranges(uint64_t& budget) {
     if (shared_.topic_index.needs_files(next_)) {
         phase_ = Phase::reading;
+        // The queue holds the tail's claim, so a client cannot lengthen the queue by closing tails and opening new
+        // ones.
         shared_.disk.queue_exclusive(client(), [self = weak(this), held = claim()] {
             const std::shared_ptr<TopicSetTail> tail = self.lock();
             return tail && tail->start_file_search();
         });
         return;
     }
+
     budget -= std::min(budget, kBudgetPerSetSearch);
     if (!can_use_index()) return select_all_entries();
     search(reads_);
@@ -109,8 +120,10 @@ bool TopicSetTail::filter(const LogPoint& before, const std::vector<Slice>& entr
             const auto read = std::ranges::lower_bound(reads_, header->topic, {}, &TopicRead::id);
             const bool is_wanted = read != reads_.end() && read->id == header->topic && !read->is_finished();
             const Verdict verdict = is_wanted ? judge_batch(*read, *header, cursor.entry(), frame) : Verdict::skip;
+
             if (verdict == Verdict::stop && read->is_finished()) finish_in_gap(*read);
             if (verdict == Verdict::stop) return false;
+
             if (verdict == Verdict::take) {
                 const auto skipped =
                     static_cast<uint32_t>(std::max(read->position, header->position) - header->position);
@@ -119,6 +132,7 @@ bool TopicSetTail::filter(const LogPoint& before, const std::vector<Slice>& entr
                 frame.topics.push_back(read->id);
                 take_batch(*read, *header, cursor.entry(), frame);
             }
+
             previous_chain = header->chain;
             next_ = Index{header->index} + 1;
             if (frame.bytes >= frame.bytes_max) return false;
@@ -133,6 +147,7 @@ void TopicSetTail::send(const Frame& frame) {
                                   state_.point().lsn_next - 1});
     fixed.put_bytes(frame.descriptions.view());
     for (TopicId topic : frame.topics) fixed.put(state_.topics().find(topic)->next_position - 1);
+
     send_batches(fixed.view(), frame);
     on_sent(frame.bytes + extra_bytes, false);
     drop_finished_topics();

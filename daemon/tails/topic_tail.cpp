@@ -17,20 +17,28 @@ TopicTail::TopicTail(TailContext& shared, const TailRequest& request, TopicId to
 void TopicTail::seek(uint64_t&) {
     const std::optional<state::NamedTopic> topic = start_read(read_);
     if (!topic) return;
+
     const Position next = topic->record.next_position;
     initial_end_ = next;
     initial_log_end_ = state_.point().lsn_next;
+
     if (from_ == TailFrom::lsn && Position{from_value_} >= next && !follows_)
         return end_at(TailCode::beyond_end, next - 1);
+
     switch (from_) {
         case TailFrom::lsn: read_.position = Position{from_value_}; break;
         case TailFrom::end: read_.position = next; break;
         case TailFrom::last_n: read_.position = next - std::min(from_value_, raw(next) - 1); break;
         default: read_.position = Position{1};
     }
+
+    // Only a client that names a position can miss records. Any other start moves up to the first live record.
     read_.is_start_open = from_ != TailFrom::lsn;
     if (from_ == TailFrom::time_ms) read_.time_ms = from_value_;
     if (read_.time_ms != 0) read_.lsn_min = {};
+
+    // A tail that does not follow ends where the topic ends now. Compaction may move that end, unless the client has
+    // named a last position.
     if (!follows_) read_.stop = next;
     if (!follows_ && to_ == Position{}) read_.stop_at_end_of(*topic);
     if (to_ != Position{} && to_ < read_.stop) read_.stop = to_ + 1;
@@ -43,6 +51,7 @@ bool TopicTail::serve(uint64_t& budget) {
         if (!topic) return false;
         const state::TopicRecord& record = topic->record;
         next_ = skip_dead_entries(read_, *topic);
+
         if (read_.position >= std::min(read_.stop, record.next_position)) {
             wait_or_end(record);
             return false;
@@ -63,16 +72,20 @@ bool TopicTail::serve(uint64_t& budget) {
 
 /// Handles a tail that has no applied records left to send.
 void TopicTail::wait_or_end(const state::TopicRecord& topic) {
+    // At the end of the topic, the start is settled unless the tail still waits for its start time.
     if (read_.time_ms == 0) read_.is_start_open = false;
+
+    // Tell the client the position if it has none yet, or if the tail has passed a gap since the last frame.
     const bool has_passed_gap = read_.floor.has_gaps && !read_.is_start_open && read_.position != reported_;
     if (!is_announced_ || has_passed_gap) send({.position = read_.is_start_open ? Position{} : read_.position});
+
     if (read_.is_finished()) return end_at(TailCode::end, topic.next_position - 1);
     skip_to(state_.point());
 }
 
 /// Handles a tail that has passed the topic's last batch without reaching the topic's end.
 void TopicTail::skip_last_positions(const state::TopicRecord& topic) {
-    // The client would take a later start for a trim.
+    // Announce the requested position before passing the gap, because the client would take a later start for a trim.
     if (!is_announced_ && read_.accepts_gap() && read_.time_ms == 0) send({.position = read_.position});
     skip_gap(read_, topic.next_position);
 }
@@ -90,11 +103,13 @@ bool TopicTail::filter(const LogPoint& before, const std::vector<Slice>& entries
             const bool is_wanted = header->topic == read_.id && !read_.is_finished();
             const Verdict verdict = is_wanted ? judge_batch(read_, *header, cursor.entry(), frame) : Verdict::skip;
             if (verdict == Verdict::stop) return false;
+
             if (verdict == Verdict::take) {
                 if (frame.batches.empty()) frame.position = read_.position;
                 frame.descriptions.put(visible_chain(previous_chain));
                 take_batch(read_, *header, cursor.entry(), frame);
             }
+
             previous_chain = header->chain;
             next_ = Index{header->index} + 1;
             if (read_.is_finished() || frame.bytes >= frame.bytes_max) return false;
@@ -105,6 +120,7 @@ bool TopicTail::filter(const LogPoint& before, const std::vector<Slice>& entries
 void TopicTail::send(const Frame& frame) {
     const state::TopicRecord* topic = state_.topics().find(read_.id);
     if (topic == nullptr) return end(TailCode::no_topic);
+
     const bool is_caught_up = read_.position >= topic->next_position;
     // The first frame of a tail without `follow` reports the ends as of the seek, like that of any other tail, unless
     // compaction has moved the end of the read. Both ends must be of the same moment, because a reader concludes that
@@ -112,6 +128,7 @@ void TopicTail::send(const Frame& frame) {
     const bool reports_seek = !is_announced_ && !follows_ && read_.stop <= initial_end_;
     const Position last_position = (reports_seek ? initial_end_ : topic->next_position) - 1;
     const Lsn last_lsn = (reports_seek ? initial_log_end_ : state_.point().lsn_next) - 1;
+
     const ByteView chains = frame.descriptions.view();
     const uint32_t flags = (is_caught_up ? proto::kTailCaughtUp : 0) | (read_.floor.has_gaps ? proto::kTailHasGaps : 0);
     ByteWriter fixed;
@@ -119,6 +136,7 @@ void TopicTail::send(const Frame& frame) {
                                last_position, raw(last_lsn)});
     fixed.put_bytes(chains);
     send_batches(fixed.view(), frame);
+
     on_sent(frame.bytes, is_caught_up);
     reported_ = read_.position;
 }
