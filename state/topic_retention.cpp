@@ -30,9 +30,15 @@ TopicPolicy resolve_policy(const NamedRule* rule, const TopicSettings& settings)
 
 /// Returns the value of TopicDetails::policy. The age of a rule stays exact, because there are few rules.
 TopicPolicy stored_policy(const NamedRule* rule, const TopicSettings& settings) {
-    TopicPolicy policy = resolve_policy(rule, settings);
+    const TopicPolicy stated = resolve_policy(rule, settings);
+    TopicPolicy policy = stated;
     if (rule == nullptr || policy.age_ms != rule->second.age_ms) policy.age_ms = round_age(policy.age_ms);
     policy.lag_ms = round_age(policy.lag_ms);
+
+    // Rounding may only keep records longer. An age of 0 must stay 0, because it stands for the default.
+    CHECK_GE(policy.age_ms, stated.age_ms);
+    CHECK_GE(policy.lag_ms, stated.lag_ms);
+    CHECK_IMPLIES(stated.age_ms == 0, policy.age_ms == 0);
     return policy;
 }
 
@@ -61,6 +67,10 @@ LsnRange raise_floor(TopicDetails& details, Lsn before, Lsn trim_point) {
     const LsnRange live = live_range_of(details, trim_point);
     const LsnRange died{live.begin, std::min(live.end, before)};
     if (died.empty()) return {};
+
+    // A floor that fell would revive records. One beyond the topic's end would make its next records dead.
+    CHECK_LT(details.first_lsn, died.end);
+    CHECK_LE(died.end, details.end_lsn);
 
     // The LSN alone does not tell which position is now the first live one.
     details.first_lsn = died.end;
@@ -310,12 +320,18 @@ void TopicRetention::change_policy(NamedTopic& topic, const NamedRule* rule, Lsn
     if (find_loss_end(details, trim_point) > details.first_lsn) details.has_unknown_start = 1;
     details.first_lsn = find_loss_end(details, trim_point);
     assign_policy(details, rule);
+
+    // No dead record is live again, and live records die only if the topic loses its own age.
+    const LsnRange still_live = live_range_of(details, trim_point);
+    const bool returns_to_default = previous.age_ms != 0 && !details.has_own_age();
+    CHECK_IMPLIES(!still_live.empty(), live.begin <= still_live.begin);
+    CHECK_IMPLIES(!live.empty() && !returns_to_default, still_live.begin == live.begin);
     if (details.policy == previous) return;
 
     result.changed_rules = true;
     result.needs_plan = true;
     // A topic that returns to the default loses its records before the trim point.
-    result.died.extend({live.begin, std::min(live.end, live_range_of(details, trim_point).begin)});
+    result.died.extend({live.begin, std::min(live.end, still_live.begin)});
     if (details.policy.is_compacted()) result.compacted_end = std::max(result.compacted_end, details.end_lsn);
 }
 
@@ -351,10 +367,13 @@ TopicRetentionResult TopicRetention::reassign_topics(const Pattern& changed, Lsn
         if (changed.literal().starts_with(rule.first.literal())) candidates.push_back(&rule);
     std::ranges::sort(candidates, std::greater(), [](auto* rule) { return rule->first.specificity(); });
 
+    const bool is_set = rules_.contains(changed);
     TopicRetentionResult result{.changed_rules = true};
     const uint64_t cost = topics.edit(changed.literal(), [&](NamedTopic& topic) {
         if (topic.details.rule > changed.specificity() || !changed.covers(topic.name)) return;
         const auto best = std::ranges::find_if(candidates, [&](auto* rule) { return rule->first.covers(topic.name); });
+        // A rule that was just set covers the topic, so neither the default nor a less specific rule may win.
+        CHECK_IMPLIES(is_set, best != candidates.end() && (*best)->first.specificity() >= changed.specificity());
         change_policy(topic, best == candidates.end() ? nullptr : *best, trim_point, result);
     });
 
@@ -407,6 +426,8 @@ TopicRetentionResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn t
     const bool was_exact = is_position_floor_exact(details, trim_point);
     details.first_position = before;
     const LsnRange died = raise_floor(details, lsn, trim_point);
+    // The new floor must leave an LSN for each record that remains.
+    CHECK_IMPLIES(!died.empty(), details.end_lsn - details.first_lsn >= remaining);
 
     // A trim that removes a live record leaves all later ones, so the topic starts at `before`. Within a gap, the
     // leader raises the LSN only if a reader could have passed that gap.
