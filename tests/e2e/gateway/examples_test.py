@@ -1,4 +1,4 @@
-"""Runs examples/change_feed.mjs and the programs in docs/guides/python.md."""
+"""Runs examples/change_feed.mjs and the programs in docs/guides/python.md and docs/guides/scaling.md."""
 
 import http.server
 import json
@@ -66,10 +66,19 @@ class Examples(unittest.TestCase):
         self.assertIn("Error: cursor feed belongs to topic orders", done.stderr)
 
     def test_documented_programs(self):
-        blocks = re.findall(r"^```python\n(import .*?)^```", (ROOT / "docs/guides/python.md").read_text(), re.M | re.S)
+        guide = (ROOT / "docs/guides/python.md").read_text()
+        blocks = re.findall(r"^```python\n(import (?!pytest).*?)^```", guide, re.M | re.S)  # see python_fixture_test.py
         outputs = [self.python("-c", block.replace("http://127.0.0.1:7301", self.url)) for block in blocks]
         self.assertEqual(outputs, ["1\n1 hello\n", "processing 1 hello\n", "1 hello\n2 from asyncio\n",
                                    "1 placed\n2 paid\n3 shipped\n", "{b'17': b'Ada L.'}\n"])
+
+    def test_sharding_program(self):
+        [program] = re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/guides/scaling.md").read_text(), re.M | re.S)
+        with Cluster(1) as other:
+            program = program.replace("http://127.0.0.1:7301", self.url).replace("http://127.0.0.1:8301", other.url())
+            self.python("-c", program + "for key in (b'a', b'd', b'a'): append(key, key)")
+            self.assertEqual([cluster.records("n1") for cluster in (self.cluster, other)],
+                             [[(1, "d")], [(1, "a"), (2, "a")]])
 
 
 if __name__ == "__main__":

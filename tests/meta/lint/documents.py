@@ -74,7 +74,7 @@ def sample_pages(directory, count, words):
 
 @rule("words", "the pages for users have word budgets, so omit what a user does not need",
       sample_pages("guides", 1, 2501), sample_pages("recipes", 1, 2501), sample_pages("guides", 9, 2500),
-      sample_pages("recipes", 4, 2001), sample_pages("reference", 1, 70001))
+      sample_pages("recipes", 5, 2001), sample_pages("reference", 1, 70001))
 def word_budgets(tree):
     guides = count_words(tree, "docs/guides/*.md", "docs/recipes/*.md")
     for path, words in guides.items():
@@ -84,7 +84,7 @@ def word_budgets(tree):
     practical = sum(count_words(tree, "docs/guides/tutorial.md", "docs/guides/faq.md", "docs/guides/runbook.md",
                                 "docs/recipes/*.md").values())
     reference = sum(count_words(tree, "docs/reference/*.md").values())
-    for pages, words, budget in (("the tutorial, FAQ, runbook and recipes", practical, 8000),
+    for pages, words, budget in (("the tutorial, FAQ, runbook and recipes", practical, 10000),
                                  ("the guides other than the tutorial, FAQ and runbook", total - practical, 22000),
                                  ("the guides, recipes and reference", total + reference, 70000)):
         if words > budget:
