@@ -35,6 +35,8 @@ class LossyProxy(http.server.ThreadingHTTPServer):
 
 
 class Forwarder(http.server.BaseHTTPRequestHandler):
+    forwarded_headers = ("Content-Type", "Content-Length")  # the prefixes of their names
+
     def forward(self):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
         loses = self.server.loses
@@ -70,9 +72,9 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
                 self.server.late += loses == "time"
                 return
             self.send_response(response.status)
-            for name in ("Content-Type", "Content-Length"):
-                if name in response.headers:
-                    self.send_header(name, response.headers[name])
+            for name, value in response.headers.items():
+                if name.startswith(self.forwarded_headers):
+                    self.send_header(name, value)
             self.end_headers()
             with contextlib.suppress(ConnectionError, http.client.HTTPException):  # either side may have disconnected
                 while chunk := response.read1():

@@ -3,6 +3,7 @@ invariants. The cases share one cluster, and apply the retention rules that the 
 
 A proxy holds back one append of the program, so each fault happens at the worst moment instead of at a random one."""
 
+import ast
 import contextlib
 import http.client
 import json
@@ -10,8 +11,10 @@ import queue
 import re
 import shlex
 import signal
+import socket
 import subprocess
 import sys
+import threading
 import unittest
 
 from client.python import raftd
@@ -21,8 +24,9 @@ from tests.harness.lossy_proxy import Forwarder, LossyProxy
 from tests.harness.tiers import long_tier
 
 # Runs a Python program with a client that waits as long as the test does, because the test holds its requests back.
-# If the first argument is not 0, the program is killed just before the SQL statement with that number.
-LAUNCHER = f"""
+# If the first argument is not 0, the program is killed just before the SQL statement with that number. The second
+# argument is the client's timeout.
+LAUNCHER = """
 import functools, itertools, os, raftd, runpy, signal, sqlite3, sys
 fatal, numbers, real_connect = int(sys.argv[1]), itertools.count(1), sqlite3.connect
 
@@ -35,8 +39,8 @@ def connect(*arguments, **options):
     database.set_trace_callback(trace)
     return database
 
-raftd.Log, sqlite3.connect = functools.partial(raftd.Log, timeout={TIMEOUT}), connect
-sys.argv = sys.argv[2:]
+raftd.Log, sqlite3.connect = functools.partial(raftd.Log, timeout=int(sys.argv[2])), connect
+sys.argv = sys.argv[3:]
 runpy.run_path(sys.argv[0])
 """
 
@@ -63,6 +67,49 @@ class AppendHolder(Forwarder):
         return until(attempt, "a definite response to the held append")
 
 
+class ReadProxy(LossyProxy):
+    """Records the paths of reads, and can disconnect its clients or delay a read of records."""
+
+    class Handler(Forwarder):
+        forwarded_headers = (*Forwarder.forwarded_headers, "Raftd-")
+
+        def do_GET(self):
+            self.server.reads.append((self.path, self.connection))
+            if self.server.is_holding and self.path.startswith("/v1/records"):
+                self.server.held.set()
+                self.server.resume.wait(TIMEOUT)
+            self.forward()
+
+    def __init__(self, gateway):
+        super().__init__(gateway)
+        self.RequestHandlerClass = self.Handler
+        self.reads, self.is_holding, self.held = [], False, threading.Event()
+
+    def handle_error(self, *_):
+        """Ignores the failures that disconnect() causes."""
+
+    def count_rereads(self):
+        return sum("from=first" in path for path, _ in self.reads)
+
+    def disconnect(self):
+        self.loses = "request"
+        for _, connection in self.reads:
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+
+def collect_lines(stream):
+    """Returns a list to which a thread appends the lines of `stream`."""
+    def collect():
+        with contextlib.suppress(ValueError):  # The test has closed the stream.
+            for line in stream:
+                lines.append(line)
+
+    lines = []
+    threading.Thread(target=collect, daemon=True).start()
+    return lines
+
+
 @long_tier
 class Recipes(unittest.TestCase):
     @classmethod
@@ -73,10 +120,10 @@ class Recipes(unittest.TestCase):
             for command in re.findall(r"^\$ raftctl (retention set .*)", page.read_text(encoding="utf-8"), re.M):
                 cls.cluster.run(*shlex.split(command))
 
-    def start(self, command, url=None, stdin=None, fatal_statement=0):
+    def start(self, command, url=None, stdin=None, fatal_statement=0, timeout=TIMEOUT):
         """Starts `command`, which is the name of an example followed by its arguments after the URL."""
-        program, *arguments = command.split()
-        python = [sys.executable, "-B", "-c", LAUNCHER, str(fatal_statement)]
+        program, *arguments = shlex.split(command)
+        python = [sys.executable, "-B", "-c", LAUNCHER, str(fatal_statement), str(timeout)]
         interpreter = ["sh"] if program.endswith(".sh") else python
         variables = {**ENVIRONMENT, "PYTHONPATH": str(ROOT / "client/python"), "no_proxy": "127.0.0.1"}
         process = self.enterContext(subprocess.Popen(
@@ -140,6 +187,37 @@ class Recipes(unittest.TestCase):
         """Deletes all records that no rule keeps, as a default retention policy would."""
         self.log.trim("end")
 
+    def reset_prices(self, tombstone_age=None):
+        if self.log.topic("prices"):
+            self.log.delete_topic("prices")
+        self.log.set_retention_rule("prices", compact=True, tombstone_age=tombstone_age)
+
+    def write_prices(self, **prices):
+        """Appends one batch, in which None is a tombstone."""
+        self.log.append([raftd.NewRecord(value or "", key, is_tombstone=not value) for key, value in prices.items()],
+                        topic="prices")
+
+    def sweep_prices(self):
+        def is_tombstone_gone():
+            self.cluster.run("trim", "--erase", "--timeout", f"{TIMEOUT}s")
+            return not any(record.is_tombstone for record in self.log.tail(topic="prices"))
+
+        until(is_tombstone_gone, "compaction removes the tombstone")
+
+    def start_watch(self, proxy):
+        """Returns a function that waits for a table and checks it, and the lines of the program's standard error."""
+        process = self.start("newest_values.py watch", proxy.url, timeout=2)
+        tables, errors = collect_lines(process.stdout), collect_lines(process.stderr)
+
+        def expect(**prices):
+            """Each step of a test is one change, so the next table that is printed must already be right."""
+            until(lambda: tables or process.poll() is not None, f"the table {prices}")
+            self.assertTrue(tables, errors)
+            table = ast.literal_eval(tables.pop(0))
+            self.assertEqual({key.decode(): value.decode() for key, value in table.items()}, prices)
+
+        return expect, errors
+
     def test_orders(self):
         change, report = "event_sourcing.py change", "event_sourcing.py report report.db"
         self.crash(f"{change} 1 placed")
@@ -190,10 +268,7 @@ class Recipes(unittest.TestCase):
             print(*keys, sep="\n", file=reader.stdin, flush=True)
             return [reader.stdout.readline().strip() for _ in keys]
 
-        def is_tombstone_gone():
-            self.cluster.run("trim", "--erase", "--timeout", f"{TIMEOUT}s")
-            return not any(record.is_tombstone for record in self.log.tail(topic="prices"))
-
+        self.reset_prices()
         reader = self.start("newest_values.py look-up")
         self.run_example("newest_values.py set tea 1")
         self.assertEqual(look_up("tea", "cake"), ["1", "(none)"])
@@ -209,12 +284,118 @@ class Recipes(unittest.TestCase):
         self.log.set_retention_rule("prices", compact=True, tombstone_age="1s")
         self.run_example("newest_values.py delete cake")
         self.run_example("newest_values.py set tea 3")  # A topic keeps its last record, even if that is a tombstone.
-        until(is_tombstone_gone, "compaction removes the tombstone")
+        self.sweep_prices()
         self.assertEqual(look_up("tea", "cake"), ["3", "(none)"])
 
         self.cluster.run("trim", "--yes", "--topic", "prices", "--before", 2)
         reader = self.start("newest_values.py look-up")
         self.assertEqual(look_up("tea"), ["3"])
+
+        self.reset_prices()
+        self.write_prices(**dict.fromkeys("abcdefghijklm", "1"))
+        self.assertEqual(look_up("tea", "a"), ["(none)", "1"])
+
+    def test_watch_continues_through_compaction_and_a_leader_change(self):
+        self.reset_prices()
+        proxy = self.enterContext(ReadProxy(self.cluster.url()))
+        expect, _ = self.start_watch(proxy)
+        expect()
+        self.write_prices(tea="1", cake="5")
+        expect(tea="1", cake="5")
+        rereads = proxy.count_rereads()
+
+        # The watcher's next position is compacted away while it is disconnected, but the tombstone stays.
+        proxy.disconnect()
+        self.write_prices(tea="2", cake=None)
+        self.write_prices(tea="3")
+        self.log.erase(wait=True)
+        self.assertEqual([record.position for record in self.log.tail(topic="prices")], [4, 5])
+        proxy.loses = ""
+        expect(tea="3")
+
+        with self.leader_killed():
+            self.write_prices(jam="7")
+            expect(tea="3", jam="7")
+        self.assertEqual(proxy.count_rereads(), rereads)
+
+        # The new topic is longer than the old one, so only its ID tells them apart.
+        proxy.disconnect()
+        self.reset_prices()
+        self.write_prices(**dict.fromkeys("abcdefgh", "1"))
+        proxy.loses = ""
+        expect(**dict.fromkeys("abcdefgh", "1"))
+
+        proxy.disconnect()
+        self.write_prices(a="2", b="2")
+        self.log.trim(10, topic="prices")
+        proxy.loses = ""
+        expect(b="2")
+
+    def test_watch_drops_a_key_whose_tombstone_was_swept_during_a_disconnection(self):
+        self.reset_prices(tombstone_age="2s")
+        self.write_prices(tea="1", cake="5")
+        proxy = self.enterContext(ReadProxy(self.cluster.url()))
+        expect, errors = self.start_watch(proxy)
+        expect(tea="1", cake="5")
+
+        proxy.disconnect()
+        self.write_prices(cake=None, tea="2")
+        self.sweep_prices()
+        until(lambda: any(line.startswith("retrying") for line in errors), "the outage outlasts the client's timeout")
+        with self.leader_killed():
+            proxy.loses = ""
+            expect(tea="2")
+
+    def test_refresh_drops_a_key_whose_tombstone_was_swept_during_its_read(self):
+        self.reset_prices()
+        self.write_prices(tea="1", cake="5")
+        proxy = self.enterContext(ReadProxy(self.cluster.url()))
+        reader = self.start("newest_values.py look-up", proxy.url)
+        self.log.set_retention_rule("prices", compact=True, tombstone_age="4s")
+        print("cake", file=reader.stdin, flush=True)
+        self.assertEqual(reader.stdout.readline(), "5\n")
+
+        # The table is still fresh when the refresh decides to continue.
+        proxy.is_holding = True
+        self.write_prices(cake=None, tea="2")
+        print("cake", file=reader.stdin, flush=True)
+        self.assertTrue(proxy.held.wait(TIMEOUT))
+        self.sweep_prices()
+        proxy.resume.set()
+        self.assertEqual(reader.stdout.readline(), "(none)\n")
+
+    def test_dead_letters(self):
+        # The handler notes each attempt. `flaky` succeeds at its third attempt, and `crash` kills the handler.
+        handler = ("job=$(head -c 5); echo $job >>attempts; case $job in crash) kill -KILL $$;; bad*) exit 1;; "
+                   "flaky) [ $(grep -c flaky attempts) -ge 3 ];; esac")
+        command, attempts = f"dead_letters.py jobs sh -c '{handler}'", self.cluster.work / "attempts"
+
+        def read_failed():
+            return [(record.data, record.key, {name: value for name, value in record.headers if "reason" not in name})
+                    for record in self.log.tail(topic="jobs.failed")]
+
+        self.log.append("one", "flaky", raftd.NewRecord("crash", "k", {"h": "v"}), "four", topic="jobs")
+        self.run_through_leader_kill(command)
+        self.assertEqual(attempts.read_text().split(), ["one", *["flaky"] * 3, *["crash"] * 3, "four"])
+        self.assertEqual(read_failed(), [(b"crash", b"k", {"h": b"v", "failed-position": b"3"})])
+        self.assertIn(b"SIGKILL", dict(self.log.get(1, topic="jobs.failed").headers)["failed-reason"])
+
+        # A handler that cannot start is not the record's fault, and a crash before the copy must not lose the record.
+        self.log.append("bad", topic="jobs")
+        self.finish(self.start("dead_letters.py jobs no-such-handler"), "FileNotFoundError")
+        with self.held_append(command) as (process, _):
+            process.kill()
+            process.wait()
+        self.assertEqual(self.log.cursor("worker", topic="jobs"), 5)
+
+        # The extra headers do not fit into the first record, and the gateway omits the headers of the second.
+        self.log.append("bad", headers={"large": "x" * 65500}, topic="jobs")
+        self.cluster.run("append", "--topic", "jobs", "--header", "large=" + "x" * 70000, "bad")
+        self.run_example(command)
+        self.assertEqual(read_failed()[1:], [(b"bad", None, {"failed-position": b"5"}),
+                                             (b"", None, {"failed-position": b"6", "failed-copy": b"omitted"}),
+                                             (b"", None, {"failed-position": b"7", "failed-copy": b"omitted"})])
+        self.assertEqual(self.log.cursor("worker", topic="jobs"), 8)
 
     def test_retention(self):
         def files_with(text):
