@@ -168,7 +168,7 @@ class Examples(unittest.TestCase):
         self.assertEqual(list(filter(is_port_open, DEFAULT_PORTS)), [])
 
     def test_recipes(self):
-        recipes = sorted(ROOT.glob("docs/recipes/*.md"))
+        recipes = [page for page in sorted(ROOT.glob("docs/recipes/*.md")) if code_blocks(page, "console")]
         self.start_cluster(*recipes)
         self.variables["PYTHONPATH"] = str(ROOT / "client/python")
         shutil.copytree(ROOT / "examples", self.variables["PWD"], dirs_exist_ok=True)

@@ -312,6 +312,9 @@ the next line for `follow` with `jsonl`. The other formats have no heartbeat. Th
 shutting down, if it has been unable to reach the leader for 10 to 25 seconds, if its topic is deleted, or if the client
 has accepted no data for a minute.
 
+**Reconnect after 40 seconds without a byte,** because a frozen gateway keeps its connections open. `EventSource` hides
+the heartbeats and never times out, so it needs [a timer of its own](../recipes/follow.md).
+
 **Detecting truncation.** Once records have been sent, a response ends normally only if it is complete. Otherwise the
 last chunk is missing or, with HTTP/1.0, the connection is reset, so `curl` exits with an error. Because some proxies
 hide an abort, a read without `follow` also reports the number of records in the `Raftd-Count` header, unless it reads a
