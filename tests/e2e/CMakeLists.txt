@@ -3,16 +3,17 @@
 # smallest tier, and e2e.NAME.ci and e2e.NAME.long run the rest.
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
-set(groups browser clocks ext4 git kafka network node prometheus proxies s3 shells strace)
-set(need_browser dashboard gateway_tls.long kafka_listeners.long kcat.long proxy timeline)
+set(groups browser clocks ext4 git kafka network node prometheus proxies pytest s3 shells strace)
+set(need_browser dashboard follow_script gateway_tls.long kafka_listeners.long kcat.long proxy timeline)
 set(need_clocks clocks disk_format.ci mixed)
 set(need_ext4 failed_disk full_disk power_loss why.ci)
 set(need_git upgrade)
 set(need_kafka confluent_kafka kafka kafka_clients kafka_frameworks kafka_net sharing.long)
 set(need_network chaos ipv6 kafka_net mixed net slow_link)
-set(need_node examples kafka_clients kafka_net)
+set(need_node examples follow_script kafka_clients kafka_net)
 set(need_prometheus alerts.long incidents metrics.long running)
 set(need_proxies proxy)
+set(need_pytest python_fixture.long)
 set(need_s3 s3_follow s3_kill)
 set(need_shells completion.long)
 set(need_strace run.long)

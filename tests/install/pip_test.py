@@ -14,8 +14,8 @@ SOURCE = pathlib.Path(__file__).resolve().parents[2] / "client/python"
 CHECK = """
 import importlib.metadata, importlib.resources, sys
 sys.path.insert(0, sys.argv[1])
-import raftd
-assert raftd.Log and raftd.AsyncLog
+import raftd.testing
+assert raftd.Log and raftd.AsyncLog and raftd.testing.cluster
 assert importlib.resources.files(raftd).joinpath("py.typed").is_file(), "py.typed is missing"
 assert not importlib.metadata.requires("raftd"), "the package has dependencies"
 assert importlib.metadata.version("raftd") == sys.argv[2], f"pyproject.toml must have the version {sys.argv[2]}"
