@@ -42,7 +42,8 @@ pb::Request make_entries_request(Index after) {
     return request;
 }
 
-/// Uploads the files of one snapshot as they arrive from a member. Holds at most kTransferBytes of them.
+/// Uploads the files of one snapshot as they arrive from a member. Holds at most kTransferBytes of them, in
+/// addition to the snapshot manifest.
 class BucketSaver::SnapshotUpload final : public client::BackupSink {
 public:
     SnapshotUpload(BucketSaver& saver, const Contents& contents, const pb::BackupStarted& info)
@@ -69,22 +70,14 @@ public:
     Result<void> write(ByteView bytes) override {
         CHECK_LE(bytes.size(), remaining_);
         if (name_ == layout::kCurrentFile) return {};
+        if (snapshot_) return add_to_parts(bytes);
 
-        // The manifest is the first file after CURRENT. Nothing is uploaded until all of it has been accepted.
-        if (!snapshot_) manifest_text_ += as_text(bytes);
-        if (!snapshot_ && bytes.size() == remaining_) TRY_VOID(accept_manifest());
-
-        // Cut the stream into parts. A part ends when it is full or its file ends.
-        const uint64_t part_bytes = saver_.options_.part_bytes;
-        while (!bytes.empty()) {
-            if (part_.empty()) part_.reserve(std::min(part_bytes, remaining_));
-            const size_t count = std::min<size_t>(bytes.size(), part_bytes - part_.size());
-            part_ += as_text(bytes.first(count));
-            bytes = bytes.subspan(count);
-            remaining_ -= count;
-            if (remaining_ == 0 || part_.size() == part_bytes) TRY_VOID(end_part());
-        }
-        return {};
+        // The names of all parts depend on the snapshot manifest, so its own parts wait until it is complete.
+        manifest_text_ += as_text(bytes);
+        if (manifest_text_.size() < remaining_) return {};
+        const std::string text = std::exchange(manifest_text_, {});
+        TRY_VOID(accept_manifest(text));
+        return add_to_parts(as_bytes(text));
     }
 
     /// Uploads the remaining parts, and then the manifest. Returns the manifest's object.
@@ -112,8 +105,8 @@ public:
 
 private:
     /// Decides whether the save may proceed, before anything is uploaded for it.
-    Result<void> accept_manifest() {
-        TRY(manifest, parse_downloaded_manifest(info_.current(), name_, std::exchange(manifest_text_, {})));
+    Result<void> accept_manifest(std::string_view text) {
+        TRY(manifest, parse_downloaded_manifest(info_.current(), name_, text));
         if (manifest.genesis_hash != saver_.member_.genesis()) return invalid_download_error(name_);
         if (contents_.newest) {
             TRY_VOID(check_backup_continues(saver_.bucket_.location(), *contents_.newest->current.snapshot, manifest));
@@ -134,6 +127,20 @@ private:
         return saver_.prepare_log(at, object_.last);
     }
 
+    /// Appends `bytes` to the current file, and ends each part that is complete. The manifest must have been accepted.
+    Result<void> add_to_parts(ByteView bytes) {
+        const uint64_t part_bytes = saver_.options_.part_bytes;
+        while (!bytes.empty()) {
+            if (part_.empty()) part_.reserve(std::min(part_bytes, remaining_));
+            const size_t count = std::min<size_t>(bytes.size(), part_bytes - part_.size());
+            part_ += as_text(bytes.first(count));
+            bytes = bytes.subspan(count);
+            remaining_ -= count;
+            if (remaining_ == 0 || part_.size() == part_bytes) TRY_VOID(end_part());
+        }
+        return {};
+    }
+
     /// Returns the earlier object for `part` from the newest manifest or from an interrupted save, or else nullptr.
     /// Older copies may expire, because a file can return with a member that is less far in its round of cleaning.
     const BackupObject* find_earlier(const BackupObject& part) const {
@@ -146,7 +153,6 @@ private:
     /// A lost part is uploaded under its earlier name, which also repairs the earlier snapshots.
     Result<void> end_part() {
         BackupObject part{.after = object_.after, .history = object_.history};
-        if (!snapshot_) return invalid_download_error(name_);
 
         CHECK_LE(part_.size(), kPartBytes);  // A reader takes a larger part for corrupt.
         part.set_content(part_, name_);
@@ -180,7 +186,7 @@ private:
     std::optional<snapshot::SnapshotManifest> snapshot_;
     BackupObject object_;  // This object stores the manifest.
     std::string name_, manifest_text_, part_;
-    uint64_t remaining_ = 0;  // This many bytes of the file `name_` have not arrived yet.
+    uint64_t remaining_ = 0;  // This many bytes of the file `name_` are not in a part yet.
     std::vector<Bucket::Upload> queued_;
     uint64_t queued_bytes_ = 0;
 };

@@ -216,6 +216,21 @@ TEST_F(BucketCheck, SingleSaveReplacesAColdPartOrFails) {
     EXPECT_PRED1(names_glacier, message_of(save()));
 }
 
+// A part must not end before the last chunk of the snapshot manifest has arrived, because its name depends on it.
+TEST(BucketSave, SnapshotManifestMayHaveManyChunksAndParts) {
+    ClusterOptions cluster_options = no_log_kept();
+    cluster_options.state.archive.entries = 1;
+    BucketCluster fixture(cluster_options);
+    fixture.options.part_bytes = client::BackupFetcher::kChunkBytes / 4;
+    fixture.append(1800);
+    fixture.run_for(seconds(60));
+
+    ASSERT_EQ(message_of(fixture.save()), "");
+    const backup::SavedSnapshot saved = fixture.open_reader()->newest_snapshot().value();
+    EXPECT_GT(saved.manifest.files().at(saved.current.snapshot->name()).size(), 4u);
+    EXPECT_EQ(message_of(fixture.restore()), "");
+}
+
 /// A bucket with three snapshots. The second one is the base, and is not the newest, so only expiry reads its objects.
 struct CorruptBase : BucketCheck, testing::WithParamInterface<bool> {
     std::map<std::string, std::string> needed;  // This maps each kind of object that only the base needs to a name.
