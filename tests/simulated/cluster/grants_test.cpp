@@ -60,7 +60,8 @@ TEST_F(SimGrants, ProducerKeepsItsOwnerThroughElectionsAndRestarts) {
     expect_owner();
 
     connect_native(identity("ops", "append"));
-    const std::string stored = state(leader()).find(producer.id())->name.substr(0, state::kOwnerPrefixBytes);
+    const std::string stored =
+        state(leader()).producers().find(producer.id())->name.substr(0, state::kOwnerPrefixBytes);
     EXPECT_EQ(code_of(call("open_producer { name: '" + stored + "p' }")), Errc::bad_input);
 }
 
@@ -71,7 +72,7 @@ TEST_F(SimGrants, OnlyTheOwnerResumesAnEvictedProducer) {
     run_for(seconds(6));
     connect_native(identity("ops", "append"));
     for (uint64_t count = 0; count < kProducerSlots; ++count) open("");
-    ASSERT_EQ(state(leader()).find(producer.id()), nullptr);
+    ASSERT_EQ(state(leader()).producers().find(producer.id()), nullptr);
     run_for(seconds(6));
     connect_native(bank);
     EXPECT_EQ(call("query_producer { name: 'job' }").producer().records(), 0u);

@@ -189,7 +189,7 @@ TEST_F(SimKafkaProducer, ProducerContinuesAfterItsEvictionAndInARecreatedTopic) 
     send(0);
     const std::string name = fmt::format("__kafka//4d/0/{}", state(leader()).topics().find("t")->id);
     pb::Request eviction;
-    eviction.mutable_close_producer()->set_id(state(leader()).find(name, true)->id);
+    eviction.mutable_close_producer()->set_id(state(leader()).producers().find(name, true)->id);
     eviction.mutable_close_producer()->set_epoch(1);
     administer(eviction);
     send(8);

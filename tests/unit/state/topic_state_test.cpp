@@ -211,7 +211,7 @@ TEST_F(TopicState, RestoreKeepsTopicsAsOfEachBatch) {
             EXPECT_EQ(restored->topics().find(name)->id, then.topics().find(name)->id);
             EXPECT_GE(restored->topics().find(name)->last_index, then.topics().find(name)->last_index);
         }
-        EXPECT_EQ(restored->retention().cursor_count(), 0u);
+        EXPECT_EQ(restored->retention().cursors().count(), 0u);
         EXPECT_TRUE(verify_archive(files, dir + "/snapshot", result.snapshot.archives.back().name()));
     }
 }
