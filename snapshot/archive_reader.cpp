@@ -258,6 +258,7 @@ Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
     if (header.content_bytes > kArchiveContentBytesMax || !can_precede(header.before, header.end) ||
         header.end.index - header.before.index > (info_.kind == ArchiveKind::kept ? kKeptRangeMax : kArchiveEntriesMax))
         return corruption_error(index_offset, "the index exceeds the limits of the archive format");
+    if (frames_.empty()) return corruption_error(index_offset, "the index has no frames");
 
     // The frames must be adjacent in the file and lead forward in the log, and add up to the sizes in the header.
     uint64_t offset = 0, content = 0;

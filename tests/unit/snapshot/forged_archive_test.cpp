@@ -84,6 +84,31 @@ TEST(ForgedArchives, OpenRejectsInconsistentIndex) {
     }
 }
 
+// Two records of topic blocks are longer than one frame record, so the length of the index does not reveal the lack.
+TEST(ForgedArchives, OpenRejectsIndexWithoutFrames) {
+    ForgedArchive forged;
+    forged.header.magic_version = kArchiveMagic;
+    forged.header.topic_row_count = kTopicRowsPerBlock + 1;
+    const std::array<TopicBlockRecord, 2> blocks{};
+
+    ByteWriter file, index;
+    index.put(forged.header);
+    index.put(blocks);
+    index.put(kArchiveMagic);
+    index.put(uint64_t{sizeof(ArchiveHeader) + sizeof blocks + sizeof(ArchiveFooter)});
+    index.put(checksum(index.view()));
+    file.put(kSkippableMagic);
+    file.put_text(std::string(forged.header.topic_row_count * sizeof(TimedRow), '\0'));
+    file.put(kSkippableMagic);
+    file.put_text(as_text(index.view()));
+    forged.files.put("/archive", std::string(as_text(file.view())));
+
+    const auto reader = ArchiveReader::open(forged.files, "/archive");
+    ASSERT_FALSE(reader);
+    EXPECT_EQ(reader.error().code, Errc::damaged);
+    EXPECT_TRUE(reader.error().message.ends_with("the index has no frames")) << reader.error().message;
+}
+
 TEST(ForgedArchives, FrameMustMatchIndex) {
     ForgedArchive shorter, longer, other_end;
     shorter.extra_claimed_bytes = 1;
