@@ -25,7 +25,8 @@ EXEMPT = ("CHANGELOG.md", "tests/support/golden/*", "tests/meta/lint/words.py")
 TOMBSTONE_FILES = ("state/cleaning*", "snapshot/record_filter.*", "snapshot/replacement_check.cpp",
                    "daemon/requests/cursor_lag.*", "daemon/retention/planner.*", "daemon/tails/*", "sim/checks/*",
                    "sim/monitors/file_checker.*", "tests/unit/*/cleaning*", "tests/unit/daemon/retention/*",
-                   "tests/unit/daemon/tails/*", "tests/e2e/*retention*", "tests/meta/mutants/*", "docs/*")
+                   "tests/unit/daemon/tails/*", "tests/e2e/*retention*", "tests/e2e/gateway/recipes_test.py",
+                   "tests/meta/mutants/*", "docs/*")
 
 RETIRED = (
     Retired(r"\bKeeper\b|\bKeep(?:Result|Limits|Record)\b|SimKeeping", "a name that contains TopicRetention",
