@@ -13,6 +13,7 @@
 #include "daemon/log/age_clock.h"
 #include "daemon/requests/responses.h"
 #include "daemon/storage/snapshotter.h"
+#include "proto/control.pb.h"
 #include "snapshot/chunk_verifier.h"
 
 namespace raftd::pb {
