@@ -160,10 +160,10 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.erase) TRY_VOID(check_may_erase(client));
     TRY(scope, find_scope(context, client, options.topic));
 
-    // Erasing a topic to its end must not leave the records of other partitions. Any other position belongs to one
-    // partition, so the user cannot have meant the others.
-    const bool erases_whole_topic = options.erase && scope.is_topic() && given == Location::end();
-    if (erases_whole_topic) TRY_VOID(check_single_partition(client, options.topic));
+    // An erasure must not leave records in other partitions that the user may have meant. Only a number belongs to one
+    // partition, whereas `end` and a time apply to all.
+    const bool may_mean_all_partitions = options.erase && scope.is_topic() && !given.number();
+    if (may_mean_all_partitions) TRY_VOID(check_single_partition(client, options.topic));
     TRY(position, resolve_trim_point(context, client, scope, given, options.before));
 
     const Lsn before = as_lsn(position);

@@ -182,8 +182,10 @@ class Erasure(unittest.TestCase):
         with Cluster(1) as cluster:
             for topic in "p", "p:1":
                 cluster.run("append", "--topic", topic, secret(topic))
-            refused = cluster.run("trim", "--topic", "p", "--before", "end", "--erase", "--yes", check=7)
-            self.assertIn("without its partitions p:1; nothing was done", refused.stderr)
+            for location in "end", "-1ms", "first":
+                refused = cluster.run("trim", "--topic", "p", "--before", location, "--erase", "--yes", check=7)
+                self.assertIn("without its partitions p:1; nothing was done", refused.stderr)
+            cluster.run("trim", "--topic", "p", "--before", 1, "--erase", "--yes", "--timeout", "60s")
             self.assertEqual(cluster.run("get", "--topic", "p", 1).stdout, secret("p"))
 
             for topic in "p", "p:1":
