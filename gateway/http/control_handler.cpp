@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "base/text.h"
+#include "client/checkpoint_parts.h"
 #include "client/decode.h"
 #include "conf/units.h"
 #include "proto/client.h"
