@@ -108,6 +108,8 @@ Result<void> BucketChecker::check_listing(BackupObject::Kind kind, Index after, 
     return {};
 }
 
+/// Reads a sample of `needed` to detect damage: all small objects other than log objects and archives, and the next
+/// part of a rotation that reaches the rest over many checks.
 Result<void> BucketChecker::read_sample(const std::vector<BackupObject>& needed) {
     const auto is_always_read = [](const BackupObject& object) {
         if (object.kind == BackupObject::Kind::log || object.info.bytes > kSmallObjectBytes) return false;

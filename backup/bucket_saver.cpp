@@ -352,6 +352,8 @@ Result<BucketSaver::Contents> BucketSaver::load() {
     }
 }
 
+/// Reads what the bucket contains, and moves `position_` to the end of its log if saving has to continue there. Fails
+/// if the cluster has been replaced, or if its log does not continue the bucket's.
 Result<BucketSaver::Contents> BucketSaver::try_load() {
     TRY(member, origin_.read_entries(Index{UINT64_MAX}));
     if (position_ && member.genesis() != member_.genesis()) return replaced_cluster_error();

@@ -66,6 +66,8 @@ Result<void> check_still_member(const RestoreSource& member) {
                  "use the data directory of a member that was not removed");
 }
 
+/// Describes a member's data directory as the source of a restore. A log that is missing or has lost its end causes a
+/// warning, not an error.
 Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
     RestoreSource member;
     member.dir = std::move(dir);

@@ -73,6 +73,7 @@ void set_common_options(CURL* easy, const S3Config& config) {
     set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));
 }
 
+/// Sends `request` to a provider of credentials, waits for the response, and returns its body. Errors: unavailable.
 Result<std::string> send_credential_request(S3Process& process, const S3Config& config, Duration timeout,
                                             const CredentialRequest& request) {
     std::string response;
@@ -139,6 +140,8 @@ struct S3Transfer {
     bool is_cut = false;  // The response exceeded its limit.
     char failure[CURL_ERROR_SIZE] = "";
 
+    /// Signs the request `sent` and adds it to the transfers of `owner`. The transfer fails if it cannot connect, or
+    /// makes almost no progress, for the time `stall`.
     S3Transfer(CURLM* owner, S3Request& sent, const S3Config& config, const S3Credentials& key, Duration stall)
         : multi(owner), request(sent) {
         CHECK(easy != nullptr);
@@ -445,6 +448,8 @@ private:
                              what, "check the network, the server, AWS_ENDPOINT_URL and AWS_REGION");
     }
 
+    /// Converts a failed response with the S3 error `code` to an error: unavailable if a retry may succeed, and
+    /// otherwise denied or bad_input with a hint.
     Error response_error(const S3Transfer& transfer, const std::string& code) const {
         const long status = transfer.status();
         std::string what = strip_credentials(fmt::format("returned status {} {}", status, code));

@@ -91,6 +91,8 @@ private:
         return {};
     }
 
+    /// Opens a tail at `next_`, passes its records to the handler and saves the cursor from time to time. Returns when
+    /// the tail ends, a stop is requested, or something fails.
     Result<void> process_records() {
         if (scope_.is_pattern() && as_of_ == Index{}) {  // A deletion may already have overtaken the new cursor.
             TRY(cursor, impl_.read_cursor(scope_, name_));

@@ -40,6 +40,7 @@ std::vector<std::string> read_list(const toml::table& root, TableReader& reader,
     return values;
 }
 
+/// Reads the limits on memory, connections and upload time. Several defaults follow from the limits read before them.
 void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& settings) {
     const auto read_bytes = [&](std::string_view key, uint64_t minimum, uint64_t& out) {
         if (!root.contains(key)) return;

@@ -381,6 +381,7 @@ void record_addresses(const daemon::MemberInfo& self, bool is_needed) {
         io::asio::posix::unlink_file(file);
 }
 
+/// Starts `node`, runs the event loop until the node has stopped, and returns the exit code.
 int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log,
                       io::asio::DirectoryWatch& watch, Credentials credentials, bool records_addresses) {
     // The member's host name may not resolve to this machine yet. A request to stop ends the wait.
@@ -486,6 +487,7 @@ snapshot::LevelDbFactory make_store_factory(const io::asio::Directory& data_dir)
     return {path, hold};
 }
 
+/// Locks the data directory, sets up the event loop and the node, runs them, and returns the exit code.
 int run_member(const Arguments& arguments, const conf::NodeSettings& settings, io::asio::LogFile& log) {
     // Claim the data directory before anything in it is read or written.
     const io::asio::Directory& member_dir = *crash_context.member_dir;

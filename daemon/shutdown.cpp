@@ -36,6 +36,7 @@ bool Shutdown::is_grace_period_over() const {
     return !is_leader() || next_successor() == NodeId{} || context_.now >= wake_at_;
 }
 
+/// Takes the next step in handing over leadership. Begins the drain once this member no longer leads or has to give up.
 void Shutdown::transfer_leadership() {
     // Ignore the result of a transfer that was started before the shutdown.
     const bool transfer_ended = pump_.take_transfer_result() && transfer_target_ != NodeId{};

@@ -55,7 +55,7 @@ void step(Node& node, raft::Event event, const std::vector<raft::EntryMeta>& ent
 }
 
 int main() {
-    const Configuration members{{{NodeId{1}}, {NodeId{2}}, {NodeId{3}}}, {}, false};
+    const Configuration members{.current = {{NodeId{1}}, {NodeId{2}}, {NodeId{3}}}, .incoming = {}};
     const std::vector<ConfigEntry> genesis{{Index{0}, members}};
     std::vector<Node> nodes;
     for (const Member& member : members.current) {

@@ -268,6 +268,7 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
     return http_error;
 }
 
+/// Authorizes and admits a request. Then responds at once, or creates the handler that will respond.
 void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant arrived_at) {
     ParsedRequest parsed;
     std::optional<HttpError> http_error = parse_and_authorize(request, parsed, arrived_at);

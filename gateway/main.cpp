@@ -362,6 +362,7 @@ std::vector<std::string> list_member_endpoints(const Arguments& arguments, const
     return endpoints;
 }
 
+/// Loads the gateway's settings, and takes the members' addresses from the cluster file or else from --endpoint.
 Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     GatewayOptions options;
     options.has_background_polls = true;

@@ -25,7 +25,7 @@ MessageTerm term_of_message(const msg::Any& message) {
     if (const auto* vote = std::get_if<msg::RequestVote>(&message)) return {vote->term, !vote->pre_vote};
     if (const auto* response = std::get_if<msg::VoteResponse>(&message))
         return {response->term, !(response->pre_vote && response->granted)};
-    return {std::visit([](const auto& any) { return any.term; }, message), true};
+    return {.term = std::visit([](const auto& any) { return any.term; }, message), .is_actual = true};
 }
 bool is_leader_message(const msg::Any& message) {
     return std::holds_alternative<msg::AppendEntries>(message) || std::holds_alternative<msg::InstallSnapshot>(message);
@@ -59,7 +59,7 @@ Core::State::State(const Options& options_in, NodeId self_in, const RecoveredSta
         as<Follower>()->election_at = now;
 
     reported_config_version = log.config_version();
-    reported_role = {hard.term, NodeId{}, false};
+    reported_role = {.term = hard.term, .leader = NodeId{}, .is_leader = false};
 #ifdef RAFTD_DCHECK
     checks_invariants = true;
 #endif
@@ -239,7 +239,10 @@ bool Core::State::apply_term_rule(const ev::Message& event) {
     // (thesis 4.2.3).
     const auto* vote = std::get_if<msg::RequestVote>(&event.message);
     if (vote != nullptr && !vote->transfer && has_live_leader()) {
-        send_when_durable(event.from, msg::VoteResponse{hard.term, false, false, removal_index_of(event.from)});
+        send_when_durable(
+            event.from,
+            msg::VoteResponse{
+                .term = hard.term, .granted = false, .pre_vote = false, .removed_at = removal_index_of(event.from)});
         return true;
     }
     become_follower(message_term.term, is_leader_message(event.message) ? event.from : NodeId{});
@@ -255,10 +258,13 @@ void Core::State::reject_stale(const ev::Message& event) {
     else if (std::holds_alternative<msg::InstallSnapshot>(event.message))
         send_when_durable(event.from, msg::AppendReject{hard.term, {}, log.last(), 0, msg::RejectReason::stale_term});
     else if (const auto* vote = std::get_if<msg::RequestVote>(&event.message))
-        send_when_durable(event.from,
-                          msg::VoteResponse{hard.term, false, vote->pre_vote, removal_index_of(event.from)});
+        send_when_durable(event.from, msg::VoteResponse{.term = hard.term,
+                                                        .granted = false,
+                                                        .pre_vote = vote->pre_vote,
+                                                        .removed_at = removal_index_of(event.from)});
     else if (const auto* request = std::get_if<msg::ReadIndex>(&event.message))
-        send_when_durable(event.from, msg::ReadIndexResponse{hard.term, request->id, Index{}, false});
+        send_when_durable(event.from,
+                          msg::ReadIndexResponse{.term = hard.term, .id = request->id, .index = Index{}, .ok = false});
 }
 
 Core::AppendResult Core::State::dispatch(const ev::Message& event) {
@@ -316,6 +322,7 @@ NodeId Core::State::leader() const {
     return follower == nullptr ? NodeId{} : follower->leader;
 }
 
+/// Ends a turn: does the work that was deferred until now, and fills `output` with everything that the caller must do.
 void Core::State::collect_output(Output& output) {
     output.clear();
     if (is_leader()) advance_transfer();  // may step down

@@ -106,7 +106,8 @@ void Core::State::pre_campaign() {
 
     for (NodeId id : voters_of(membership()))
         if (id != self)  // a pre-vote changes no durable state, so it need not wait for the disk
-            send_now(id, msg::RequestVote{hard.term + 1, log.last_id(), true, false});
+            send_now(id, msg::RequestVote{
+                             .term = hard.term + 1, .last = log.last_id(), .pre_vote = true, .transfer = false});
     // A sole voter has already won.
     count_votes();
 }
@@ -124,7 +125,10 @@ void Core::State::campaign(bool transfer) {
     // The requests wait until the term and the vote are durable. Otherwise a crash could let this member campaign twice
     // in the same term (H4).
     for (NodeId id : voters_of(membership()))
-        if (id != self) send_when_durable(id, msg::RequestVote{hard.term, log.last_id(), false, transfer});
+        if (id != self)
+            send_when_durable(
+                id,
+                msg::RequestVote{.term = hard.term, .last = log.last_id(), .pre_vote = false, .transfer = transfer});
 }
 
 void Core::State::count_votes() {
@@ -189,9 +193,12 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
     // A pre-vote promises nothing, so neither the term nor the vote changes (thesis 9.6).
     if (vote.pre_vote) {
         if (granted)
-            send_when_durable(from, msg::VoteResponse{vote.term, true, true, Index{}});
+            send_when_durable(
+                from, msg::VoteResponse{.term = vote.term, .granted = true, .pre_vote = true, .removed_at = Index{}});
         else
-            send_when_durable(from, msg::VoteResponse{hard.term, false, true, removal_index_of(from)});
+            send_when_durable(
+                from, msg::VoteResponse{
+                          .term = hard.term, .granted = false, .pre_vote = true, .removed_at = removal_index_of(from)});
 
         // Another member is campaigning, so an early election of this member would only split the vote.
         if (auto* follower = as<Follower>(); granted && follower != nullptr) {
@@ -204,7 +211,9 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
     }
 
     if (!granted) {
-        send_when_durable(from, msg::VoteResponse{hard.term, false, false, removal_index_of(from)});
+        send_when_durable(
+            from, msg::VoteResponse{
+                      .term = hard.term, .granted = false, .pre_vote = false, .removed_at = removal_index_of(from)});
         return;
     }
 
@@ -220,7 +229,8 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
     } else if (auto* follower = as<Follower>()) {
         follower->election_at = now + follower->timeout;
     }
-    send_when_durable(from, msg::VoteResponse{hard.term, true, false, Index{}});
+    const msg::VoteResponse grant{.term = hard.term, .granted = true, .pre_vote = false, .removed_at = Index{}};
+    send_when_durable(from, grant);
 }
 
 /// Records that this member was removed. The response's term is irrelevant, because IDs are never reused.

@@ -25,7 +25,7 @@ bool Core::State::is_caught_up(const Progress& progress) const {
 /// `must_be_caught_up` is set, are caught up.
 bool Core::State::has_responsive_majority(const std::vector<Member>& voter_set, bool must_be_caught_up) const {
     const auto& leader = std::get<Leader>(role);
-    return quorum_value({voter_set, {}, false}, [&](NodeId id) -> uint64_t {
+    return quorum_value({.current = voter_set, .incoming = {}}, [&](NodeId id) -> uint64_t {
                if (id == self) return is_disk_stalled(options.disk_stall_max) ? 0 : 1;
                const Progress& progress = leader.progress_of(id);
                return is_responsive(progress, options.election_timeout) &&
@@ -43,7 +43,8 @@ bool Core::State::can_accept_appends(NodeId id) const {
 
 /// Returns true if a majority of the voters in `voter_set` can accept appends.
 bool Core::State::has_append_quorum(const std::vector<Member>& voter_set) const {
-    return quorum_value({voter_set, {}, false}, [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) == 1;
+    return quorum_value({.current = voter_set, .incoming = {}},
+                        [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) == 1;
 }
 
 // --- changes
@@ -52,9 +53,9 @@ bool Core::State::has_append_quorum(const std::vector<Member>& voter_set) const 
 // require a majority of both sets.
 namespace {
 Configuration enter_joint(const Configuration& config, const std::vector<Member>& target) {
-    return {config.current, target, true};
+    return {.current = config.current, .incoming = target, .auto_leave = true};
 }
-Configuration leave_joint(const Configuration& joint) { return {joint.incoming, {}, false}; }
+Configuration leave_joint(const Configuration& joint) { return {.current = joint.incoming, .incoming = {}}; }
 }  // namespace
 
 /// Returns true from the request for a membership change or leadership transfer until its end.
@@ -124,11 +125,12 @@ void Core::State::begin_change(const std::vector<Member>& target) {
     auto& leader = std::get<Leader>(role);
     // A change that affects only learners leaves the quorum unchanged and needs no joint configuration.
     if (voters_of(target) == voters_of(membership().current)) {
-        leader.pending_config = Configuration{target, {}, false};
+        leader.pending_config = Configuration{.current = target, .incoming = {}};
     } else if (!options.check_writes) {
         leader.pending_config = enter_joint(membership(), target);
     } else {
-        leader.write_check = Leader::WriteCheck{{target, {}, false}, now + options.election_timeout * 2};
+        leader.write_check =
+            Leader::WriteCheck{{.current = target, .incoming = {}}, now + options.election_timeout * 2};
         leader.write_check_index = log.last() + 1;
     }
 }
@@ -198,7 +200,7 @@ void Core::State::promote_learners() {
 
     // If the change is refused, try again with one learner fewer. The loop ends as soon as a change has begun.
     for (; !ready.empty() && !is_changing(); ready.pop_back()) {
-        Configuration target{membership().current, {}, false};
+        Configuration target{.current = membership().current, .incoming = {}};
         for (Member& member : target.current)
             if (std::find(ready.begin(), ready.end(), member.id) != ready.end())
                 member.learner = member.promote = false;
@@ -332,8 +334,10 @@ void Core::State::begin_transfer(NodeId to, bool is_requested, bool must_step_do
 
     // The transfer is abandoned after one election timeout, because the leader accepts no proposals in the meantime
     // (thesis 3.10).
-    std::get<Leader>(role).transfer =
-        Leader::LeadershipTransfer{to, now + options.election_timeout, false, must_step_down, is_requested};
+    std::get<Leader>(role).transfer = Leader::LeadershipTransfer{.to = to,
+                                                                 .deadline = now + options.election_timeout,
+                                                                 .must_step_down = must_step_down,
+                                                                 .is_requested = is_requested};
 }
 
 // Both wait for a fixed index, so they still end. A transfer that nobody has requested must not block appends for long.

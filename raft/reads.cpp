@@ -21,7 +21,7 @@ void Core::State::on(const ev::Read& event) {
 
 void Core::State::on_read_index(NodeId from, const msg::ReadIndex& request) {
     if (auto* leader = as<Leader>()) return add_read(*leader, request.id, from);
-    send_when_durable(from, msg::ReadIndexResponse{hard.term, request.id, Index{}, false});
+    send_when_durable(from, msg::ReadIndexResponse{.term = hard.term, .id = request.id, .index = Index{}, .ok = false});
 }
 
 void Core::State::add_read(Leader& leader, ReadId id, NodeId from) {
@@ -30,7 +30,7 @@ void Core::State::add_read(Leader& leader, ReadId id, NodeId from) {
     else if (from == NodeId{})
         reads_failed.push_back(id);
     else
-        send_when_durable(from, msg::ReadIndexResponse{hard.term, id, Index{}, false});
+        send_when_durable(from, msg::ReadIndexResponse{.term = hard.term, .id = id, .index = Index{}, .ok = false});
 }
 
 // Reads wait until an entry of this term is committed. Until then, the commit index may be lower than one
@@ -62,7 +62,8 @@ void Core::State::finish_reads(Leader& leader) {
         if (read.from == NodeId{})
             reads_done.emplace_back(read.id, read.index);
         else
-            send_now(read.from, msg::ReadIndexResponse{hard.term, read.id, read.index, true});
+            send_now(read.from,
+                     msg::ReadIndexResponse{.term = hard.term, .id = read.id, .index = read.index, .ok = true});
     }
     leader.reads.erase(leader.reads.begin(), leader.reads.begin() + static_cast<std::ptrdiff_t>(done));
 }
@@ -116,7 +117,8 @@ void Core::State::expire_reads() {
         if (read.from == NodeId{})
             reads_failed.push_back(read.id);
         else
-            send_when_durable(read.from, msg::ReadIndexResponse{hard.term, read.id, Index{}, false});
+            send_when_durable(read.from,
+                              msg::ReadIndexResponse{.term = hard.term, .id = read.id, .index = Index{}, .ok = false});
     }
     leader->reads.erase(leader->reads.begin(), leader->reads.begin() + static_cast<std::ptrdiff_t>(done));
 }

@@ -86,6 +86,7 @@ public:
     ByteReader in;
 
 private:
+    /// Reads `value` from the input, in the encoding for its type.
     template <class T>
     void process(T& value) {
         if constexpr (requires { value.serialize(*this); }) {

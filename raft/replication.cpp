@@ -35,6 +35,8 @@ size_t Core::State::find_conflict(std::span<const EntryMeta> entries) const {
     return entries.size();
 }
 
+/// Decides how this log must respond to `append`, and which of its own entries it keeps. Changes nothing. The hole is a
+/// range of corrupt entries that awaits repair, and whose terms may be unknown.
 Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& append,
                                                    std::span<const EntryMeta> entries) const {
     using Kind = AppendCheck::Kind;
@@ -84,6 +86,8 @@ Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& app
     return {Kind::accepted, keep, first_new, append.last};
 }
 
+/// Handles AppendEntries as a follower: updates the log and the commit index as check_append() decides, or rejects the
+/// message.
 Core::AppendResult Core::State::on_append_entries(const ev::Message& event, const msg::AppendEntries& append) {
     const AppendResult unchanged{log.last(), log.last()};
     const auto* follower = as<Follower>();
@@ -214,6 +218,7 @@ Progress* Core::State::find_progress(NodeId id) {
     return nullptr;
 }
 
+/// Records a follower's progress, which may resume streaming to it, commit entries and confirm reads.
 void Core::State::on_append_ack(NodeId from, const msg::AppendAck& ack) {
     Progress* progress = find_progress(from);
     auto* leader = as<Leader>();
@@ -257,6 +262,8 @@ void Core::State::on_append_ack(NodeId from, const msg::AppendAck& ack) {
     if (is_leader()) finish_reads(std::get<Leader>(role));
 }
 
+/// Handles a follower's rejection: pauses if it cannot store entries now, and otherwise searches for the point where
+/// the logs match.
 void Core::State::on_append_reject(NodeId from, const msg::AppendReject& reject) {
     Progress* progress = find_progress(from);
     auto* leader = as<Leader>();
@@ -353,6 +360,7 @@ void Core::State::send_appends(Output& output) {
     for (Progress& progress : std::get<Leader>(role).followers) maybe_send_append(progress, output);
 }
 
+/// Sends the follower its next message, if one is due: entries, a heartbeat, a probe or an offer of a snapshot.
 void Core::State::maybe_send_append(Progress& progress, Output& output) {
     // A follower that needs entries that the log no longer has must install a snapshot (thesis 5.1).
     if (progress.mode != FollowerMode::snapshot && progress.next - 1 < log.base().index) progress.become_snapshot();

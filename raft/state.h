@@ -192,9 +192,13 @@ struct Core::State {
     /// Returns the write that will make the entries up to `upto` durable, or 0 if they already are.
     WriteId pending_write_for(Index upto) const;
     /// Queues a message to be sent once the current term and vote are durable.
-    void send_when_durable(NodeId to, const msg::Any& message) { outbox.push_back({to, message, true}); }
+    void send_when_durable(NodeId to, const msg::Any& message) {
+        outbox.push_back({.to = to, .message = message, .needs_hard_state = true});
+    }
     /// Queues a message that does not have to wait for a write.
-    void send_now(NodeId to, const msg::Any& message) { outbox.push_back({to, message, false}); }
+    void send_now(NodeId to, const msg::Any& message) {
+        outbox.push_back({.to = to, .message = message, .needs_hard_state = false});
+    }
     void truncate_suffix(Index keep_upto);
     /// Advances the commit index to `to`. Never lowers the commit index.
     void commit_to(Index to);

@@ -190,6 +190,7 @@ bool add_to_ledger(const std::string& path, ChangeStats changes) {
     return after.good();
 }
 
+/// Runs the command's seeds up to the first failure, prints that failure or the totals, and returns the exit code.
 int run_seeds(const CommandLine& command, double (*real_seconds)()) {
     double start = real_seconds();
     BatchStats stats;

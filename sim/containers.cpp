@@ -67,6 +67,7 @@ private:
     };
 
     void fire(uint32_t kind, uint64_t data) override;
+    /// Schedules an event of `kind` after a random delay below `delay_max`.
     void schedule(Duration delay_max, Kind kind, uint64_t data = 0) {
         kernel_.schedule_in(random_below(random_, delay_max), actor_, kind, data);
     }
@@ -221,6 +222,7 @@ void Deployment::start_process(size_t index) {
     });
 }
 
+/// Runs daemon::Bootstrap in the container `index`. The process exits once the bootstrap has succeeded.
 void Deployment::start_bootstrap(size_t index) {
     Container& container = containers_[index];
     daemon::BootstrapOptions options;
@@ -230,6 +232,8 @@ void Deployment::start_bootstrap(size_t index) {
     for (uint32_t number = 1; number <= initial_count_; ++number)
         options.initial_members.push_back(member_named(number));
     options.first_segment_bytes = kSmallSegmentBytes;
+
+    // In some runs, n1 starts with another initial retention. Bootstrap must wait until it restarts with the same one.
     const bool lacks_retention = container.number == 1 && kernel_.now() < retention_corrected_at_;
     if (!lacks_retention) options.retention = kInitialRetention;
 
@@ -257,6 +261,7 @@ void Deployment::start_bootstrap(size_t index) {
     };
 }
 
+/// Runs daemon::Node on the container's volume, and checks that this creates no second cluster and reuses no member ID.
 void Deployment::start_member(Container& container) {
     const conf::MemberSpec self = member_named(container.number);
     daemon::NodeOptions options;
@@ -387,6 +392,7 @@ void Deployment::fire(uint32_t kind, uint64_t data) {
     }
 }
 
+/// Injects a random fault into a random container.
 void Deployment::inject() {
     const size_t index = current_[static_cast<uint32_t>(random_.between(1, total_count_))];
     Container& container = containers_[index];
@@ -500,6 +506,7 @@ bool Deployment::wait_for(const std::function<bool()>& is_done) {
     return is_done();
 }
 
+/// Checks that all containers become voters of a single cluster, which acknowledges appends.
 void Deployment::check_recovery() {
     const auto is_complete = [&] { return is_whole(); };
     // A blank container that survived its replacement may itself have replaced its successor. The successor's log then
@@ -579,6 +586,8 @@ void Deployment::on_replaced(size_t index) {
     schedule(seconds(1), start, index);
 }
 
+/// Replaces the cluster by a recovery from one member. Checks that the old members stop, and that blank volumes can
+/// take their places.
 void Deployment::check_replacement() {
     // Separate one initial member from all others, and recover a new cluster from it. The others return later.
     const size_t survivor = current_[static_cast<uint32_t>(random_.between(1, initial_count_))];

@@ -1,4 +1,4 @@
-// The profile `bootstrap`: containers that start from blank volumes and identical settings, as with `raftctl run`. Each
+// The profile `bootstrap`: containers that start from blank volumes and shared settings, as with `raftctl run`. Each
 // container runs the real daemon::Bootstrap and then the real daemon::Node.
 //
 // Besides crashes, pauses and network faults, volumes are wiped, names resolve late or to a previous container, and a

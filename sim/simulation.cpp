@@ -129,11 +129,14 @@ void Simulation::wait_for(Duration timeout, const std::string& description, Done
     }
 }
 
+/// Creates the cluster, the clients, the operators and the checkers that the knobs call for, and starts the members and
+/// clients.
 void Simulation::set_up() {
     if (knobs_.source_members != 0) restore_from_source();
     if (!cluster_) cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster);
     context_.network.model = knobs_.net;
 
+    // The numbers from 176 to 198 in this function are the simulated hosts on which the actors run.
     oracle_ = std::make_unique<ClientOracle>(cluster_->checker(), coverage_);
     if (knobs_.load.topics != 0) topic_operator_.emplace(context_, *cluster_, 196, knobs_.load.topics);
     if (source_ && topic_operator_) source_->replay(*cluster_->checker().topics);
@@ -255,6 +258,7 @@ void Simulation::restore_from_source() {
     coverage_.hit(CoveragePoint::restored);
 }
 
+/// Runs the events of the schedule, each at its time, while the clients apply their load.
 void Simulation::run_fault_phase() {
     faults_->start();
     progress_->start(!knobs_.network && profile_ != Profile::slow);  // otherwise progress has no time bound
@@ -729,6 +733,7 @@ void Simulation::check_disk_reserve(const std::set<uint32_t>& all) {
     expect_append(all, "after the disks were full");
 }
 
+/// Runs the fault phase, heals first a majority and then all members, and checks the cluster after each step.
 void Simulation::run() {
     set_up();
     run_fault_phase();
@@ -799,6 +804,7 @@ void Simulation::run() {
     if (cluster_->has_sized_disks() && kernel_.random.chance(0.25)) check_disk_reserve(all);
 }
 
+/// Fills `result`, also after a failure. Its schedule has only the events that the run has reached.
 void Simulation::collect_result() {
     const Duration elapsed = kernel_.now() - started_at_;
     result.schedule = schedule_;
@@ -809,7 +815,7 @@ void Simulation::collect_result() {
     result.members = knobs_.cluster.members;
     result.hash = kernel_.hash();
     result.events = kernel_.event_count();
-    result.virtual_time = kernel_.now() - Instant{1'000'000'000};
+    result.virtual_time = kernel_.now() - Instant{1'000'000'000};  // the kernel's clock starts at 1 s
 
     if (cluster_ != nullptr) {
         cluster_->checker().count_lost_terms();

@@ -117,7 +117,7 @@ void ContentSummary::add(ByteView entries) {
     }
 }
 
-void ContentSummary::describe(ArchiveInfo& info) const {
+void ContentSummary::fill_info(ArchiveInfo& info) const {
     info.weight = weight;
     info.has_internal_entries = (flags & kHasInternalEntries) != 0;
     info.has_checkpoint = (flags & kHasCheckpoint) != 0;
@@ -313,7 +313,7 @@ Result<ArchiveInfo> ArchiveWriter::finish(io::Files& files) {
 
     ArchiveInfo info{before_, end_, content_bytes_, 0, std::bit_cast<ContentHash>(encoder_->hasher.finish())};
     info.kind = kind_;
-    summary_.describe(info);
+    summary_.fill_info(info);
     const auto write = [&](ByteView bytes) { return write_bytes(file, bytes); };
     TRY_VOID(write_archive_index(info, summary_, frame_records_, topic_rows_, write));
     TRY_VOID(encoder_->output.flush(file, file_bytes_ - encoder_->output.bytes(), true));

@@ -72,7 +72,7 @@ struct ContentSummary {
     /// Accounts for `entries`, which must have passed check_archive_item().
     void add(ByteView entries);
     /// Sets the fields of `info` that follow from the summary.
-    void describe(ArchiveInfo& info) const;
+    void fill_info(ArchiveInfo& info) const;
     bool operator==(const ContentSummary&) const = default;
 };
 

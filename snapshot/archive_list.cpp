@@ -82,6 +82,7 @@ public:
         if (level > UINT32_MAX) ok_ = false;
         return {first, static_cast<uint32_t>(level)};
     }
+    /// Reads the JSON object of one archive, whose keys must be in exactly this order.
     ArchiveInfo read_archive(ArchiveKind kind) {
         ArchiveInfo archive;
         archive.kind = kind;

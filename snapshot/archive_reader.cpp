@@ -133,7 +133,7 @@ Result<void> ArchiveReader::scan_frames(const ArchiveInfo& expected) {
     }
 
     info_.hash = std::bit_cast<ContentHash>(hasher.finish());
-    summary_.describe(info_);
+    summary_.fill_info(info_);
     if (frames_.empty() || info_ != expected) return corruption_error(0, "the entries do not match the manifest");
     return {};
 }
@@ -211,11 +211,13 @@ Result<ArchiveFooter> ArchiveReader::read_footer() {
          fmt::format("the archive has format {}, but this version supports only format {}", format, supported)});
 }
 
+/// Loads the index from the cache or from the end of the file, validates it, and fills `info_` from it.
 Result<void> ArchiveReader::read_index() {
     TRY(footer, read_footer());
     index_checksum_ = footer.checksum;
     const uint64_t index_offset = info_.file_bytes - footer.index_bytes - kSkippableHeaderBytes;
 
+    // The footer is not validated yet. read_index_bytes() checks its length and checksum, as it did for a cached index.
     const ArchiveCache::Key key{index_checksum_, ArchiveCache::kIndex, info_.hash};
     std::optional<ByteView> index = cache_ != nullptr ? cache_->find(key) : std::nullopt;
     std::vector<std::byte> bytes;
@@ -233,7 +235,7 @@ Result<void> ArchiveReader::read_index() {
     frames_bytes_ = header.frames_bytes;
     topic_row_count_ = header.topic_row_count;
     summary_ = header.summary;
-    summary_.describe(info_);
+    summary_.fill_info(info_);
     info_.kind = (summary_.flags & ContentSummary::kHasOmissions) != 0 ? ArchiveKind::kept : ArchiveKind::log;
 
     // The frames, the topic rows and the index must fill the file exactly. This also bounds the counts before memory is
@@ -253,6 +255,7 @@ Result<void> ArchiveReader::read_index() {
     return check_frames(header);
 }
 
+/// Checks that `frames_` agrees with `header`, and then copies the range, the size and the hash to `info_`.
 Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
     const uint64_t index_offset = header.frames_bytes + kSkippableHeaderBytes;
     if (header.content_bytes > kArchiveContentBytesMax || !can_precede(header.before, header.end) ||

@@ -62,6 +62,7 @@ Result<bool> BlockWriter::advance(CleaningIo& io, RecordFilter& filter) {
     return false;
 }
 
+/// Writes the records of `frame` that `filter` selects to the new file, which is created when the first one is found.
 Result<void> BlockWriter::copy_survivors(CleaningIo& io, RecordFilter& filter, const SourceFrame& frame) {
     ByteWriter items;
     LogPoint point = frame.before;

@@ -26,6 +26,7 @@ Result<bool> FetchedFile::verify_step(io::Files& files) {
     return result;
 }
 
+/// Verifies the next chunk of the file, or syncs the file once all of it is verified. Returns true after that sync.
 Result<bool> FetchedFile::process_chunk(io::Files& files) {
     if (is_verified_) {  // writeback has had time to progress since the previous step
         if (int err = files.sync(file_).error; err != 0) return make_io_error(err);

@@ -193,6 +193,7 @@ private:
         return *write_error_;
     }
 
+    /// Reads all keys to rebuild their hashes, checks the sum against the marker, and loads the marker.
     Result<void> verify() {
         leveldb::ReadOptions read_options;
         read_options.verify_checksums = true;

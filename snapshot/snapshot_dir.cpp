@@ -29,6 +29,7 @@ std::string make_current_line(const std::string& name, const std::string& manife
 /// Distinguishes a snapshot manifest from a genesis by its first key.
 bool is_snapshot_manifest(std::string_view text) { return text.starts_with("{\"archives\":"); }
 
+/// Loads the manifest that `line`, the content of CURRENT, names, and the genesis. Verifies the hashes of both.
 Result<CurrentManifest> resolve_current(io::Files& files, const std::string& snapshot_dir, const std::string& line) {
     const size_t space = line.find(' ');
     // After the name come a space, 16 hex digits and a newline. The name must not lead out of the directory.

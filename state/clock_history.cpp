@@ -25,6 +25,7 @@ void ClockHistory::apply(const EntryHeader& header, LogTime previous, const pb::
     CHECK(periods_.size() <= kPeriodsMax && (head_.status == Status::in_sync || !periods_.empty()));
 }
 
+/// Applies a note that reports a jump of the clocks: starts a period whose timestamps are unreliable.
 void ClockHistory::open(const EntryHeader& header, LogTime previous, const pb::ClockNote& note) {
     ++head_.note_count;
     // Only the first note of an unsettled period counts. A later one may come from a new leader, which cannot tell

@@ -130,6 +130,7 @@ ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const 
     return result;
 }
 
+/// Applies an OpenProducer command. A new producer's ID is the index of the entry.
 ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Command& command) {
     const pb::OpenProducer& params = command.request().open_producer();
     const bool is_proxied = params.is_proxied();

@@ -176,6 +176,8 @@ void State::apply_retention(const EntryHeader& header, const pb::Command& comman
     if (has_trimmed || archives_.marks().front().first != first_mark) note_death(header);
 }
 
+/// Applies a command that concerns the rules, settings, trimming, cleaning or erasure of topics, and records its
+/// result.
 void State::apply_topic_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::Request& request = command.request();
 
@@ -305,6 +307,7 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
                  "raftctl topic delete NAME");
 }
 
+/// Applies a CreateTopics command, which creates either all of its new topics or none.
 void State::create_topics(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::CreateTopics& params = command.request().create_topics();
 

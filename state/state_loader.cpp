@@ -96,6 +96,8 @@ public:
     }
 
 private:
+    /// Decodes one key of the stored state, or saves it for finish(). Returns false if the key is unknown or its value
+    /// is invalid.
     bool decode_entry(std::string_view key, std::string_view value) {
         if (key == kStateHeaderKey) {
             header_ = decode_state_header(value);

@@ -9,6 +9,7 @@
 namespace raftd::view {
 namespace {
 
+// The columns are kind, description, hint, write_failure, degrades_cluster, single_member_hint and detail.
 // An entry with a `detail` precedes the general entry of its kind.
 constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::disk_full, "cannot create files: its file system is out of inodes",

@@ -101,6 +101,7 @@ uint64_t follower_last_lsn(const pb::FollowerStatus& follower, const MemberView&
     return follower.match_lsn() != 0 || !member.status ? follower.match_lsn() : member.status->last_lsn();
 }
 
+/// Adds the leader's view of each member: whether it is connected, why not, and how far it lags.
 void apply_leader_status(ClusterView& view) {
     const pb::Status& status = *view.leader->status;
     for (MemberView& member : view.members) {

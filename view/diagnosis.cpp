@@ -38,12 +38,18 @@ public:
     Diagnoser(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes)
         : view_(view), processes_(processes) {}
 
+    /// Returns all findings, starting with those that block commits. Also explains the state of the record `lsn`,
+    /// unless it is 0.
     std::vector<Finding> run(uint64_t lsn) {
         // If a recovery has replaced the cluster, that is the only finding, because any other hint would revive the old
         // cluster.
         for (const auto& [name, process] : processes_)
             if (!process.replacement.message.empty())
-                add({kClusterReplacedCause, name, process.replacement.message, process.replacement.hint, true});
+                add({.cause = kClusterReplacedCause,
+                     .member = name,
+                     .message = process.replacement.message,
+                     .hint = process.replacement.hint,
+                     .blocks_commits = true});
         if (!findings_.empty()) return std::move(findings_);
 
         if (view_.state == ClusterState::unknown) {
@@ -57,7 +63,7 @@ public:
         for (const std::string& name : view_.diverged_members)
             add({"other_history", name, name + " has committed other entries than the leader", kOtherHistoryHint});
         check_joint_config();
-        for (const MemberView& member : view_.members) check_member(member);
+        for (const MemberView& member : view_.members) diagnose_member(member);
         for (const MemberView& other : view_.non_members) diagnose_non_member(other);
 
         check_gateways();
@@ -129,34 +135,47 @@ private:
              fmt::format("{} {} ({})", gateway.subject(), info->description, parts.detail), info->hint});
     }
 
+    /// Explains why no member responds, or why the leader cannot be queried. Adds only the most specific cause.
     void diagnose_unknown_state() {
         if (!view_.reported_leader.empty())
-            return add({"leader_unreachable", view_.reported_leader,
-                        fmt::format("the other members report {} as leader, but it is unreachable from this machine",
-                                    view_.reported_leader),
-                        "check the network between this machine and " + view_.reported_leader, true});
+            return add({.cause = "leader_unreachable",
+                        .member = view_.reported_leader,
+                        .message = fmt::format(
+                            "the other members report {} as leader, but it is unreachable from this machine",
+                            view_.reported_leader),
+                        .hint = "check the network between this machine and " + view_.reported_leader,
+                        .blocks_commits = true});
 
-        const bool has_stopped = std::ranges::any_of(
-            processes_, [](const auto& entry) { return entry.second.is_local && !entry.second.is_running; });
-        // If all members are running, the hint for one member applies to all. Prefer a member that denied
-        // access.
+        // Find the first member that denied access, or else the first member.
         const MemberView* first = nullptr;
         for (const MemberView& member : view_.members)
             if (first == nullptr || (member.is_denied && !first->is_denied)) first = &member;
         if (first != nullptr && first->is_denied)
-            return add({"denied", "", "the members are running, but access is denied: " + first->failure,
-                        access_denied_hint(first->reason), true});
+            return add({.cause = "denied",
+                        .member = "",
+                        .message = "the members are running, but access is denied: " + first->failure,
+                        .hint = access_denied_hint(first->reason),
+                        .blocks_commits = true});
 
         const auto wrong_cluster = std::ranges::find_if(view_.members, &MemberView::is_wrong_cluster);
         if (wrong_cluster != view_.members.end())
-            return add({"other_cluster", "",
-                        "the addresses in cluster.toml are in use by another cluster: " + wrong_cluster->failure,
-                        kWrongClusterHint, true});
+            return add(
+                {.cause = "other_cluster",
+                 .member = "",
+                 .message = "the addresses in cluster.toml are in use by another cluster: " + wrong_cluster->failure,
+                 .hint = kWrongClusterHint,
+                 .blocks_commits = true});
 
+        // Stopped local members must be started. If none is stopped, the hint for one member applies to all.
+        const bool has_stopped = std::ranges::any_of(
+            processes_, [](const auto& entry) { return entry.second.is_local && !entry.second.is_running; });
         const auto processes = first == nullptr ? processes_.end() : processes_.find(first->name);
         const bool is_local = processes != processes_.end() && processes->second.is_local;
-        Finding finding{"no_response", "", "no member of the cluster is responding",
-                        has_stopped ? "raftctl start" : "start the members on their machines: raftctl start", true};
+        Finding finding{.cause = "no_response",
+                        .member = "",
+                        .message = "no member of the cluster is responding",
+                        .hint = has_stopped ? "raftctl start" : "start the members on their machines: raftctl start",
+                        .blocks_commits = true};
         if (!has_stopped && is_local) {
             Finding first_finding = diagnose_unreachable(*first);
             finding.hint = std::move(first_finding.hint);
@@ -173,18 +192,24 @@ private:
 
         const bool lacks_majority = view_.refusal() == Reason::no_majority;
         const Finding finding{
-            view_.refusal_name, "", "appends are refused: " + describe_refusal(view_),
-            lacks_majority ? "check the network between the members: raftctl events" : "raftctl wait healthy", true};
+            .cause = view_.refusal_name,
+            .member = "",
+            .message = "appends are refused: " + describe_refusal(view_),
+            .hint = lacks_majority ? "check the network between the members: raftctl events" : "raftctl wait healthy",
+            .blocks_commits = true};
         add(lacks_majority && !view_.count_voters_up().has_quorum() ? with_start_hint(finding) : finding);
     }
 
     void diagnose_transfer() {
         const MemberView* to = find_member(view_.leader->status->transfer_to());
         std::string name = to != nullptr ? to->name : "another member";
-        add({"transfer", name,
-             fmt::format("{} is transferring leadership to {}: appends are paused for at most {}", view_.leader->name,
-                         name, format_millis(view_.leader->status->election_timeout_ms())),
-             "raftctl wait leader", true});
+        add({.cause = "transfer",
+             .member = name,
+             .message =
+                 fmt::format("{} is transferring leadership to {}: appends are paused for at most {}",
+                             view_.leader->name, name, format_millis(view_.leader->status->election_timeout_ms())),
+             .hint = "raftctl wait leader",
+             .blocks_commits = true});
     }
 
     void diagnose_no_leader() {
@@ -205,11 +230,14 @@ private:
         const VoterCount voting = view_.count_voters([](const MemberView& entry) {
             return is_reachable(entry) && std::ranges::none_of(entry.status->alarms(), prevents_voting);
         });
-        add({"no_leader", "",
-             "a majority of voters are responding, but there is no leader: " +
+        add({.cause = "no_leader",
+             .member = "",
+             .message =
+                 "a majority of voters are responding, but there is no leader: " +
                  (voting.has_quorum() ? "an election is in progress, or the members cannot reach each other"
                                       : "too few voters can persist their vote: " + describe_write_failures(view_)),
-             "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs", true});
+             .hint = "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs",
+             .blocks_commits = true});
     }
 
     /// Reports the pairs of members that cannot reach each other. Used when there is no leader.
@@ -318,7 +346,7 @@ private:
         }
     }
 
-    void check_member(const MemberView& member) {
+    void diagnose_member(const MemberView& member) {
         if (!is_reachable(member) && member.name == view_.reported_leader) return;  // already reported
         if (!is_reachable(member)) return add(diagnose_unreachable(member));
 
@@ -334,7 +362,8 @@ private:
         for (const std::string& alarm : member.status->alarms()) {
             if (is_limit_alarm(alarm)) continue;  // reported by run()
             const AlarmInfo* info = find_alarm(alarm);
-            if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first) check_member(member, alarm);
+            if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first)
+                diagnose_alarm(member, alarm);
         }
     }
 
@@ -401,7 +430,8 @@ private:
                          member.name)});
     }
 
-    void check_member(const MemberView& member, const std::string& alarm) {
+    /// Adds the finding for one alarm of `member`. An alarm that this version does not know gets a generic one.
+    void diagnose_alarm(const MemberView& member, const std::string& alarm) {
         const AlarmParts parts = split_alarm(alarm);
         const std::string cause(parts.name);
         const AlarmInfo* info = find_alarm(alarm);
@@ -409,6 +439,7 @@ private:
             return add({cause, member.name, fmt::format("{} has raised the {} alarm", member.name, alarm),
                         "raftctl logs " + member.name});
 
+        // A write failure is blamed for refused appends if it is the leader's, or if the refusal is named after it.
         const bool blocks = info->write_failure != nullptr && !view_.refusal_name.empty() &&
                             (&member == view_.leader || cause == view_.refusal_name);
         std::string detail = parts.detail == info->detail ? "" : " (" + std::string(parts.detail) + ")";
@@ -426,7 +457,8 @@ private:
         // The most specific hint wins: the remedy for an errno value, then advice about what fills the disk, then the
         // alarm's general hint.
         std::string hint = errno_hint(member.name, parse_errno(parts.detail));
-        const bool lacks_space = info == &describe_alarm(AlarmKind::disk_full);  // and not inodes or quota
+        // Of the table's rows for disk_full, describe_alarm() returns the one for space, not those for inodes or quota.
+        const bool lacks_space = info == &describe_alarm(AlarmKind::disk_full);
         if (hint.empty() && lacks_space) hint = advise_on_other_data(view_, *member.status);
         if (hint.empty()) hint = format_alarm_hint(*info, member.name, view_.members.size() == 1);
         if (info->kind == AlarmKind::disk_full && member.status->is_in_disk_reserve())
@@ -575,6 +607,8 @@ private:
         return best;
     }
 
+    /// Adds a finding that says whether the record `lsn` is trimmed, committed, waiting for a majority or beyond the
+    /// end.
     void diagnose_record(uint64_t lsn) {
         const MemberView* best = find_witness(lsn);
         if (best == nullptr) return;
@@ -589,21 +623,26 @@ private:
                 {"lsn_committed", "", fmt::format("record {} is committed", lsn), fmt::format("raftctl get {}", lsn)});
 
         if (lsn > status.last_lsn() && view_.leader == nullptr)
-            return add({"lsn_waits", "",
-                        fmt::format("record {} was not found on any reachable member; there is no leader, so it may "
-                                    "still exist on an unreachable member",
-                                    lsn),
-                        "raftctl wait leader", true});
+            return add({.cause = "lsn_waits",
+                        .member = "",
+                        .message = fmt::format(
+                            "record {} was not found on any reachable member; there is no leader, so it may "
+                            "still exist on an unreachable member",
+                            lsn),
+                        .hint = "raftctl wait leader",
+                        .blocks_commits = true});
         if (lsn > status.last_lsn())
             return add({"lsn_beyond_end", "",
                         fmt::format("record {} does not exist; the last LSN is {}", lsn, status.last_lsn()),
                         "raftctl tail -n 1"});
 
-        add({"lsn_waits", "",
-             fmt::format("record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn,
-                         best->name,
-                         view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
-             fmt::format("raftctl wait lsn {}", lsn), true});
+        add({.cause = "lsn_waits",
+             .member = "",
+             .message = fmt::format(
+                 "record {} is in {}'s log but is not known to be replicated to a majority: {}", lsn, best->name,
+                 view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
+             .hint = fmt::format("raftctl wait lsn {}", lsn),
+             .blocks_commits = true});
     }
 
     std::string describe_missing_replicas(uint64_t lsn, const pb::Status& leader) const {

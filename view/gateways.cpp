@@ -109,14 +109,21 @@ std::optional<KafkaProblem> check_coordinator(const ClusterView& view) {
 
     const char* const same_names = "give all gateways the same listener names, and restart those that change";
     if (coordinator != view.gateways.end())
-        return KafkaProblem{"coordinator_lacks_listener", coordinator->member,
-                            fmt::format("consumer groups do not work on the Kafka listener {}, which the coordinator, "
-                                        "{}, does not have",
-                                        fmt::join(missing, ", "), coordinator->subject()),
-                            same_names, true};
+        return KafkaProblem{
+            .cause = "coordinator_lacks_listener",
+            .member = coordinator->member,
+            .message = fmt::format("consumer groups do not work on the Kafka listener {}, which the coordinator, "
+                                   "{}, does not have",
+                                   fmt::join(missing, ", "), coordinator->subject()),
+            .hint = same_names,
+            .degrades_cluster = true};
 
     const auto none = [](const std::string& why, const char* hint) {
-        return KafkaProblem{"no_coordinator", "", "Kafka consumer groups have no coordinator: " + why, hint, true};
+        return KafkaProblem{.cause = "no_coordinator",
+                            .member = "",
+                            .message = "Kafka consumer groups have no coordinator: " + why,
+                            .hint = hint,
+                            .degrades_cluster = true};
     };
     if (!has_broker)
         return none("no live gateway is a broker",

@@ -28,6 +28,7 @@ constexpr const char* kGatewayHint =
 constexpr const char* kOffsetsHint = "find unused groups with raftctl group list, and run raftctl group delete GROUP";
 constexpr const char* kGroupsHint = "stop unneeded Kafka consumers";
 
+// The columns are name, what, hint, is_replicated and can_be_freed.
 constexpr LimitInfo kLimitInfos[] = {
     {"cursors", "cursors",
      "find unused cursors with raftctl cursor list, and run raftctl cursor delete NAME [--topic TOPIC]", true},

@@ -194,8 +194,8 @@ private:
 };
 
 void MetricsBuilder::add_identity() {
-    MetricFamily info{
-        "raftd_cluster_info", "Always 1. The cluster_id label is from the members that respond.", false, {}};
+    MetricFamily info{.name = "raftd_cluster_info",
+                      .help = "Always 1. The cluster_id label is from the members that respond."};
     if (view_.id && view_.count_up() != 0)
         info.samples.push_back({{{"cluster", view_.name}, {"cluster_id", to_hex(*view_.id)}}, 1});
     families_.push_back(std::move(info));
@@ -205,8 +205,8 @@ void MetricsBuilder::add_identity() {
         if (member->status)
             for (const pb::Id128& id : member->status->replaced_clusters())
                 replaced_ids.insert(to_hex(ClusterId{id.high(), id.low()}));
-    MetricFamily replaced{
-        "raftd_replaced_cluster_info", "Always 1. A recovery has replaced the cluster with this ID.", false, {}};
+    MetricFamily replaced{.name = "raftd_replaced_cluster_info",
+                          .help = "Always 1. A recovery has replaced the cluster with this ID."};
     for (const std::string& id : replaced_ids)
         replaced.samples.push_back({{{"cluster", view_.name}, {"cluster_id", id}}, 1});
     families_.push_back(std::move(replaced));
@@ -229,7 +229,7 @@ void MetricsBuilder::add_service() {
 }
 
 void MetricsBuilder::add_build_info() {
-    MetricFamily family{"raftd_build_info", "Always 1. The version label gives the raftd version.", false, {}};
+    MetricFamily family{.name = "raftd_build_info", .help = "Always 1. The version label gives the raftd version."};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         Labels labels = member_labels(*member);
@@ -242,7 +242,8 @@ void MetricsBuilder::add_build_info() {
 /// Counts the alarms of each member and its gateway. Only the names of a limit and of its client become labels.
 /// Other details (a file name, a growing clock offset) would create a new time series for every change.
 void MetricsBuilder::add_alarms() {
-    MetricFamily family{"raftd_alarm", "Number of active alarms with this name. Absent if there are none.", false, {}};
+    MetricFamily family{.name = "raftd_alarm",
+                        .help = "Number of active alarms with this name. Absent if there are none."};
     std::map<Labels, double> counts;
     const auto count_alarm = [&](Labels labels, const std::string& alarm, const LimitStatuses& limits) {
         const AlarmParts parts = split_alarm(alarm);
@@ -272,10 +273,9 @@ void MetricsBuilder::add_alarms() {
 }
 
 void MetricsBuilder::add_written_bytes() {
-    MetricFamily family{"raftd_client_written_bytes",
-                        "Size of the client's appends and commands in the last hour. Only for the ten largest.",
-                        false,
-                        {}};
+    MetricFamily family{
+        .name = "raftd_client_written_bytes",
+        .help = "Size of the client's appends and commands in the last hour. Only for the ten largest."};
     for (const ClientBytes& writer : find_largest_writers(view_))
         family.samples.push_back({{{"cluster", view_.name}, {"client", writer.client}}, to_double(writer.bytes)});
     families_.push_back(std::move(family));
@@ -323,7 +323,7 @@ void MetricsBuilder::add_backups() {
 }
 
 void MetricsBuilder::add_per_limit(std::string name, std::string help, uint64_t (pb::LimitStatus::*value)() const) {
-    MetricFamily family{std::move(name), std::move(help), false, {}};
+    MetricFamily family{.name = std::move(name), .help = std::move(help)};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         for (const pb::LimitStatus& limit : member->status->limits()) {
@@ -337,7 +337,7 @@ void MetricsBuilder::add_per_limit(std::string name, std::string help, uint64_t 
 
 void MetricsBuilder::add_per_cursor(std::string name, std::string help,
                                     std::optional<double> (*value)(const pb::CursorInfo&)) {
-    MetricFamily family{std::move(name), std::move(help), false, {}};
+    MetricFamily family{.name = std::move(name), .help = std::move(help)};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         std::set<Labels> seen;  // if two names have the same escaped form, every family reports the same cursor
@@ -356,8 +356,9 @@ void MetricsBuilder::add_per_cursor(std::string name, std::string help,
 }
 
 void MetricsBuilder::add_append_latency() {
-    MetricFamily family{
-        "raftd_append_latency_seconds", "Time from accepting a batch as leader to committing it.", false, {}, true};
+    MetricFamily family{.name = "raftd_append_latency_seconds",
+                        .help = "Time from accepting a batch as leader to committing it.",
+                        .is_histogram = true};
     for (const MemberView* member : members_) {
         if (!member->status || !member->status->has_append_latency()) continue;
         const pb::LatencyHistogram& histogram = member->status->append_latency();

@@ -20,7 +20,7 @@ struct MetricSample {
 struct MetricFamily {
     std::string name, help;
     bool is_counter = false;  // false for a gauge or a histogram
-    std::vector<MetricSample> samples;
+    std::vector<MetricSample> samples{};
     bool is_histogram = false;
 };
 

@@ -116,6 +116,8 @@ std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRa
     return std::nullopt;
 }
 
+/// Reads the requested entries of one segment, whose part of the log is `range`. Returns true if the read should
+/// continue with the next segment.
 bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const std::string& path) {
     while (position_.index < range.last && offset_ < range.end_offset) {
         std::optional<GroupHeader> group = next_group(window, range);

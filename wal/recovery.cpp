@@ -22,6 +22,7 @@ public:
     Recovery(io::Files& files, const Options& options, RecoveryResult& result, RecoveryMode mode, uint64_t first_id = 0)
         : files_(files), options_(options), result_(result), mode_(mode), first_id_(first_id) {}
 
+    /// Reads and validates the log. In repair mode, also finishes or removes what a crash has left incomplete.
     Result<RecoveredFiles> run() {
         // Decide which files form the log.
         TRY_VOID(read_file_headers());
@@ -99,6 +100,7 @@ Result<void> Recovery::sync_files() {
     return {};
 }
 
+/// Fills `all_files_` in order of ID, with each file's header and seal. Notes temporary and outdated files for removal.
 Result<void> Recovery::read_file_headers() {
     int err = 0;
     std::vector<std::string> names = files_.list(options_.dir, err);
@@ -348,6 +350,7 @@ Result<Footer> Recovery::load_sealed_index(const SegmentFile& file, const Segmen
     return Footer{groups.end.log, std::move(groups.index)};
 }
 
+/// Adds `segment_files_[i]` to the log, from its footer if it is sealed and otherwise by scanning its groups.
 Result<void> Recovery::read_segment(size_t i) {
     const SegmentFile& file = *segment_files_[i];
     const SegmentFile* next = i + 1 < segment_files_.size() ? segment_files_[i + 1] : nullptr;
@@ -460,6 +463,7 @@ Result<void> Recovery::collect_terms_and_configs() {
     return {};
 }
 
+/// Seals each segment whose roll (the switch to the next segment) was interrupted.
 Result<void> Recovery::finish_rolls() {
     for (size_t i = 0; i + 1 < segment_files_.size(); ++i) {
         if (!segment_files_[i]->needs_seal) continue;

@@ -66,7 +66,8 @@ Result<SegmentScanner> SegmentScanner::create(io::Files& files, io::FileId file,
         return corruption_error(path, 0, "the segment header is corrupt");
 
     // The entries after the successor's base were truncated, so a hole at the end need reach only that far.
-    ScanBounds bounds{segment.end_offset, segment.end, true, successor.id == 0};
+    ScanBounds bounds{
+        .end_offset = segment.end_offset, .log_end = segment.end, .allow_holes = true, .is_active = successor.id == 0};
     if (successor.id != 0 && successor.base.index < segment.end.index) bounds.log_end = successor.base;
     return SegmentScanner(std::move(window), GroupScanner(path, header, bounds), header);
 }

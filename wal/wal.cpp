@@ -99,7 +99,7 @@ void Wal::truncate_suffix(const LogPoint& before) {
 
 void Wal::reset(const LogPoint& base) {
     for (UnsyncedWrite& unsynced : unsynced_) unsynced.last = std::min(unsynced.last, base.index);
-    truncation_ = Truncation{base, true};
+    truncation_ = Truncation{.point = base, .is_reset = true};
     pending_.reset(base);
     apply_truncation();
     invalidate_reads_after(Index{});
@@ -201,6 +201,8 @@ NumberedHardState Wal::next_hard_state() {
     return submitted_hard_;
 }
 
+/// Starts to write the entries of `group_` and the hard state as one group. A closing marker is an empty group, which
+/// proves that the group before it was synced.
 void Wal::submit_group(bool is_closing_marker) {
     CHECK(disk_write_.is_idle() && !roll_);
     CHECK_IMPLIES(is_closing_marker, group_.runs.empty() && unsynced_.empty());
@@ -248,6 +250,8 @@ void Wal::submit_write(Op op, io::FileId file, uint64_t offset) {
     world_.disk.write(file, offset, disk_write_.parts, make_token(op));
 }
 
+/// Handles the end of the one write in flight: schedules its retry, or continues with the next step of the group or
+/// roll.
 void Wal::on_write_done(io::Completed& completion) {
     disk_write_.is_in_flight = false;
     if (completion.error != 0 && disk_write_.op != Op::roll_footer) {

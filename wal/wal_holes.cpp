@@ -101,7 +101,7 @@ bool Wal::has_space_to_repair(const Hole& hole) const {
 
 void Wal::repair(const Hole& hole, std::vector<Slice> entries) {
     CHECK(!repair_);
-    repair_ = ActiveRepair{hole, std::move(entries), false};
+    repair_ = ActiveRepair{.hole = hole, .entries = std::move(entries)};
     repair_result_.reset();
     advance();
 }

@@ -50,6 +50,7 @@ void copy_result(ReadJob& job, ReadResult& result) {
 
 }  // namespace
 
+/// Returns a job with everything that a worker needs to serve `request`: the segments, the place to start and a buffer.
 std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
     auto job = std::make_unique<ReadJob>();
     job->dir = options_.dir;
@@ -137,6 +138,7 @@ std::optional<Index> Wal::truncated_since(uint64_t& seen_count) const {
     return lowest;
 }
 
+/// Queues the result of a read job, or runs the job again if it needs a larger buffer.
 void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
     auto it = reads_.find(read_id);
     if (it == reads_.end()) return;

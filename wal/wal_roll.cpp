@@ -92,6 +92,7 @@ void Wal::write_seal() {
     submit_write(Op::roll_seal, active_file_, kSealOffset);
 }
 
+/// Makes the spare the active segment, now that the seal of the previous segment is durable.
 void Wal::finish_roll() {
     CHECK(spare_.state == SpareSegment::State::ready && spare_.id == roll_->next.key.id);
 

@@ -64,6 +64,8 @@ Result<Duration> ClusterOrigin::find_longest_uptime() {
     return longest_uptime_;
 }
 
+/// Tells the user and the cluster about `progress`, and moves the backup's hold, if it has one. Fails only if the hold
+/// cannot be moved.
 Result<void> ClusterOrigin::report(const backup::SaverProgress& progress) {
     if (is_ending()) return {};
 

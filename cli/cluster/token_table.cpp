@@ -41,7 +41,8 @@ Result<TokenChange> replicate_change(const Context& context, const LocatedCluste
         *request.mutable_change_tokens() = std::move(change);
         has_sent = true;
         TRY(response, query_leader(context, cluster, request));
-        if (response.has_tokens()) return TokenChange{response.tokens().version(), true};
+        if (response.has_tokens())
+            return TokenChange{.version = response.tokens().version(), .has_reached_live_gateways = true};
         if (!response.error().has_precondition()) return decode_error(response.error());
     }
 }

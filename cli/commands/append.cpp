@@ -524,6 +524,7 @@ private:
 
     Position last_number() const { return scope_.position_of(last_, last_position_); }
 
+    /// Settles the remaining batches, reports the outcome of the whole command, and returns its exit code.
     ExitCode finish() {
         // Refuse the batches that cannot have reached a leader. Any batch that then still lacks a result has an unknown
         // outcome.

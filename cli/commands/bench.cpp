@@ -80,6 +80,8 @@ public:
           batches_(generate_batches(options)),
           interval_{options.rate == 0 ? 0 : 1'000'000'000 / options.rate} {}
 
+    /// Appends through the warm-up and the measured period, and returns the statistics of the latter. With a rate,
+    /// appends follow a schedule (open loop). Without one, they follow the results of earlier appends (closed loop).
     BenchStats run() {
         Instant start = admin_.now();
         next_due_ = start;

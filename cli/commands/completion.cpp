@@ -93,6 +93,7 @@ std::map<std::string, Command::Parameter> flags_by_spelling(const Context& conte
     return flags;
 }
 
+/// Returns the completions for the last of `words`, one per line. A tab separates a completion from its description.
 std::string find_candidates(const Context& context, std::vector<std::string> words) {
     const std::string current = words.empty() ? "" : words.back();
     if (!words.empty()) words.pop_back();

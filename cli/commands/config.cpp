@@ -187,6 +187,8 @@ struct ShownSettings {
     std::string table;
 };
 
+/// Lists every setting of the raftd.toml at `path` with its value and origin, followed by the limits that init has
+/// fixed.
 Result<ShownSettings> show_settings_file(const std::string& path) {
     TRY(text, conf::read_text_file(path));
     std::vector<conf::Problem> problems;

@@ -78,6 +78,8 @@ Duration examine_election_timeout(const LocalMember& member, Duration configured
     return running;
 }
 
+/// Adds a finding with the measured sync latencies. It is a warning if they are too slow for `election_timeout`, or too
+/// fast to be real.
 void report_sync_times(const LocalMember& member, Duration election_timeout, const SyncTimes& times,
                        DoctorFindings& findings) {
     const Duration p50 = times.quantile(500), p99 = times.quantile(990), p999 = times.quantile(999),
@@ -85,7 +87,9 @@ void report_sync_times(const LocalMember& member, Duration election_timeout, con
     const Duration minimum = recommend_election_timeout(p999);
     const bool is_timeout_tight = election_timeout < minimum, is_too_fast = p50 < kPlausibleSyncMin;
 
-    DoctorFinding finding{is_timeout_tight || is_too_fast ? Verdict::warning : Verdict::good, member.spec.name, {}, {}};
+    DoctorFinding finding{.verdict = is_timeout_tight || is_too_fast ? Verdict::warning : Verdict::good,
+                          .subject = member.spec.name,
+                          .what = {}};
     finding.what = fmt::format(
         "sync latency p50 {}, p99 {}, max {} over {} syncs; election_timeout is {} (recommended minimum {})",
         format_duration(p50), format_duration(p99), format_duration(worst), times.sorted.size(),
@@ -125,6 +129,7 @@ void examine_sync(const LocalMember& member, Duration election_timeout, DoctorFi
         report_sync_times(member, election_timeout, times, findings);
 }
 
+/// Adds findings about the free space, the free inodes and the type of the file system that has the member's data.
 void examine_disk(const LocalMember& member, const conf::NodeSettings& settings, DoctorFindings& findings) {
     const std::string dir = data_location(member);
     struct statvfs fs_stat {};
@@ -199,6 +204,7 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
     }
 }
 
+/// Adds at most one finding about the member's gateway: that it is up, or why it is not.
 void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, DoctorFindings& findings) {
     if (!conf::has_gateway(member.spec)) return;
 
@@ -276,6 +282,7 @@ void examine_member(const LocatedCluster& cluster, const LocalMember& member, Do
     examine_fd_limit(member, *settings, findings);
 }
 
+/// Adds a finding for each exposed private key, and for each certificate that is invalid or about to expire.
 void examine_certificates(const LocatedCluster& cluster, DoctorFindings& findings) {
     std::vector<CertificateFile> certificates = list_cluster_certificates(cluster.dir, *cluster.spec);
     if (certificates.empty()) return;

@@ -218,6 +218,7 @@ struct ResetPlan {
     Json offsets = Json::array();
 };
 
+/// Computes the offsets that move a group to `location`, and describes the effect for the user. Changes nothing.
 Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const Location& location) {
     TRY(current, read_idle_offsets(client, options.name));
     if (current.empty() && options.topic.empty())

@@ -47,6 +47,7 @@ std::string cluster_name_from_dir(const fs::path& dir) {
     return conf::is_valid_name(name) ? name : "cluster";
 }
 
+/// Adds a member to `spec` for each --member NAME=HOST:PORT, with default addresses for its clients and its gateway.
 Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& spec) {
     for (const std::string& text : options.members) {
         size_t equals = std::min(text.find('='), text.size());
@@ -151,6 +152,8 @@ std::string strip_brackets(const std::string& host) {
     return has_brackets ? host.substr(1, host.size() - 2) : host;
 }
 
+/// Creates the cluster directory with the directories of all members, and returns the content of its cluster.toml. A
+/// failure removes what has been created.
 Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
     if (options.dir.empty()) return error(Errc::bad_input, "DIR must not be an empty string", "raftctl init demo");
 

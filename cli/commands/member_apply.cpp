@@ -83,6 +83,8 @@ Result<std::string> query_cluster_name(const Context& context, const LocatedClus
     return response.status().cluster_name();
 }
 
+/// Loads the membership that `file` describes, or the cluster's own cluster.toml if `file` is empty, and computes the
+/// edit that leads there from the current membership. With `rebase`, computes no edit.
 Result<DesiredState> load_desired_state(const Context& context, LocatedCluster located, const std::string& file,
                                         bool rebase = false) {
     DesiredState desired;

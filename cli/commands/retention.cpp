@@ -84,6 +84,7 @@ std::string describe_retained(const RetentionInfo& retention) {
                        retention.first_lsn, format_bytes(retention.data_bytes), kept.empty() ? "" : "; " + kept);
 }
 
+/// Converts the flags to the change that they request: to set or remove the rule for --topic, or to resume the rules.
 Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     if (options.resume) return ProposedRule{ProposedRule::Op::resume};
 

@@ -124,6 +124,8 @@ Result<LocalMember> select_stopped_member(const LocatedCluster& cluster, const s
         "raftctl run " + members.front().spec.name);
 }
 
+/// Supervises a member of an existing cluster directory until it exits. Its settings come from its files, so
+/// `environment` only selects the member and verifies the cluster's ID.
 Result<ExitCode> run_from_files(const Context& context, Environment environment) {
     TRY(cluster, find_local_cluster(context));
 
@@ -465,6 +467,8 @@ ExitCode wait_until_stopped(Supervisor& supervisor, const Volume& volume, std::s
     return ExitCode::success;
 }
 
+/// Prepares `volume` and supervises its member until it exits. `daemon` is the path of raftd. If the member must not
+/// run with this volume, waits for a request to stop instead.
 Result<ExitCode> run_volume(const Context& context, Supervisor& supervisor, Volume& volume, const std::string& daemon) {
     const RunSettings& settings = volume.settings();
     const LocalMember& member = volume.member();

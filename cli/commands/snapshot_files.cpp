@@ -125,6 +125,7 @@ Result<void> check_could_be_archive(io::Files& files, const std::string& file) {
     return error(Errc::bad_input, file + " is not an archive or a backup", "raftctl snapshot verify --help");
 }
 
+/// Inspects each file or directory that `options` names, or the data directories of all local members if it names none.
 Result<std::vector<Inspection>> inspect_all(const Context& context, const SnapshotFilesOptions& options,
                                             bool verify_contents) {
     io::asio::FileTable table;
@@ -246,6 +247,7 @@ Result<void> verify_bucket(const Context& context, backup::BucketReader& reader)
     return {};
 }
 
+/// Reports what the backup in the bucket at `location` contains, and the periods that it can restore.
 Result<Report> inspect_bucket(const Context& context, const std::string& location, bool verify_contents) {
     TRY(bucket, open_bucket(location));
     TRY(reader, backup::BucketReader::open(*bucket));

@@ -212,6 +212,7 @@ Result<void> check_restore_target(const RestoreSource& source, const RestoredClu
     return check_writable_dir(parent_dir(dir), bytes * static_cast<uint64_t>(local_count));
 }
 
+/// Chooses the directory, the members and the settings of the new cluster, and checks that it can be created there.
 Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreOptions& options) {
     if (options.dir.empty() && source.cluster_dir.empty())
         return error(Errc::bad_input, "the directory of the backup's cluster is unknown",
@@ -564,6 +565,7 @@ std::string format_start_hint(const RestoreSource& source, const RestoredCluster
     return hint;
 }
 
+/// Describes the cluster that a restore has created, and what the operator still has to do.
 Report report_restore(const RestoreSource& source, const RestoredCluster& cluster, const snapshot::Genesis& manifest,
                       const RestoreOptions& options, const SuspendedRetention& retention) {
     const std::string genesis = to_hex(snapshot::genesis_hash(manifest));

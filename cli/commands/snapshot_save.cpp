@@ -113,6 +113,7 @@ Result<backup::Uptime> query_uptime(MemberConnection& connection) {
                           WallTime{log.log_entries().time_ms()}};
 }
 
+/// Creates or updates the backup directory `options.dir` from a member's snapshot.
 Result<Report> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
 

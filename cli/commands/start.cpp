@@ -246,6 +246,8 @@ bool are_missing_members_remote(const PreparedStart& start, const ClusterView& v
     });
 }
 
+/// Polls the cluster until the start is complete as `wait_mode` defines it, and returns the last view. Fails early if a
+/// launched process exits, or if a cause of failure persists.
 Result<ClusterView> wait_until_started(const Context& context, const PreparedStart& start,
                                        std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
     // Waiting for a leader is pointless if too few voters will be running to elect one.

@@ -59,6 +59,7 @@ struct TailRange {
     Cursor exec_cursor;                // with --exec: the result of prepare_cursor()
 };
 
+/// Sets where `range` starts, from --from or -n. Without either, the start depends on the scope and on --to.
 Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange& range) {
     if (!options.from.empty()) {
         if (!options.lines.empty() && options.lines != "all")
@@ -117,6 +118,7 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
     return {};
 }
 
+/// Validates the flags and converts them to a range, without contacting the cluster. resolve_range() supplies the rest.
 Result<TailRange> parse_tail_range(const Context& context, const TailFlags& options, int64_t now_ms) {
     TailRange range;
     range.scope = named_scope(options.topic);
@@ -374,6 +376,7 @@ public:
           range_(std::move(range)),
           escape_(::isatty(STDOUT_FILENO) != 0) {}
 
+    /// Prints the records of the range until it ends, the user interrupts, or the output is closed.
     ExitCode run() {
         // Text output does not show the topics' names, so the member need not send them.
         if (context_.output == Output::text) connection_.admin.omit_topic_names();

@@ -75,6 +75,7 @@ void note_remote_members(Report& report, const std::vector<std::string>& names) 
                     fmt::join(names, ", "), names.size() == 1 ? "is" : "are", names.front()));
 }
 
+/// Describes what `tls init` has written, and whether the members need a restart or only a reload.
 Report report_tls_init(const LocatedCluster& cluster, const TlsSetup& setup) {
     std::vector<std::string> files, changed_settings;
     for (const std::string& file : setup.written) files.push_back(relative_to_cluster(cluster, file));
@@ -141,9 +142,10 @@ Result<WrittenPaths> renew_remote_member(const Context& context, const LocatedCl
     DirectoryBuilder builder;
     WrittenPaths written;
     const Principal principal{cluster.spec->id, id};
-    TRY_VOID(ensure_certificate(builder, cas, {options.into, principal, member->name}, {options.days, true}, written));
-    TRY_VOID(
-        ensure_gateway_certificate(builder, cas, options.into, *cluster.spec, *member, {options.days, true}, written));
+    TRY_VOID(ensure_certificate(builder, cas, {options.into, principal, member->name},
+                                {.days = options.days, .replace = true}, written));
+    TRY_VOID(ensure_gateway_certificate(builder, cas, options.into, *cluster.spec, *member,
+                                        {.days = options.days, .replace = true}, written));
     builder.commit();
     return written;
 }
@@ -163,7 +165,7 @@ Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const Cl
 
     WrittenPaths written;
     DirectoryBuilder builder;  // replaces files one by one; an error does not undo earlier renewals
-    const IssueOptions issue_options{options.days, true};
+    const IssueOptions issue_options{.days = options.days, .replace = true};
     if (options.nodes.empty())
         TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster.dir, *cluster.spec), issue_options, written));
     for (const LocalMember& member : members ? *members : std::vector<LocalMember>{}) {

@@ -78,7 +78,7 @@ Result<Report> tls_gateway(const Context& context, const TlsUserOptions& options
 
     DirectoryBuilder builder;
     WrittenPaths written;
-    TRY_VOID(ensure_certificate(builder, cas, holder, {options.days, true}, written));
+    TRY_VOID(ensure_certificate(builder, cas, holder, {.days = options.days, .replace = true}, written));
     // Keep a copy of a remote member's certificate, so that a renewal here preserves its hosts and permissions.
     if (listed != nullptr && !member) TRY_VOID(save_gateway_certificate(builder, cluster.dir, holder));
     builder.commit();

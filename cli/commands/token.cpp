@@ -61,7 +61,7 @@ pb::ChangeTokens plan_token_revocation(const conf::Token& token, const pb::Token
 Result<Report> token_create(const Context& context, const TokenOptions& options) {
     TRY(permissions, options.permissions.resolve());
     // This only validates the name.
-    TRY_VOID(make_principal_uri({{}, {}, permissions, options.user}));
+    TRY_VOID(make_principal_uri({.cluster = {}, .permissions = permissions, .name = options.user}));
 
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));

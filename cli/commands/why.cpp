@@ -49,6 +49,7 @@ bool is_possibly_present(const std::string& path) {
     return std::filesystem::exists(path, ec) || ec;
 }
 
+/// Returns what this machine knows about each local member, by name: whether it runs, has its data, and why it exited.
 std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster& cluster, const ClusterView& view) {
     std::map<std::string, LocalProcessInfo> states;
     if (!cluster.spec) return states;

@@ -110,6 +110,8 @@ struct PathOwners {
     fs::path owned_root;    // the first path component that root does not own
 };
 
+/// Finds the users other than root who own the directories and links on the way to `path`. Stops at the first component
+/// that is missing or is neither of these.
 PathOwners trace_path_owners(const fs::path& path) {
     PathOwners owners;
     std::error_code ec;

@@ -135,7 +135,7 @@ void fsck_identity(FsckRun& run) {
 FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     FsckReport report;
     report.dir = dir;
-    FsckRun run{context, report, {}, {}, false, {}};
+    FsckRun run{.context = context, .report = report};
 
     fsck_identity(run);
 
@@ -156,8 +156,9 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
         run.is_metadata_valid = inspected.has_value();
         if (!inspected) run.add_finding(Severity::corrupt, "identity", inspected.error());
 
+        // A finding whose repair fails is reported as not repaired.
         for (FsckFinding& finding : report.findings) {
-            if (!inspected || !run.can_repair()) break;
+            if (!run.can_repair()) break;
             if (finding.part == "boots" && snapshot::write_boots(context.files, dir, inspected->boots))
                 finding.repair_action = "rewritten from the intact copy";
             if (finding.file == layout::kSnapshotCurrentFile &&

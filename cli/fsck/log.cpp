@@ -127,6 +127,7 @@ Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruptio
     return is_superseded ? Severity::harmless : Severity::corrupt;
 }
 
+/// Adds the findings of the scanned `segments`, and a summary of `log`, which is unset if they could not be assembled.
 void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
                      const std::optional<AssembledLog>& log) {
     // A segment that recovery would remove is either incomplete, or precedes the log.
@@ -201,6 +202,8 @@ bool run_wal_recovery(FsckRun& run, const AssembledLog& log) {
     return result.has_value();
 }
 
+/// If repairs are allowed, runs the recovery of the log, rebuilds corrupt footers, and marks the findings that this
+/// fixes.
 void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments, const std::optional<AssembledLog>& log) {
     if (!run.can_repair()) return;
     const bool is_recovered = log && run_wal_recovery(run, *log);
@@ -224,6 +227,8 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments, const
             !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
             finding.repair_action =
                 is_seal ? "rewritten from the next segment's header" : "rebuilt from the segment's entry groups";
+
+        // The names in `remaining` lack the four characters of "wal/".
         const bool is_removed = std::ranges::find(remaining, finding.file.substr(4)) == remaining.end();
         if (finding.severity != Severity::corrupt && is_removed) finding.repair_action = "removed";
         if (finding.severity == Severity::leftover && is_recovered && finding.offset)

@@ -12,10 +12,10 @@ namespace raftd::cli {
 struct FsckRun {
     const FsckContext& context;
     FsckReport& report;
-    std::optional<snapshot::Identity> identity;
-    std::optional<snapshot::CurrentManifest> current;
-    bool is_metadata_valid = false;           // identity, boots and manifest are intact and consistent
-    std::optional<wal::Options> log_options;  // set once the log has been recovered with these options
+    std::optional<snapshot::Identity> identity{};
+    std::optional<snapshot::CurrentManifest> current{};
+    bool is_metadata_valid = false;             // identity, boots and manifest are intact and consistent
+    std::optional<wal::Options> log_options{};  // set once the log has been recovered with these options
     std::optional<DurableEnd> durable_end{};
 
     /// Returns true if repair was requested and the metadata is valid, which makes repairs safe.

@@ -34,6 +34,8 @@ bool is_multi_machine(const conf::ClusterSpec& spec) {
     });
 }
 
+/// Returns a problem if the address `text` does not resolve, is not on this machine, or has a host name that leads to
+/// loopback. Ignores Unix sockets and malformed addresses.
 std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec, const LocalMember& member,
                                                    const std::string& text) {
     using Kind = AddressProblem::Kind;

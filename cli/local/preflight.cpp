@@ -83,6 +83,7 @@ struct ListenAddress {
     bool is_overridden;        // set in raftd.toml, not in cluster.toml
 };
 
+/// Fails if `member` could not listen on `listener`. Accepts the problems that `wait` lets the member wait out.
 Result<void> check_can_listen(const LocalMember& member, const std::string& cluster_file, const ListenAddress& listener,
                               const std::vector<pid_t>& running, AddressWait wait) {
     const Duration timeout = wait == AddressWait::none ? io::asio::kBlockingLookupWait : seconds(1);

@@ -135,6 +135,7 @@ private:
         return {};
     }
 
+    /// Fills in the defaults of the edit's members, and checks that the resulting membership is allowed.
     Result<void> complete_edit() {
         TRY_VOID(check_environment());
         TRY(is_resumed, fill_member_defaults(cluster_, list_, edit_));
@@ -289,6 +290,8 @@ private:
                      exit_reason.hint.empty() ? "see " + log_location(daemon_of(member)) : exit_reason.hint);
     }
 
+    /// Creates the directory of a new member that is to run on another machine, and tells the user to move it there.
+    /// Returns false if --prepare-dir asked for this, and otherwise `failure` with a hint.
     Result<bool> prepare_remote_member(const conf::MemberSpec& member, const Error& failure) const {
         const bool is_requested = !options_.prepare_dir.empty();
         if (!is_requested && !options_.show_plan)

@@ -161,6 +161,7 @@ private:
         return checked ? checked : variable_error(variable, checked.error().message);
     }
 
+    /// Determines this member's name and addresses from RAFTD_NAME and RAFTD_ADDRESS, or from their defaults.
     Result<void> parse_self(const std::string& host_name) {
         const std::vector<conf::MemberSpec>& initial = settings_.initial_members;
         const std::string name = read("RAFTD_NAME", initial.empty() ? "n1" : host_name.substr(0, host_name.find('.')));
@@ -193,6 +194,7 @@ private:
         return {};
     }
 
+    /// Parses the cluster's name and ID, and RAFTD_RECOVER. The latter names the survivor, whose data a recovery uses.
     Result<void> parse_cluster() {
         settings_.cluster_name = read("RAFTD_CLUSTER_NAME", "raftd");
         if (!conf::is_valid_name(settings_.cluster_name))
@@ -216,6 +218,8 @@ private:
         survivor.name = name;
         if (at_default && !is_initial) survivor.peer = at_default->peer;
         settings_.survivor = std::move(survivor);
+        // The survivor recovers from the old cluster. Every other member must refuse to run on a volume of that
+        // cluster.
         if (name == settings_.self.name)
             settings_.recover_from = old_id;
         else

@@ -139,6 +139,7 @@ Result<void> Volume::check_blank() const {
     return {};
 }
 
+/// Fails if the volume's data does not fit the settings: the member's name, the cluster's ID or the member's addresses.
 Result<void> Volume::check_identity() const {
     TRY_VOID(snapshot::check_owner(*identity_, member_.data_dir, std::nullopt, member_.spec.name));
 
@@ -160,6 +161,7 @@ Result<void> Volume::check_identity() const {
                      fmt::format("{}; to keep the old cluster instead, follow \"Undo a recovery\" in containers.md",
                                  kOldVolumeHint));
 
+    // The settings must not move a member that the volume's cluster.toml lists.
     const auto spec = conf::load_cluster_spec(layout::cluster_file(dir_));
     const conf::MemberSpec* listed = spec ? conf::find_member(*spec, member_.spec.name) : nullptr;
     if (listed == nullptr) return {};

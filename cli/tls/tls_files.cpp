@@ -466,7 +466,7 @@ Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const Cluster
 }
 
 /// Fails if `cas` belonged to a cluster that a recovery has replaced, because a lost machine may have their keys.
-static Result<void> check_ca_not_replaced(const ClusterCas& cas, const fs::path& member_dir) {
+static Result<void> reject_ca_of_replaced_cluster(const ClusterCas& cas, const fs::path& member_dir) {
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(member_dir / kTlsDir / layout::kReplacedTlsDir, ec)) {
         const std::string old_ca = read_text_or_empty(io::asio::member_tls_files(entry.path()).members_ca);
@@ -500,15 +500,16 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
     // A new client CA has certified no key, so the list is complete again, even in a copy of tls/authority.
     if (std::ranges::count(setup.written, clients_ca_file(ca_dir.path).string()) != 0) {
         TRY(list, load_key_list(cluster_dir, pinned));
-        TRY_VOID(store_key_list(builder, pinned, {list.text, true}));
+        TRY_VOID(store_key_list(builder, pinned, {.text = list.text, .is_complete = true}));
     }
 
     TRY(cas, load_cas(cluster_dir, spec.name));
-    for (const auto& [member, member_dir] : members) TRY_VOID(check_ca_not_replaced(cas, member_dir));
+    for (const auto& [member, member_dir] : members) TRY_VOID(reject_ca_of_replaced_cluster(cas, member_dir));
 
     // If members already use TLS, the steps below irreversibly overwrite their copies of the old CA. A new CA
     // must therefore survive a later failure.
-    if (setup.settings.size() < members.size()) builder.commit();
+    const bool has_member_with_tls = setup.settings.size() < members.size();
+    if (has_member_with_tls) builder.commit();
     TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster_dir, spec), issue_options, setup.written));
 
     for (const auto& [member, member_dir] : members) {

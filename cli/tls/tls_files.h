@@ -119,7 +119,8 @@ struct TlsSetup {
 };
 /// Creates or repairs the CAs, raftctl's certificate and the certificates of all local members and their
 /// gateways. The caller must call write_tls_settings() last, because a member needs its certificates as soon
-/// as TLS is enabled. Errors: bad_input if a raftd.toml is invalid; failed; io.
+/// as TLS is enabled. Errors: bad_input if a raftd.toml is invalid; conflict if the CA belongs to a cluster that a
+/// recovery has replaced; failed; io.
 Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const std::filesystem::path& cluster_dir,
                                     const conf::ClusterSpec& spec, const IssueOptions& issue_options);
 /// Enables TLS by writing the raftd.toml files that set_up_cluster_tls() prepared.

@@ -180,6 +180,8 @@ Appender::Pending* Appender::find_pending(uint32_t stream) {
     return index < window_.size() ? &window_[index] : nullptr;
 }
 
+/// Gives `pending` its final `outcome` and frees its frame. Unless the batch is committed, its error must already be
+/// set.
 void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     CHECK(pending.state != State::done);
     CHECK_IMPLIES(outcome != Outcome::refused, pending.was_sent);
@@ -607,6 +609,7 @@ void Appender::record_slow_progress() {
     if (slow_runs_ <= kSlowAttemptsMax) progress_at_ = pool_.leader_progress_at();
 }
 
+/// Ends every unfinished batch after a timeout: as unknown if it may be in a log, and otherwise as refused.
 void Appender::on_timeout(Instant now) {
     // Choose the most specific cause for the batches that cannot be in a log.
     std::shared_ptr<const Error> cause;
@@ -758,6 +761,8 @@ void Appender::add_frame(Pending& pending) {
     pending.batch.append_frame(send_buffers_, params);
 }
 
+/// Sends the unsent batches on `link` in order, as far as the connection's queue and the limit on batches in flight
+/// allow.
 void Appender::send(ConnectionPool::Link& link, Instant now) {
     CHECK(!run_.drain && link.conn == connection_.id);
     CHECK_IMPLIES(options_.exactly_once, producer_.is_open());

@@ -198,6 +198,7 @@ bool ConnectionPool::watch_pinged() {
     return has_pinged;
 }
 
+/// Makes `link` ready, and adopts what the member reports about the cluster: its ID, leader, limits and members.
 void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) {
     pb::HelloAccept accept;
     ByteView message = proto::extract_message(payload);

@@ -186,6 +186,7 @@ bool LeaderCall::on_frame(const io::Frame& frame, Instant now) {
     return true;
 }
 
+/// Stores the response as the result of the call, or arranges another attempt if it is not the leader's final answer.
 void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Instant now) {
     auto parsed_response = std::make_shared<pb::Response>();
     const pb::Response& response = *parsed_response;

@@ -62,6 +62,8 @@ bool Producer::on_frame(const io::Frame& frame, Instant now) {
     return true;
 }
 
+/// Handles the response to a request to open the producer. The state returns to `unopened` if the request must be
+/// repeated.
 void Producer::on_open_response(const LeaderResponse& response, Instant now) {
     if (state_ != State::opening) return;
 

@@ -100,6 +100,7 @@ bool SequencedAppender::has_pending_predecessor(const Pending& pending) const {
     });
 }
 
+/// Handles a member's result for one attempt to append a batch: finishes the batch, or defers it for another attempt.
 void SequencedAppender::on_result(Channel& channel, const proto::AppendResponseItem& item, Position position,
                                   NodeId leader, Instant now) {
     const auto attempt = channel.attempts.extract(item.stream);

@@ -95,6 +95,7 @@ void TailStream::check_start(Position start, Position last) {
     if (is_clipped && start > Position{1}) trimmed_before_ = start;
 }
 
+/// Validates and queues a frame of consecutive log entries. The first such frame determines where the tail starts.
 void TailStream::on_data(Slice payload, Instant now) {
     proto::TailData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
@@ -172,6 +173,7 @@ const char* TailStream::check_topic_entries(const proto::TopicData& data, ByteVi
     return nullptr;
 }
 
+/// Validates and queues a frame of one topic's batches. A stream that only looks for the first position ends here.
 void TailStream::on_topic_data(Slice payload, Instant now) {
     proto::TopicData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
@@ -366,6 +368,7 @@ const char* TailStream::check_sparse_entries(const proto::SparseData& data, cons
     return is_complete ? nullptr : text_of(EntryError::truncated);
 }
 
+/// Validates and queues a sparse frame, which has only some of the entries in the range of LSNs that it covers.
 void TailStream::on_sparse_data(Slice payload, Instant now) {
     proto::SparseData data;
     if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);

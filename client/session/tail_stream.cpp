@@ -171,6 +171,7 @@ std::pair<proto::TailFrom, uint64_t> TailStream::next_start() const {
     return encode_start(tail_options_.from.number() ? Location(next_) : tail_options_.from);
 }
 
+/// Asks the member at `link` for a new stream, which continues after what the tail has received so far.
 void TailStream::open(ConnectionPool::Link& link, Instant now) {
     CHECK(state_ == State::connecting);
     state_ = State::streaming;
@@ -384,6 +385,7 @@ void TailStream::on_beyond_end(Position last) {
     finish(error(Errc::not_found, beyond_end_error(scope(), last).message));
 }
 
+/// Handles the member's end of the stream. Depending on its code, the tail ends, fails, or continues with a new stream.
 void TailStream::on_end(ByteView payload, Instant now) {
     proto::TailEnd tail_end;
     if (!proto::read_fixed(payload, tail_end)) return on_invalid_data("malformed frame", now);

@@ -149,6 +149,8 @@ bool TopicResolver::on_frame(const io::Frame& frame, Instant now) {
     return true;
 }
 
+/// Completes each lookup of the request with its topic or an error, or queues the lookups again if the response does
+/// not settle them.
 void TopicResolver::on_response(const LeaderResponse& response) {
     const auto sent = std::exchange(sent_, {});
 

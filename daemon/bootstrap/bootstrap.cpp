@@ -221,6 +221,7 @@ void Bootstrap::on_opened(const io::Opened& opened) {
     world_.network.send(opened.conn, {&frame, 1});
 }
 
+/// Handles a request on an accepted connection, or stores the response to one of this member's queries.
 void Bootstrap::on_frame(const io::Frame& frame) {
     const auto type = static_cast<proto::FrameType>(frame.type);
     // An accepted connection carries one request, and is then closed.

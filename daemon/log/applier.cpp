@@ -311,6 +311,7 @@ Instant Applier::next_write_at() const {
     return has_save ? save_due_at_ : kNever;
 }
 
+/// Submits the next write of the state to a worker, if one is due and none is in flight.
 void Applier::write_if_due() {
     // A partial encoding for the store is abandoned unless its write is still due.
     std::optional<state::StateEncoding> encoding = std::exchange(store_encoding_, std::nullopt);
@@ -367,6 +368,7 @@ void Applier::replace(state::State state) {
     pending_saves_.clear();
 }
 
+/// Takes the store back from the worker, records how far it is written, and schedules a retry of whatever has failed.
 void Applier::on_write_done(StoreJob& job) {
     job_in_flight_ = false;
     store_ = std::move(job.store);

@@ -250,6 +250,7 @@ std::vector<TopicRow> TopicIndex::find_recent_rows(TopicId topic) {
     return rows;
 }
 
+/// Returns the ranges of entries that match `queries` among the recent rows, which are in memory.
 TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
     const auto is_before = [from = queries.front().from](const TopicRow& row) { return row.last() < from; };
     TopicRanges found;

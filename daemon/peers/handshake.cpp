@@ -194,6 +194,8 @@ std::optional<uint64_t> nonce_of(const HelloInfo& remote, uint64_t number) {
     return remote.previous_boots[back - 1];
 }
 
+/// Returns an error if the peer's data directory was recreated, rolled back or copied since this member last saw it.
+/// Each start of a member is a boot, which has a number and a nonce.
 std::optional<HandshakeError> validate_boot(const Context& context, const HelloInfo& remote) {
     using Code = HandshakeError::Code;
     auto found = context.dir.boots.peers.find(remote.id);

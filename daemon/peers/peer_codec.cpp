@@ -15,6 +15,7 @@ Slice make_fixed_frame(FrameType type, Fixed& fixed) {
     return proto::make_frame(type, 0, proto::fixed_bytes(fixed));
 }
 
+/// Decodes an AppendEntries frame into `result`, which then shares the frame's bytes. Returns false if it is malformed.
 bool decode_append(const io::Frame& frame, PeerMessage& result) {
     proto::AppendEntries fixed;
     if (!proto::read_fixed(frame.bytes.view(), fixed)) return false;

@@ -96,7 +96,10 @@ void Peers::start() {
 void Peers::dial(Peer& peer) {
     peer.dial_at = kNever;
     peer.conn = context_.world.network.connect(io::ConnClass::peer_control, peer.address);
-    conns_.emplace(peer.conn, Conn{peer.conn, peer.id, false, false, context_.now + kHandshakeTimeout});
+    conns_.emplace(peer.conn, Conn{.id = peer.conn,
+                                   .peer = peer.id,
+                                   .accepted = false,
+                                   .handshake_deadline = context_.now + kHandshakeTimeout});
 }
 
 void Peers::redial_later(Peer& peer) {
@@ -114,7 +117,7 @@ void Peers::on_opened(const io::Opened& opened) {
         if (has_own_ca && opened.principal->cluster != context_.dir.identity.cluster_id)
             return refuse_foreign_key(opened);
 
-        Conn conn{opened.conn, NodeId{}, true, false, context_.now + kHandshakeTimeout};
+        Conn conn{.id = opened.conn, .accepted = true, .handshake_deadline = context_.now + kHandshakeTimeout};
         conn.principal = opened.principal;
         conn.source = opened.peer;
         conns_.emplace(opened.conn, conn);
@@ -157,6 +160,7 @@ void Peers::drop(io::ConnId conn) {
     remove_conn(conn);
 }
 
+/// Forgets a connection and reports its loss. If it was the peer's link, schedules the next dial.
 void Peers::remove_conn(io::ConnId id) {
     auto found = conns_.find(id);
     if (found == conns_.end()) return;
@@ -167,7 +171,8 @@ void Peers::remove_conn(io::ConnId id) {
     const bool is_failed_bulk_dial = removed.bulk && !removed.accepted && !removed.ready;
     if (Peer* source = find(removed.peer); source != nullptr && is_failed_bulk_dial)
         source->advertised_failed = removed.used_advertised;
-    if (removed.bulk) return bulk_events_.push_back({id, removed.peer, removed.accepted, false});
+    if (removed.bulk)
+        return bulk_events_.push_back({.conn = id, .peer = removed.peer, .accepted = removed.accepted, .up = false});
 
     // A membership change waits for every probe, so report a result even after a protocol error.
     if (removed.probe != 0 && std::ranges::count(probe_results_, removed.probe, &ProbeResult::number) == 0)
@@ -184,7 +189,7 @@ void Peers::remove_conn(io::ConnId id) {
 
     if (peer->connected) {
         peer->connected = false;
-        link_changes_.push_back({peer->id, false});
+        link_changes_.push_back({.peer = peer->id, .up = false});
         context_.log(LogLevel::info, "peer_lost")("peer", peer->name)("id", raw(peer->id));
     }
     redial_later(*peer);
@@ -340,7 +345,11 @@ const std::optional<proto::Trailer>& Peers::trailer(NodeId id) const {
 
 uint64_t Peers::probe(NodeId id, const std::string& address) {
     io::ConnId conn = context_.world.network.connect(io::ConnClass::peer_control, address);
-    conns_.emplace(conn, Conn{conn, id, false, false, context_.now + kProbeTimeout, 0, ++last_probe_});
+    conns_.emplace(conn, Conn{.id = conn,
+                              .peer = id,
+                              .accepted = false,
+                              .handshake_deadline = context_.now + kProbeTimeout,
+                              .probe = ++last_probe_});
     return last_probe_;
 }
 
@@ -383,6 +392,8 @@ void Peers::close_all() {
 
 // The handshake, and the durable record of other members' boots (H6).
 
+/// Handles the Hello on an accepted connection. Refuses it, or accepts it as a probe, a bulk connection or the peer's
+/// link.
 void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote = decode_hello(frame.bytes.view());
     const bool expects_hello = conn.accepted && conn.peer == NodeId{};
@@ -428,7 +439,7 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     if (is_dialing && dials_first(peer.id) && is_dial_promising(peer.conn)) return drop(conn.id);
     if (peer.conn != io::kNoConn) {
         io::ConnId older = std::exchange(peer.conn, io::kNoConn);
-        if (peer.connected) link_changes_.push_back({peer.id, false});
+        if (peer.connected) link_changes_.push_back({.peer = peer.id, .up = false});
         peer.connected = false;
         drop(older);
     }
@@ -486,7 +497,7 @@ void Peers::on_bulk_validated(Conn& conn, const HelloInfo& remote) {
     }
 
     conn.ready = true;
-    bulk_events_.push_back({conn.id, conn.peer, conn.accepted, true});
+    bulk_events_.push_back({.conn = conn.id, .peer = conn.peer, .accepted = conn.accepted, .up = true});
 }
 
 io::ConnId Peers::dial_bulk(NodeId id) {
@@ -497,7 +508,12 @@ io::ConnId Peers::dial_bulk(NodeId id) {
     const bool use_advertised = peer->address.empty() || (!peer->advertised.empty() && !peer->advertised_failed);
     const std::string& address = use_advertised ? peer->advertised : peer->address;
     io::ConnId conn = context_.world.network.connect(io::ConnClass::peer_bulk, address);
-    conns_.emplace(conn, Conn{conn, id, false, false, context_.now + kHandshakeTimeout, 0, 0, true, use_advertised});
+    conns_.emplace(conn, Conn{.id = conn,
+                              .peer = id,
+                              .accepted = false,
+                              .handshake_deadline = context_.now + kHandshakeTimeout,
+                              .bulk = true,
+                              .used_advertised = use_advertised});
     return conn;
 }
 
@@ -527,6 +543,7 @@ std::optional<NodeId> Peers::sender_of(io::ConnId id) const {
     return faults_.is_active() && faults_.is_partitioned(peer, context_.now) ? std::nullopt : std::optional(peer);
 }
 
+/// Continues a handshake whose Hello is valid. Finishes it now, or once the peer's boot has been recorded on disk.
 void Peers::on_validated(Conn& conn, const HelloInfo& remote) {
     Peer& peer = *find(remote.id);
     // Several members can share a host, so only one that is new shows that an old member has made way.
@@ -607,7 +624,7 @@ void Peers::finish_handshake(Conn& conn) {
     peer.backoff.reset();
     peer.last_failure = {};
     old_members_.forget_address(peer.address);
-    link_changes_.push_back({peer.id, true});
+    link_changes_.push_back({.peer = peer.id, .up = true});
     context_.log(LogLevel::info, "peer_connected")("peer", peer.name)("id", raw(peer.id));
 }
 
@@ -645,6 +662,8 @@ bool Peers::must_exit(const Peer& peer, const HandshakeError& refusal) const {
     return 2 * static_cast<size_t>(rejecting) > context_.members.size();
 }
 
+/// Records why a peer has refused the handshake, and drops the connection. Ends the process if the refusal proves that
+/// this member must not run.
 void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
     // Ignore a rejection that precedes any Hello. Otherwise anyone could use it to stop this member.
     if (conn.accepted && conn.peer == NodeId{}) return drop(conn.id);

@@ -274,8 +274,15 @@ void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, 
     conn.pipeline_broken = false;
     ++context_.counters.appends_duplicate;
     EntryHeader original = replica_.buffer().header(index);
-    add_pending(conn, {index, conn.id, frame.stream, frame.bytes.size(), original.lsn_first, original.position,
-                       original.term, original.timestamp_ms, true});
+    add_pending(conn, {.index = index,
+                       .conn = conn.id,
+                       .stream = frame.stream,
+                       .bytes = frame.bytes.size(),
+                       .lsn_first = original.lsn_first,
+                       .position = original.position,
+                       .term = original.term,
+                       .timestamp_ms = original.timestamp_ms,
+                       .is_duplicate = true});
 }
 
 void AppendService::defer_refusal(ClientConn& conn, uint32_t stream, AppendCode code, uint64_t value,
@@ -330,6 +337,7 @@ bool AppendService::is_quorum_out_of_space() const {
     return raft::quorum_value(replica_.config_history().active().membership, accepts_entries) == 0;
 }
 
+/// Proposes an accepted batch at `position` of its topic, and remembers to respond once its outcome is known.
 void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
                             Position position) {
     conn.pipeline_broken = false;
@@ -365,8 +373,15 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     context_.counters.append_bytes += encoded_bytes(header);
     if (!conn.reports_writers) clients_.count_written(conn.client, encoded_bytes(header));
     window_.on_proposed(conn, Index{header.index}, encoded_bytes(header));
-    add_pending(conn, {Index{header.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(header)),
-                       header.lsn_first, header.position, header.term, header.timestamp_ms, false});
+    add_pending(conn, {.index = Index{header.index},
+                       .conn = conn.id,
+                       .stream = frame.stream,
+                       .bytes = static_cast<uint32_t>(encoded_bytes(header)),
+                       .lsn_first = header.lsn_first,
+                       .position = header.position,
+                       .term = header.term,
+                       .timestamp_ms = header.timestamp_ms,
+                       .is_duplicate = false});
 }
 
 void AppendService::add_pending(ClientConn& conn, PendingAppend pending) {

@@ -256,6 +256,7 @@ std::optional<Error> BackupRequests::find_obstacle(const pb::BeginBackup& params
     return std::nullopt;
 }
 
+/// Starts a download of the current snapshot for a client, or responds with the reason why that is not possible now.
 void BackupRequests::begin(const Requester& from, const pb::BeginBackup& params) {
     auto reject = [&](const std::string& reason, const std::string& hint) {
         send_error(clients_, from, error(Errc::unavailable, reason, hint));

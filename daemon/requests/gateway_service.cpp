@@ -409,6 +409,7 @@ void GatewayService::propose_row(Lease& lease) {
         "state", state_text(row.state()))("url", row.url());
 }
 
+/// Answers a gateway's heartbeat with the lease `id`, and with the shared state that the gateway lacks.
 void GatewayService::respond(uint64_t id, const Waiter& waiter) {
     if (const auto found = leases_.find(id); found != leases_.end() && found->second->is_responding) {
         Lease& lease = *found->second;

@@ -135,6 +135,7 @@ Result<void> JoinService::check_replaceable(NodeId id) const {
     return {};
 }
 
+/// Starts the membership change that adds the requester as a learner, in place of any member with the same name.
 Result<void> JoinService::begin_admission(const pb::JoinRequest& request) {
     if (request.feature_level() < state_.feature_level())
         return error(Errc::too_new, fmt::format("the cluster requires feature level {}", state_.feature_level()),

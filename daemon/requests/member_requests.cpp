@@ -301,7 +301,8 @@ Error MemberRequests::explain(Error err, const PendingChange& pending, const Mem
 std::optional<Error> MemberRequests::check_health(const PendingChange& pending, const MemberHealth& health) const {
     // The change passes through a joint configuration, which needs a majority of both the old and the new voters.
     const Configuration& present = replica_.config_history().active().membership;
-    const auto missing = missing_voters({pending.target.current, present.current, false}, health.inputs.up);
+    const auto missing =
+        missing_voters({.current = pending.target.current, .incoming = present.current}, health.inputs.up);
     if (!missing.empty()) return explain(error_of(raft::ChangeRefusal::would_lose_quorum), pending, health, missing);
 
     // The core would postpone the promotion of an impaired learner indefinitely, so report the cause now.
@@ -328,16 +329,18 @@ std::optional<MemberRequests::Blocker> MemberRequests::find_blocker(const Pendin
                        refusal == ChangeRefusal::not_caught_up || refusal == ChangeRefusal::no_commit_in_term};
 
     const MemberHealth health = assess_members();
-    if (auto err = check_health(pending, health)) return Blocker{*err, true};
-    if (refusal) return Blocker{explain(error_of(*refusal), pending, health, raft::voters_of(pending.target)), true};
+    if (auto err = check_health(pending, health)) return Blocker{.cause = *err, .is_transient = true};
+    if (refusal)
+        return Blocker{.cause = explain(error_of(*refusal), pending, health, raft::voters_of(pending.target)),
+                       .is_transient = true};
 
     if (pending.expected_index != replica_.config_history().active().index)
-        return Blocker{error(Errc::conflict,
-                             fmt::format("the membership changed concurrently: expected configuration {}, "
-                                         "but the current one is {}",
-                                         pending.expected_index, replica_.config_history().active().index),
-                             kRetryHint),
-                       false};
+        return Blocker{.cause = error(Errc::conflict,
+                                      fmt::format("the membership changed concurrently: expected configuration {}, "
+                                                  "but the current one is {}",
+                                                  pending.expected_index, replica_.config_history().active().index),
+                                      kRetryHint),
+                       .is_transient = false};
     return std::nullopt;
 }
 
@@ -361,6 +364,8 @@ void MemberRequests::begin_turn() {
     try_to_begin(*std::exchange(pending_, std::nullopt));
 }
 
+/// Handles the result of probing a new member. The pending change is refused if that member is unreachable or outdated,
+/// and continues after the last probe.
 void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
     // Ignore probes that belong to an earlier, refused change.
     if (!pending_ || pending_->probes.erase(probe.number) == 0) return;

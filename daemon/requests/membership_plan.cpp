@@ -118,12 +118,14 @@ Plan plan_change(const Configuration& from, const Configuration& to, const PlanI
     const std::set<NodeId> accepting = accepting_members(inputs);
     std::vector<PlanStep> steps;
     if (raft::voters_of(from.current) == raft::voters_of(to.current)) {
-        steps.push_back(make_step(Kind::settle, {to.current, {}, false}, accepting));
+        steps.push_back(make_step(Kind::settle, {.current = to.current, .incoming = {}}, accepting));
     } else {
         std::vector<Member> all = with_learners(from, to);
-        if (all != from.current) steps.push_back(make_step(Kind::add_learners, {all, {}, false}, accepting));
-        steps.push_back(make_step(Kind::joint, {all, to.current, true}, accepting));
-        steps.push_back(make_step(Kind::leave_joint, {to.current, {}, false}, accepting));
+        if (all != from.current)
+            steps.push_back(make_step(Kind::add_learners, {.current = all, .incoming = {}}, accepting));
+        steps.push_back(
+            make_step(Kind::joint, {.current = all, .incoming = to.current, .auto_leave = true}, accepting));
+        steps.push_back(make_step(Kind::leave_joint, {.current = to.current, .incoming = {}}, accepting));
     }
 
     // The plan ends with the first step that would be refused.

@@ -395,6 +395,7 @@ void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& p
     send_response(clients_, to, response);
 }
 
+/// Responds with the state of the producer that `query` names, and with the results of the batches that it asks for.
 void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer& query) const {
     const std::string name = stored_name_of(*to.caller, query.name());
     const state::Producer* producer =

@@ -69,6 +69,7 @@ void ProducerTable::project(Index index, TailEntry& entry) {
     view->last_batch = view->touched_index = index;
 }
 
+/// Gives the table the effect that the command at `index` will have on the producers once it is applied.
 void ProducerTable::project(Index index, const pb::Command& command) {
     const pb::Request& request = command.request();
     if (!(request.has_open_producer() || request.has_close_producer()) || !state::is_within_bounds(command)) return;
@@ -92,16 +93,15 @@ void ProducerTable::project(Index index, const pb::Command& command) {
         if (counts_[is_proxied] >= state_.producers().count_max(is_proxied)) return;
         ++counts_[is_proxied];
         if (!name.empty()) names_[is_proxied][name] = {raw(index), index};
-        views_[raw(index)] = {name.empty() ? 0 : command.last_sequence(),
-                              {},
-                              index,
-                              index,
-                              1,
-                              true,
-                              command.is_gateway_only(),
-                              is_proxied,
-                              name,
-                              command.owner()};
+        views_[raw(index)] = {.last_sequence = name.empty() ? 0 : command.last_sequence(),
+                              .opened_index = index,
+                              .touched_index = index,
+                              .epoch = 1,
+                              .exists = true,
+                              .is_gateway_only = command.is_gateway_only(),
+                              .is_proxied = is_proxied,
+                              .name = name,
+                              .owner = command.owner()};
         return;
     }
 

@@ -190,7 +190,8 @@ Result<std::shared_ptr<const Principal>> identify_caller(const ClientConn& conn,
         return not_a_gateway_error(conn);
 
     const bool has_name = is_trusted || request.caller() == conn.caller->name;
-    return std::make_shared<const Principal>(Principal{{}, {}, *permissions, has_name ? request.caller() : ""});
+    return std::make_shared<const Principal>(
+        Principal{.cluster = {}, .permissions = *permissions, .name = has_name ? request.caller() : ""});
 }
 
 }  // namespace

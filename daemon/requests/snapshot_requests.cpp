@@ -68,6 +68,7 @@ void SnapshotRequests::propose_boundary() {
     context_.log(LogLevel::info, "snapshot_requested")("index", entry.index);
 }
 
+/// Describes the newest snapshot, and lists one page of its archives, or of its kept files if `request` asks for those.
 void SnapshotRequests::fill(pb::Snapshots& snapshots, const pb::SnapshotsRequest& request) const {
     snapshots.set_name(context_.dir.identity.name);
     snapshots.set_last_error(snapshotter_.last_error());

@@ -425,6 +425,8 @@ void StatusRequests::handle_events(const Requester& from, const pb::Request& req
     send_response(clients_, from, response);
 }
 
+/// Adds the followers, the members and the links to them, and also the alarms, the certificates' expiry and the
+/// counters.
 void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) const {
     for (const std::string& alarm : context_.alarms()) status.add_alarms(alarm);
 

@@ -129,8 +129,10 @@ private:
         // A set that another topic already has is free, and the old set is released if this topic was its last user.
         const uint64_t added = lines && texts.id_of(*lines) == 0 ? lines->size() : 0;
         const uint64_t freed = texts.is_last_use(previous, owner_) ? texts.find(previous).size() : 0;
-        add(SharedTable::setting_sets, {added != 0 && freed == 0, 1, true});
-        add(SharedTable::setting_bytes, {added - std::min(added, freed), state::SettingTexts::kSetBytesMax, true});
+        add(SharedTable::setting_sets, {.growth = added != 0 && freed == 0, .written = 1, .depends_on_order = true});
+        add(SharedTable::setting_bytes, {.growth = added - std::min(added, freed),
+                                         .written = state::SettingTexts::kSetBytesMax,
+                                         .depends_on_order = true});
     }
 
     /// Relies on ProducerService, which evicts no producer twice and reopens no name whose removal is unapplied.

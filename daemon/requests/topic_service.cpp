@@ -84,7 +84,8 @@ std::string find_closest_topic(const state::TopicTable& topics, std::string_view
 /// Half-open ranges of ranks in the topic table, by their start. They do not overlap.
 using RankRanges = std::map<size_t, size_t>;
 
-/// Returns the topics on which `permissions` allow `action`. Visits the partitions of each exact grant.
+/// Returns the ranks (positions in order of name) of the topics on which `permissions` allow `action`. Takes time
+/// linear in the number of partitions that exact grants cover.
 RankRanges find_ranks(const state::TopicTable& topics, const Permissions& permissions, Permission action) {
     if (!permissions.is_limited()) return {{0, topics.size()}};
 
@@ -96,7 +97,7 @@ RankRanges find_ranks(const state::TopicTable& topics, const Permissions& permis
         const char after = grant.pattern.is_prefix() ? '\x7f' : '\0';  // no name has either character
         found.emplace_back(topics.rank_of(literal), topics.rank_of(literal + after));
 
-        // An exact grant also covers the topic's partitions, between which there may be other names.
+        // An exact grant also covers the topic's partitions (NAME:N), between which there may be other names.
         if (grant.pattern.is_prefix()) continue;
         size_t rank = topics.rank_of(literal + ":");
         topics.visit(literal + ":", [&](const state::NamedTopic& topic) {

@@ -104,6 +104,7 @@ void AutoTrimmer::end_archive_on_request() {
     proposed_.record(replica_.propose(context_, command));
 }
 
+/// Proposes the trim that the log's retention policy calls for, or else an archive boundary that its age limit needs.
 void AutoTrimmer::enforce_policy() {
     CHECK(replica_.core().role() == raft::Role::leader);
     if (proposed_.is_in_flight()) return;

@@ -217,9 +217,12 @@ state::SharedPlan Cleaner::choose_plan() {
     return snapshot_at >= snapshot_needed_by(*waiting_plan_) ? waiting_plan_ : nullptr;
 }
 
+/// Starts a round if a plan can run, and either its inputs have changed since the last attempt or a retry is due.
 void Cleaner::begin_round() {
     // A round keeps obsolete files from being deleted, so those go first.
     if (!files_.current() || files_.is_garbage_collection_due()) return;
+
+    // Without a plan to retry, an earlier failure no longer matters.
     if (!can_run(state_.cleaning().plan())) unblock();
     const state::SharedPlan plan = choose_plan();
     if (!plan) return;
@@ -228,10 +231,11 @@ void Cleaner::begin_round() {
     Attempt attempt = attempt_of(*plan);
     if (blocked_errno_) attempt.snapshot_at = last_attempt_.snapshot_at;  // snapshots must not defeat the backoff
     if (attempt == last_attempt_ && context_.now < retry_at_) return;
-    last_attempt_ = attempt_of(*plan);
+    last_attempt_ = attempt_of(*plan);  // not `attempt`, which may have the old snapshot_at
     retry_at_ = kNever;
-    waiting_plan_.reset();
+    waiting_plan_.reset();  // a later plan may now wait for its snapshot; see choose_plan()
 
+    // block_weight_max determines where blocks end, so all members must derive it in the same way.
     auto job = std::make_unique<StepJob>();
     job->options = {.dir = context_.dir.path + "/snapshot",
                     .compression = static_cast<int>(context_.options.settings.snapshot.compression),
@@ -263,6 +267,7 @@ void Cleaner::submit_step() {
                                  [this](std::unique_ptr<StepJob> done) { on_step_done(std::move(done)); });
 }
 
+/// Records what a step of the round has done, and sets the time of the next step.
 void Cleaner::on_step_done(std::unique_ptr<StepJob> job) {
     files_.end_step();
     Round& round = *round_;

@@ -91,7 +91,6 @@ void Eraser::begin_turn() {
 
     // A fetched snapshot can bring erased records back, in which case the purge is repeated. The file `erased` need not
     // change, because it names its round of cleaning, and a restart detects an unfinished installation.
-    // installation.
     if (may_have_older_files(erased_)) erased_ = {};
     if (purge_ && may_have_older_files({purge_->record.purged_at, purge_->record.purged_round}))
         purge_->is_snapshot_dir_clean = false;

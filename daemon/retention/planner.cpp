@@ -222,6 +222,8 @@ bool Planner::is_older_than(LogTime time, Index index, Duration age) const {
     return time < idle.before || (idle.upto != Index{} && index <= idle.upto);
 }
 
+/// Returns the command that moves the gapless point forward, so that cleaning may remove records before it, or
+/// std::nullopt if it cannot or need not move.
 std::optional<pb::Command> Planner::advance() {
     // The target is the end of the archive with the last removable record, but only among the archives that readers
     // have had time to pass. A request for erasure does not wait for them.
@@ -276,6 +278,7 @@ std::optional<pb::Command> Planner::end_dirty_archive() {
     return make_boundary_command();
 }
 
+/// Returns the command that makes the next cleaning plan, or std::nullopt if no round is due.
 std::optional<pb::Command> Planner::clean() {
     // Even a purge normally waits for the previous round. is_purge_due() comes first, because it starts a timer.
     const bool is_purge = is_purge_due();

@@ -123,6 +123,8 @@ void TrimFinder::add_rows(Search& search, std::span<const snapshot::TopicRow> ro
     }
 }
 
+/// Has a worker read the topic's rows from the next older files, to add up its size. Ends the search if no file is
+/// left.
 void TrimFinder::sum_files(Search& search, Lsn live_begin) {
     CHECK_LT(search.summed, search.bytes);  // otherwise the scan would have begun
 
@@ -166,6 +168,8 @@ void TrimFinder::begin_scan(Search& search, Position end) {
         search.cut.before <= state_.topic_retention().find_start(*topic, state_.trim_point()).first_max;
 }
 
+/// Takes one step of the scan through the topic's batches: asks the index where they are, or reads the next range of
+/// them.
 void TrimFinder::scan(Search& search, Lsn live_begin) {
     while (!search.ranges.empty() && search.ranges.front().last < search.next) search.ranges.pop_front();
 
@@ -237,6 +241,7 @@ void TrimFinder::scan_entries(Search& search, ByteView entries) {
     }
 }
 
+/// Accounts for one batch of the scan, which may move the cut (where the topic will be trimmed) or supply its LSN.
 void TrimFinder::on_batch(Search& search, const EntryHeader& batch) {
     TopicCut& cut = search.cut;
     const Position end = batch.position + batch.record_count;
@@ -278,6 +283,7 @@ void TrimFinder::note_earlier_batch(Search& search, const EntryHeader& batch) {
     search.searched = {};
 }
 
+/// Ends the search. If the scan has not found the LSN of the cut, derives a safe one, or fails if corruption hides it.
 void TrimFinder::finish_scan(Search& search) {
     // Only a search by size may move its cut.
     CHECK_IMPLIES(search.bytes == 0, search.cut.before == search.scan_end);

@@ -169,6 +169,7 @@ void FileFetcher::on_first_chunk(const proto::FileChunk& chunk) {
     received_upto_ = written_upto_ = requested_upto_ = partial->second;
 }
 
+/// Validates and stores a chunk of the file or manifest that is being fetched, and requests further chunks.
 void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
     const bool first = tag_ == 0;
     if (first) on_first_chunk(chunk);

@@ -275,6 +275,7 @@ void Repair::write_entries(EntryRange range) {
     wal_.repair(*hole_, range_->slices);
 }
 
+/// Handles the end of the write that fills the current hole, which is a range of corrupt entries in the log.
 void Repair::on_repair_done(const wal::RepairResult& done) {
     CHECK(stage_ == Stage::repairing);
     stage_ = Stage::idle;

@@ -273,6 +273,7 @@ bool Scrubber::handle_truncation() {
     return true;
 }
 
+/// Checks the result of reading the log at `next_`, reports any corruption, and chooses where the scrub continues.
 void Scrubber::on_read_done(const wal::ReadResult& result) {
     if (discard_if_stale() || !is_running()) return;
     // After a truncation, the result may describe entries that no longer exist.

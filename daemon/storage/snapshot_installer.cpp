@@ -102,6 +102,8 @@ struct SnapshotInstaller::Job {
         return {};
     }
 
+    /// Records the incoming manifest on disk, and determines which of its files, and how many bytes, remain to be
+    /// fetched.
     Result<void> list(io::Files& files) {
         // First free the space that earlier attempts use: the note may not fit otherwise.
         set_leftovers(snapshot::remove_stale_partial_files(files, dir, *manifest));
@@ -459,6 +461,7 @@ void SnapshotInstaller::on_list_done(Job& job) {
     fetch_next_file();
 }
 
+/// Starts to fetch the next missing file if there is room for it. Moves on to the next stage once none is missing.
 void SnapshotInstaller::fetch_next_file() {
     if (is_obsolete()) return cancel("the log has already caught up");
     // Once all files are fetched and verified, this member's own snapshots must pause, because they also rename

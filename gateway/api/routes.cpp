@@ -549,6 +549,7 @@ HttpError unknown_path_error(std::string_view path) {
                                   : "docs/reference/http.md lists all paths")};
 }
 
+/// Validates one `name=value` of a query against the parameters of `route`, and adds it to `into`.
 std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {
     const size_t equals = std::min(pair.find('='), pair.size());
     auto name = percent_decode(pair.substr(0, equals));

@@ -14,8 +14,8 @@ bool TokenVerifier::set_table(const pb::TokenTable& table) {
         const auto permissions = parse_permissions(row.permissions());
         if (!permissions) continue;
         const conf::Token token{row.name(), *permissions, row.hash()};
-        by_hash_[token.hash] = {token.id(),
-                                std::make_shared<Principal>(Principal{{}, {}, token.permissions, token.name})};
+        by_hash_[token.hash] = {token.id(), std::make_shared<Principal>(Principal{
+                                                .cluster = {}, .permissions = token.permissions, .name = token.name})};
     }
     for (const auto& [hash, token] : by_hash_) ids_->insert(token.id);
 

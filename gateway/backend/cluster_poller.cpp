@@ -88,6 +88,7 @@ void ClusterPoller::send_requests(const std::string& endpoint, Member& member, I
     member.sent_at = now;
 }
 
+/// Takes the member's replies to the two requests of a poll, for its status and its events, or records their timeout.
 void ClusterPoller::receive_responses(const std::string& endpoint, Member& member, Instant now) {
     while (member.responses_due > 0 && (member.call->has_reply() || now >= timeout_at(member))) {
         client::Reply reply = member.call->take_reply();

@@ -226,6 +226,8 @@ std::vector<TopicId> TailFanout::run(Instant now) {
     return std::exchange(woken_, {});
 }
 
+/// Distributes the new records of the shared tail to the channels, and adapts the pace of reading to the rate of
+/// appends.
 void TailFanout::read_records(Instant now) {
     client::TailStream& tail = session_.tail(*tail_);
     client::StreamRecord records[kFanoutReadRecords];

@@ -257,6 +257,7 @@ private:
         return std::nullopt;
     }
 
+    /// Takes the outcomes of the batches in flight, in order, up to the first batch that has none yet.
     void collect_outcomes(Instant now) {
         for (; !in_flight_.empty(); in_flight_.pop_front()) {
             const auto result = context_.append_queue.take_result(in_flight_.front().ticket);
@@ -328,6 +329,7 @@ private:
         error_ = topic_.resolve(now, expected_position_ <= Position{1});
     }
 
+    /// Submits the waiting batches for the current topic, up to the limit on a request's batches in flight.
     void submit_batches() {
         if (unsubmitted_.empty()) return;
         const bool may_have_several_batches = !is_body_complete_ || unsubmitted_.size() > 1;

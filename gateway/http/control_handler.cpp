@@ -629,7 +629,7 @@ std::optional<Result<Position>> ControlHandler::look_up(const Location& location
 
 void ControlHandler::send(const std::string& request) {
     pb::Request caller;
-    proto::set_caller(caller, {{}, {}, request_.permissions(), usage_.caller()});
+    proto::set_caller(caller, {.cluster = {}, .permissions = request_.permissions(), .name = usage_.caller()});
     leader_call_.start(request + caller.SerializeAsString());
 }
 

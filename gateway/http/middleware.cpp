@@ -147,6 +147,7 @@ void Middleware::record_progress(const io::HttpBodyChunk& chunk) {
     request->step_bytes = 0;
 }
 
+/// Reserves the upload memory that `chunk` needs. Returns false if the chunk has to wait for that memory.
 bool Middleware::can_deliver(const io::HttpBodyChunk& chunk) {
     RequestState* request = find(chunk.id);
     if (request == nullptr || !request->usage) return true;
@@ -230,7 +231,7 @@ bool Middleware::take_slow_upload(io::HttpEvent& into) {
             continue;
 
         request.reading_since.reset();
-        into = io::HttpBodyChunk{id, {}, false, io::HttpParseError::timed_out};
+        into = io::HttpBodyChunk{.id = id, .bytes = {}, .parse_error = io::HttpParseError::timed_out};
         return true;
     }
 

@@ -160,6 +160,8 @@ private:
         return respond_json(to_json(response.producer).add("batches", list));
     }
 
+    /// Responds with the producer, or with the outcome of the batch that `sequence` names. Returns false if it has sent
+    /// another query instead.
     bool respond_producer(const LeaderResponse& response) {
         const uint64_t sequence = request_.number("sequence");
         const ProducerInfo& info = response.producer;

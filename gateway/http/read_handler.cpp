@@ -508,7 +508,7 @@ private:
 
             expected = position + 1;
             ++count;
-            pending_items_.push_back({position, expected, true});
+            pending_items_.push_back({.begin = position, .end = expected, .is_record = true});
             pending_.append(query_.record_format, record, has_suffix ? query_.id_suffix(count_after(count)) : "");
         }
     }
@@ -517,7 +517,7 @@ private:
     void encode_gap(Position begin, Position end, uint64_t count_left) {
         if (end > last_) end = last_ + 1;
         if (begin >= end) return;
-        pending_items_.push_back({begin, end, false});
+        pending_items_.push_back({.begin = begin, .end = end, .is_record = false});
         pending_.append_notice(
             query_.record_format.encode_gap(as_lsn(begin), as_lsn(end), query_.id_suffix(count_left)));
     }
@@ -591,6 +591,8 @@ private:
         context_.http.send_body(id_, is_event_stream() ? ":\n\n" : " ");
     }
 
+    /// Begins the response for a single record, whose attributes become headers. Returns true if it has sent the body
+    /// too.
     bool begin_single(const client::StreamRecord& record, Instant now) {
         io::HttpResponse response_head{200,
                                        {{"Content-Type", "application/octet-stream"},
@@ -622,6 +624,7 @@ private:
         return false;
     }
 
+    /// Sends the headers of a response with a range of records.
     void begin_response(Instant now) {
         const char* type = "application/octet-stream";
         if (is_event_stream())

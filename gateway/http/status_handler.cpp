@@ -40,24 +40,26 @@ bool is_revoked_on_any_member(const view::ClusterView& cluster, uint64_t key_id)
 
 /// Returns the gateway's own metrics, which /metrics reports after those of the members.
 std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
-    view::MetricFamily requests{"raftgate_requests_total", "Requests received since the gateway started.", true, {}};
+    view::MetricFamily requests{
+        .name = "raftgate_requests_total", .help = "Requests received since the gateway started.", .is_counter = true};
     for (const auto& [route, count] : context.request_counts)
         requests.samples.push_back(
             {{{"method", std::string(route->method)}, {"path", std::string(route->path)}}, static_cast<double>(count)});
 
-    view::MetricFamily rejected{
-        "raftgate_rejections_total", "Error responses by status, and dropped connections by cause.", true, {}};
+    view::MetricFamily rejected{.name = "raftgate_rejections_total",
+                                .help = "Error responses by status, and dropped connections by cause.",
+                                .is_counter = true};
     for (const auto& [reason, counter] : context.rejections.by_reason())
         rejected.samples.push_back({{{"reason", reason}}, static_cast<double>(counter.total)});
 
-    view::MetricFamily buffered{
-        "raftgate_buffered_bytes", "Memory in use or reserved for request and response bodies.", false, {}};
+    view::MetricFamily buffered{.name = "raftgate_buffered_bytes",
+                                .help = "Memory in use or reserved for request and response bodies."};
     for (const auto& [direction, resource] :
          {std::pair{"upload", Resource::upload_bytes}, {"download", Resource::download_bytes}})
         buffered.samples.push_back({{{"direction", direction}}, static_cast<double>(context.quotas.used(resource))});
 
-    view::MetricFamily used{"raftgate_limit_used", "Current use of the limit.", false, {}};
-    view::MetricFamily max{"raftgate_limit_max", "Use of the limit at which requests fail.", false, {}};
+    view::MetricFamily used{.name = "raftgate_limit_used", .help = "Current use of the limit."};
+    view::MetricFamily max{.name = "raftgate_limit_max", .help = "Use of the limit at which requests fail."};
     for (const LimitUsage& limit : context.limits()) {
         used.samples.push_back({{{"limit", std::string(limit.name)}}, static_cast<double>(limit.used)});
         max.samples.push_back({{{"limit", std::string(limit.name)}}, static_cast<double>(limit.max)});

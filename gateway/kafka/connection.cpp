@@ -113,6 +113,7 @@ struct Connection::Api {
     bool checks_grants = false;
 };
 
+/// Returns the supported requests. Each row starts with Kafka's API key and the lowest and highest supported version.
 std::span<const Connection::Api> Connection::apis() {
     constexpr bool kChecksGrants = true;
     static const Api kApis[] = {

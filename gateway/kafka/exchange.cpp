@@ -121,7 +121,7 @@ int32_t Exchange::authorized(int32_t operations, Subject subject) const {
 }
 
 pb::Request Exchange::on_behalf(pb::Request request) const {
-    if (backend.auth) proto::set_caller(request, {{}, {}, client.permissions, caller()});
+    if (backend.auth) proto::set_caller(request, {.cluster = {}, .permissions = client.permissions, .name = caller()});
     return request;
 }
 

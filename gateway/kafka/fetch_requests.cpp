@@ -151,6 +151,8 @@ private:
         reset_reader(item.reader);
     }
 
+    /// Reads the available records of each partition, and either responds or waits for more. Returns false while it
+    /// waits.
     bool run(Instant now) {
         DCHECK(check_invariants());
         if (bytes_ == 0 && now >= look_up_at_ && start_lookup()) return true;
@@ -240,6 +242,8 @@ private:
         return last.topic != current && position != Position{1} && position >= last.first && position <= last.next;
     }
 
+    /// Prepares the reader of each partition that was looked up, or fails the partition if it or its offset does not
+    /// exist.
     void on_lookup(const Result<TopicListing>& listing) {
         CHECK_EQ(bytes_, 0u);
         const Instant now = exchange_.backend.clock.now();

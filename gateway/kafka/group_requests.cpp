@@ -465,6 +465,7 @@ bool matches_state(const std::vector<std::string>& states, std::string_view stat
            });
 }
 
+/// Responds with the groups that have members or committed offsets, that match `states`, and that the caller may see.
 void list_groups(Exchange& exchange, const std::vector<std::string>& states) {
     const auto found = std::make_shared<std::map<std::string, std::string>>();  // the protocol type by group
     const auto add = [&exchange, found](const pb::CursorInfo& cursor) -> uint64_t {

@@ -216,6 +216,7 @@ private:
         return true;
     }
 
+    /// Submits the batches and collects their outcomes as far as possible. Returns true once the request is finished.
     bool run(Instant now) {
         DCHECK(check_invariants());
         collect_outcomes(now);
@@ -582,6 +583,8 @@ private:
         return true;
     }
 
+    /// Takes the outcomes of the batches in flight, in order. Each becomes its partition's result or causes another
+    /// attempt.
     void collect_outcomes(Instant now) {
         if (client_.series->has_failed && !exchange_.is_oldest()) return;  // An earlier request may find the cause.
 

@@ -384,6 +384,7 @@ Failure check_support(const Setting& setting, const std::string& value, const Cl
             fmt::format("{} cannot be {}, so omit it: {}", setting.name, value, setting.reason)};
 }
 
+/// Validates one edit of a topic's settings, and adds its effect on `config` to `change`.
 Failure plan_edit(const ConfigEdit& edit, const StoredConfig& config, const ClusterFacts& cluster, Settings& change) {
     const std::string& name = edit.name;
     const Setting* setting = find_setting(name);

@@ -18,7 +18,7 @@ struct Member {
 };
 
 /// A cluster configuration. During joint consensus (thesis 4.3), `current` is C_old and `incoming` is C_new;
-/// otherwise `incoming` is empty. Both are sorted by ID.
+/// otherwise `incoming` is empty. Both are sorted by ID. Each is called a voter set, but lists its learners too.
 struct Configuration {
     std::vector<Member> current, incoming;
     bool auto_leave = false;  // the leader appends C_new once the joint configuration is committed

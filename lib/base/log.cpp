@@ -15,7 +15,8 @@ struct LogSyntax {
     std::string_view value_end;    // the characters that end an unquoted value
     bool escapes_non_ascii;
 };
-constexpr LogSyntax kTextSyntax{"\\x", " ", false}, kJsonSyntax{"\\u00", ",}", true};
+constexpr LogSyntax kTextSyntax{.byte_escape = "\\x", .value_end = " ", .escapes_non_ascii = false};
+constexpr LogSyntax kJsonSyntax{.byte_escape = "\\u00", .value_end = ",}", .escapes_non_ascii = true};
 
 void append_quoted(std::string& out, std::string_view value, const LogSyntax& syntax) {
     out += '"';

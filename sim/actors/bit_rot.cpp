@@ -35,6 +35,7 @@ uint64_t used_bytes(ByteView file, uint64_t at, const wal::GroupHeader& group) {
     return std::min<uint64_t>(end - at, group.group_bytes);
 }
 
+/// Locates the groups and the footer in the durable bytes of a segment. Returns std::nullopt if it has no valid header.
 std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::string& path) {
     std::optional<uint64_t> id = wal::parse_segment_name(std::string_view(path).substr(path.rfind('/') + 1));
     std::vector<std::byte> bytes = storage.durable_bytes(path);

@@ -153,6 +153,8 @@ void SimClient::end_turn(Instant now) {
     if (load_.reads_per_second > 0 && !read_) machine_->io().clock.wake_at(next_read_);
 }
 
+/// Submits a batch of new records, and returns false if the session does not take it. A probe is one record without a
+/// topic.
 bool SimClient::submit(bool is_probe) {
     auto count = static_cast<uint32_t>(is_probe ? 1 : random_.between(1, load_.batch_max));
     std::array<ByteView, 64> views;
@@ -487,6 +489,7 @@ void SimClient::read_all(const std::string& name) {
     machine_->io().clock.wake_at(machine_->io().clock.now());
 }
 
+/// Advances the read of the entire log from `full_read_member_`, and checks each record. A failed read starts again.
 void SimClient::run_full_read() {
     if (full_read_member_.empty() || full_read_end_ >= 0 || !unread_topics_.empty()) return;
 

@@ -180,6 +180,8 @@ void FaultInjector::isolate_leader() {
     partition({leader});
 }
 
+/// Heals the network, or injects a random fault: blocked links, a reset of connections, or slow or failing name
+/// lookups.
 void FaultInjector::inject_network_fault() {
     if ((network_.blocked_link_count() > 0 || network_.has_slow_names()) && random_.chance(0.6)) {
         record("heal_links", 0);
@@ -228,7 +230,7 @@ void FaultInjector::inject_network_fault() {
                     if (a != target && b != target && (a < target) != (b < target)) network_.block_link(a, b, true);
             break;
 
-        case 5: {
+        case 5: {  // client N runs on host 100 + N
             auto client = 100 + 1 + static_cast<uint32_t>(random_.below(std::max<size_t>(clients_.size(), 1)));
             record("cut_client", target);
             network_.block_link(client, target, true);
@@ -258,6 +260,7 @@ void FaultInjector::crash_if_up(uint32_t member) {
     if (cluster_.is_up(member)) crash(member);
 }
 
+/// Crashes, pauses or stops a random member, now or at a later operation, or cuts the power of all members.
 void FaultInjector::inject_process_fault() {
     uint32_t member = random_member();
     switch (random_.below(10)) {
@@ -573,6 +576,7 @@ void FaultInjector::break_spare_segment(uint32_t member) {
     storage.make_unreadable(path, random_.below(storage.size_of(path)), 1);
 }
 
+/// Makes a random member's disk slow, hung, full or failing for a while.
 void FaultInjector::inject_disk_fault() {
     uint32_t member = random_member();
     DiskModel& model = cluster_.disk(member);

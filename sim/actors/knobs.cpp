@@ -421,6 +421,7 @@ void describe_clients(const Knobs& knobs, const auto& number) {
     number("greedy_bursts", knobs.greedy_bursts);
 }
 
+/// Calls `number` with the name and value of each knob for topics, restore points, retention rules and gateways.
 void describe_topics_and_gateways(const Knobs& knobs, const auto& number) {
     const uint64_t topics_max = knobs.cluster.state.topics.topics_max;
     number("topics", knobs.load.topics);

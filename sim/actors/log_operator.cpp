@@ -85,6 +85,7 @@ void LogOperator::check_holds() const {
             fail_run("the log is complete only from LSN {} on, but cursor {} has a hold at LSN {}", gapless, name, lsn);
 }
 
+/// Handles the response to the request of the current phase, and either continues or finishes the operation.
 void LogOperator::on_response(const pb::Response& response) {
     const Phase phase = phase_;
     if (phase == Phase::begin_backup || phase == Phase::fetch_backup) return on_backup_response(response);
@@ -122,6 +123,7 @@ void LogOperator::on_response(const pb::Response& response) {
     finish();
 }
 
+/// Starts a random operation: a trim, a change of the policy or of a cursor, a checkpoint or its deletion, or a backup.
 void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
     pb::Request request;
     const uint64_t retained_count = retention.last_lsn() + 1 - retention.first_lsn();

@@ -116,6 +116,7 @@ void MemberOperator::step() {
     }
 }
 
+/// Takes the next step of the task, given the current membership: waits, makes the plan, or sends its next request.
 void MemberOperator::on_member_list(const pb::MemberList& list) {
     const NodeId leader{list.leader()};
     if (first_leader_ == NodeId{}) first_leader_ = leader;

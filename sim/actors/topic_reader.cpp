@@ -171,6 +171,7 @@ void TopicReader::check_record(const client::StreamRecord& record) {
     next_ = record.position + 1;
 }
 
+/// Checks that the way in which `tail` has ended, with or without an error, agrees with the model of the topic.
 void TopicReader::check_end(const client::TailStream& tail) {
     const std::optional<Error>& failure = tail.failure();
     const CommitMark now = oracle_.commit_mark();

@@ -122,7 +122,7 @@ std::optional<std::string> ConfigChecker::append(uint32_t member, uint64_t index
     if (infos == nullptr)
         return fmt::format("created configuration {} without the names and addresses of its members", index);
     proposed.config.infos = *infos;
-    for (const auto* voter_set : {&membership.current, &membership.incoming})
+    for (const auto* voter_set : {&membership.current, &membership.incoming})  // includes the learners
         for (const Member& listed : *voter_set) proposed.id_max = std::max(proposed.id_max, listed.id);
 
     if (auto violation = check_proposal(configs_[before], proposed, proposer))

@@ -69,7 +69,8 @@ public:
     };
     /// Records a configuration entry at `index` of the member's log. The first member to have an entry is its
     /// proposer, and the entry is validated at that point. Returns a description of the violated rule, or
-    /// std::nullopt if the entry is valid.
+    /// std::nullopt if the entry is valid. `chain` identifies the log up to the entry. `infos` is null unless the entry
+    /// is the member's newest configuration, as a new entry must be.
     std::optional<std::string> append(uint32_t member, uint64_t index, uint64_t chain, const Configuration& membership,
                                       const daemon::MemberInfos* infos, const Proposer& proposer);
     /// Marks the configurations in the member's log up to index `upto` as committed. Call when the cluster's

@@ -273,6 +273,8 @@ void InvariantChecker::check_archives(uint32_t number, const std::vector<snapsho
     }
 }
 
+/// Updates the copy of the member's log, which now ends at `end`, and checks any truncation, installed snapshot and new
+/// entry.
 void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::Node& node, const LogPoint& end) {
     // Find the last entry that the turn has left unchanged. Equal chain values imply equal prefixes.
     uint64_t before = member.chains.size() - 1, last = raw(end.index);

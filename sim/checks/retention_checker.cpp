@@ -303,6 +303,7 @@ void RetentionChecker::follow_trim_point() {
 
 // Checks of the replayed state
 
+/// Records the trim point and the gapless points after the entry `header`, and checks that it was allowed to move them.
 void RetentionChecker::follow_points(const EntryHeader& header, const pb::Command& command) {
     const Points before = points_.rbegin()->second, after = points_of(replayed_);
     if (after == before) return;

@@ -55,6 +55,7 @@ void TopicChecker::apply_batch(const EntryHeader& header) {
     }
 }
 
+/// Applies the deletions and creations of topics in the encoded command `body` to the model.
 void TopicChecker::apply_command(Index index, const std::string& body) {
     pb::Command command;
     CHECK(command.ParseFromString(body));

@@ -69,6 +69,7 @@ void GatewayFleet::supervise_gateways() {
     }
 }
 
+/// Starts a new process in `slot` for the gateway of the member with the number `gateway`.
 void GatewayFleet::start(uint32_t gateway, Slot& slot) {
     gateway::GatewayOptions options{.session = {}, .settings = {.kafka_partitions = 2, .kafka = {{"default"}}}};
     options.session.endpoints = {cluster_.client_address(gateway)};
@@ -241,6 +242,8 @@ void GatewayFleet::deliver_segments(GatewayConnection& connection) {
     if (const auto notify = connection.on_event) notify();
 }
 
+/// Passes a client's `segment` to the gateway, which accepts the connection at the first one. Closes the connection if
+/// the gateway refuses it or has restarted.
 void GatewayFleet::deliver_to_gateway(GatewayConnection& connection, const GatewayConnection::Segment& segment) {
     GatewayProcess* running = process(connection.gateway);
     const bool is_accepted = connection.socket || connection.http_id != io::HttpId{};

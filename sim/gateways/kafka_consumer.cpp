@@ -92,6 +92,7 @@ private:
         ++assignment_;
     }
 
+    /// Sends JoinGroup. If the response makes this consumer the group's leader, it also assigns the partitions.
     void join(Channel& to) {
         member_.request_at = kNever;
         member_.token = to.token;

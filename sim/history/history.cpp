@@ -190,6 +190,7 @@ std::string History::explain_lost_leader(Instant at, uint32_t node) const {
     return silence;
 }
 
+/// Records a change of the member's role, term or leader, with an event that explains each step of an election.
 void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
     Member& member = member_at(node);
     Role role = config_role(core, node);
@@ -243,6 +244,8 @@ void History::track_role(Instant at, uint32_t node, const raft::Core& core) {
     record_role(at, node, role, &core);
 }
 
+/// Records changes to the terms and the extent of the member's log, with an event for a truncation or an installed
+/// snapshot.
 void History::track_log(Instant at, uint32_t node, const raft::Core& core) {
     Member& member = member_at(node);
     const raft::Log& log = core.state().log;

@@ -35,6 +35,7 @@ bool ProgressChecker::is_healthy(uint32_t member) const {
            (!storage.has_capacity_limit() || cluster_.has_sized_disks()) && !network_.has_slow_name(member);
 }
 
+/// Fails the run if nothing was committed during the last `window_` although a quorum was healthy and connected.
 void ProgressChecker::check() {
     const Instant now = kernel_.now();
     bool all_healthy = true;
@@ -61,6 +62,7 @@ void ProgressChecker::check() {
             slow_catch_up_at_ = now;
     }
 
+    // Client N runs on host 100 + N.
     auto update_link = [&](uint32_t a, uint32_t b, bool up) {
         update(links_.try_emplace({a, b}, kNever).first->second,
                up && !network_.is_blocked(a, b) && !network_.is_blocked(b, a));
@@ -89,6 +91,7 @@ void ProgressChecker::check() {
             "no entry was committed for 10 election timeouts although a majority was healthy and connected");
 }
 
+/// Fails the run if the client's following tail has stalled although the client could reach a healthy quorum.
 void ProgressChecker::check_reader(const SimClient& client) {
     const Instant now = kernel_.now(), cutoff = now - window_;
     const uint32_t leader = cluster_.checker().leader();

@@ -9,7 +9,7 @@
 namespace raftd::sim {
 
 /// The exception that ends a simulated process after fatal(), a failed check or a power loss. Only the
-/// simulator may catch it.
+/// simulator may catch it. The kind `fatal` with ExitCode::ok stands for a normal exit.
 struct ProcessExit : std::exception {
     enum Kind : uint8_t { fatal, check_failed, power_loss } kind;
     ExitCode code;

@@ -489,6 +489,7 @@ void SimStorage::recount_used() {
     for (const auto& [path, inode] : visible_) used_ += inode->visible.size();
 }
 
+/// Applies a power loss to `file`. `choices` decides which parts of its unsynced writes survive.
 void SimStorage::crash_content(Inode& file, CrashChoices& choices) {
     const uint64_t size_before = file.durable.size();
     uint64_t size = size_before;

@@ -134,6 +134,7 @@ private:
             json_.open('[').write_values(to_us(item.at), item.line, item.text).close(']');
         json_.close(']');
     }
+    /// Writes the members' states, the terms in their logs and the extents of their logs, as arrays of numbers.
     void write_members() {
         json_.key("states").open('[');
         for (const Timeline::MemberState& item : timeline_.member_states)

@@ -124,7 +124,7 @@ void HttpServer::Connection::check_timeouts(Instant now) {
 
     if (stall_time(now) <= options.body_timeout) return;
     is_input_requested = keep_alive = false;
-    server.events_.emplace_back(HttpBodyChunk{HttpId{id}, {}, false, HttpParseError::timed_out});
+    server.events_.emplace_back(HttpBodyChunk{.id = HttpId{id}, .bytes = {}, .parse_error = HttpParseError::timed_out});
 }
 
 HttpHeaders HttpServer::Connection::default_headers() {

@@ -160,6 +160,7 @@ void RealNetwork::serve_strangers(FairQueue<ConnId>& ready, Handler& handler, Du
     }
 }
 
+/// Passes the queued notices, which are the events other than frames, to `handler` while `budget` lasts.
 void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
     // Notices that are added during this loop wait for the next turn.
     for (size_t count = notices_.size(); count > 0 && !budget.is_exhausted(); --count) {
@@ -406,6 +407,7 @@ void RealNetwork::flush() {
     destroyed_.clear();
 }
 
+/// Sends as much of the connection's queue as the socket accepts without blocking.
 void RealNetwork::flush_connection(Connection& conn) {
     if (conn.congestion_check_at != kNever && now() >= conn.congestion_check_at) {
         const bool uses_bbr = replace_bbr_if_overrunning(conn.socket.native_handle());

@@ -287,6 +287,7 @@ void StreamServer::wait_to_accept(const std::shared_ptr<Acceptor>& acceptor) {
     });
 }
 
+/// Accepts the pending connections, up to the limit for one turn. Evicts a connection if a new one needs its place.
 void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
     for (; accepts_this_turn_ < kAcceptsPerTurn; ++accepts_this_turn_) {
         SocketAddress address;

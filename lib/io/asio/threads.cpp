@@ -131,6 +131,7 @@ void DiskThread::run() {
     }
 }
 
+/// Writes the parts of `request` and syncs the file. Stores the outcome in `request`.
 void DiskThread::execute(DiskRequest& request) {
     CHECK(request.kind == DiskRequest::Kind::write);
     if (!request.file) {

@@ -87,6 +87,7 @@ struct AltNames {
     bool has_host = false;              // there is a DNS name or an IP address, even if it is malformed
 };
 
+/// Returns the principals and the hosts among the certificate's subject alternative names. Host names are in lowercase.
 AltNames read_names(X509* certificate) {
     AltNames result;
     std::unique_ptr<GENERAL_NAMES, void (*)(GENERAL_NAMES*)> names(
