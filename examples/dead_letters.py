@@ -41,6 +41,8 @@ def set_aside(log, record, notes):
 
 
 match sys.argv[1:]:
+    case [_, topic, *_] if topic.endswith("*"):  # A pattern could match the dead letters too.
+        sys.exit("TOPIC must be one topic, not a pattern")
     case [url, topic, *command] if command:
         with raftd.Log(url) as log:
             # A service omits follow=False.

@@ -397,6 +397,9 @@ class Recipes(unittest.TestCase):
                                              (b"", None, {"failed-position": b"7", "failed-copy": b"omitted"})])
         self.assertEqual(self.log.cursor("worker", topic="jobs"), 8)
 
+        # A pattern would also match the dead letters, and set each of them aside again.
+        self.finish(self.start("dead_letters.py 'jobs*' true"), "not a pattern")
+
     def test_retention(self):
         def files_with(text):
             return [search(self.cluster, name, text) for name in self.cluster.names]
