@@ -183,6 +183,7 @@ class AsyncLog:
     erase = _ordered_at_start(Log.erase)
     checkpoints = _in_thread(Log.checkpoints)
     put_checkpoint = _in_thread(Log.put_checkpoint)
+    load_checkpoint = _in_thread(Log.load_checkpoint)
     get_checkpoint = _in_thread(Log.get_checkpoint)
     delete_checkpoint = _in_thread(Log.delete_checkpoint)
 

@@ -52,10 +52,29 @@ class CheckpointMethods:
         _verify_checkpoint(upto, data, document["sha256"])
         return _checkpoint(document)
 
+    def load_checkpoint(self) -> CheckpointData | None:
+        """Downloads the checkpoint from which a replica starts. Returns None if the replica has to start at LSN 1.
+
+        Continue with a tail from `upto` + 1, or from 1. If that tail fails with the code `trimmed`, load again, unless
+        the error's `details` have `gap_lsn`.
+
+        Raises:
+            Refused: With the code `not_found` if there is no checkpoint and records were trimmed.
+            Error: With the code `damaged` if the data does not match its SHA-256 hash.
+        """
+        # A replica stores its checkpoint before it trims, so the log's start must be read before the checkpoint.
+        first_lsn = self._get("/v1/retention")["first_lsn"]
+        checkpoint = self.get_checkpoint()
+        if checkpoint is None and first_lsn > 1:
+            raise Refused("not_found", f"there is no checkpoint, and the records before LSN {first_lsn} were trimmed",
+                          "store a checkpoint from a replica that has read the trimmed records")
+        return checkpoint
+
     def get_checkpoint(self, upto: int | str | None = None) -> CheckpointData | None:
         """Downloads the checkpoint for the LSN `upto`, or by default the latest one. Returns None if there is none.
 
-        A cluster has one series of checkpoints, so the result may have been stored by any application.
+        A cluster has one series of checkpoints, so the result may have been stored by any application. None does not
+        mean that the log is complete, so start a replica with load_checkpoint() instead.
 
         Raises:
             Error: With the code `damaged` if the data does not match its SHA-256 hash.

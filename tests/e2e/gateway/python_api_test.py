@@ -252,5 +252,26 @@ class Api(OneMember):
             asyncio.run(run(self.prepare("async", 3)[1], processed))
 
 
+class Replicas(OneMember):
+    def test_load_checkpoint_refuses_a_trimmed_log_without_a_checkpoint(self):
+        # With None, a replica would build its state from a part of the log, or reload forever.
+        async def load():
+            async with raftd.AsyncLog(self.url) as log:
+                return await log.load_checkpoint()
+
+        log = self.log()
+        log.append("a", "b", "c", "d")
+        self.assertIsNone(log.load_checkpoint())
+        log.put_checkpoint(2, "ab")
+        log.trim(3)
+        self.assertEqual([log.load_checkpoint(), asyncio.run(load())], [raftd.CheckpointData(2, b"ab")] * 2)
+
+        log.trim(4)  # drops the checkpoint
+        self.assertIsNone(log.get_checkpoint())
+        with self.assertRaisesRegex(raftd.Refused, "before LSN 4 were trimmed") as caught:
+            log.load_checkpoint()
+        self.assertEqual(caught.exception.code, "not_found")
+
+
 if __name__ == "__main__":
     main()
