@@ -153,6 +153,8 @@ void Admin::omit_topic_names() { impl_->with_topic_names = false; }
 
 void Admin::start_tails_lazily() { impl_->awaits_tail_start = false; }
 
+void Admin::allow_bounded_last() { impl_->can_bound_last = true; }
+
 const StreamRecord& Admin::last_record(const Tail& tail) {
     const auto& state = Internals::of(tail);
     CHECK(state.index > 0);

@@ -138,6 +138,9 @@ public:
     /// Makes Client::tail() return without waiting for a member to report the end. A tail that follows from the end
     /// then waits through an outage, but may miss the appends before its first read.
     void start_tails_lazily();
+    /// Makes Client::tail() accept From::last() with TailOptions::to. The tail still counts back from the end, so the
+    /// caller must have checked that `to` is not before the end.
+    void allow_bounded_last();
     /// Returns the details of the record that `tail` has just returned. They are valid as long as that record.
     static const StreamRecord& last_record(const Tail& tail);
     /// Returns why `tail` has ended. Requires Tail::has_ended().

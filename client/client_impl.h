@@ -122,6 +122,7 @@ struct Client::Impl {
     std::vector<client::AppendReceipt> reported_appends;  // the outcomes that the latest call to poll() reported
     bool with_topic_names = true;                         // new tails of the entire log request topic names
     bool awaits_tail_start = true;                        // see client::Admin::start_tails_lazily()
+    bool can_bound_last = false;                          // see client::Admin::allow_bounded_last()
 };
 
 struct Tail::Impl {

@@ -4,13 +4,18 @@
 namespace raftd {
 namespace {
 
-Result<void> check_tail_arguments(const Location& from, const TailOptions& options) {
+Result<void> check_tail_arguments(const Location& from, const TailOptions& options, bool can_bound_last) {
     TRY_VOID(client::check_location(from, options.topic));
     if (const std::optional<Location>& to = options.to) {
         TRY_VOID(client::check_location(*to, options.topic));
         const bool follows_to_end = *to == Location::end() && options.follow;
         if (*to == Location::first() || to->count() || follows_to_end)
             return error(Errc::bad_input, "a tail can end only at a number, a time or, unless it follows, the end");
+
+        // Members count back from the end, so an earlier `to` would silently leave too few records.
+        if (from.count() && *to != Location::end() && !can_bound_last)
+            return error(Errc::bad_input, "From::last() counts back from the end, so it cannot be combined with `to`",
+                         "to read the N records that end at `to`, start at the number `to` - N + 1");
     }
 
     if (options.topic.is_topic()) TRY_VOID(check_topic_name(options.topic.name()));
@@ -76,7 +81,7 @@ Tail Client::tail(Location from, const TailOptions& options) {
     if (options.max_staleness && options.max_staleness != std::chrono::milliseconds::max())
         request.max_lag_ms = static_cast<uint32_t>(std::min<int64_t>(options.max_staleness->count(), UINT32_MAX));
 
-    if (const auto checked = check_tail_arguments(from, options); !checked) {
+    if (const auto checked = check_tail_arguments(from, options, impl_->can_bound_last); !checked) {
         Tail invalid(std::make_unique<Tail::Impl>(impl_));
         invalid.impl_->failure = checked.error();
         return invalid;

@@ -381,6 +381,7 @@ public:
         // Text output does not show the topics' names, so the member need not send them.
         if (context_.output == Output::text) connection_.admin.omit_topic_names();
         connection_.admin.start_tails_lazily();
+        connection_.admin.allow_bounded_last();  // resolve_range_end() has replaced -n if --to is before the end
         if (context_.output == Output::json) output_ = "{\"schema\":1,\"records\":[";
 
         Tail tail = open_tail();

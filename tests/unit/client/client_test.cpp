@@ -183,6 +183,20 @@ TEST_F(ClientApi, TailStartsAtEachKindOfPosition) {
     EXPECT_EQ(read_all(client.tail(From::time(second))), (Strings{"b", "c"}));
 }
 
+// Counting back from the end and stopping at an earlier `to` would return too few records without an error.
+TEST_F(ClientApi, TailOfLastRecordsRefusesAnEarlierEnd) {
+    for (const char* record : {"a", "b", "c", "d"}) cluster.log().add_text({record});
+    Client client = open();
+    for (const Location to : {Location::lsn(2), Location::unix_ms(1)}) {
+        Tail tail = client.tail(From::last(2), {.to = to});
+        const auto refused = tail.next();
+        ASSERT_FALSE(refused);
+        EXPECT_EQ(refused.error().code, Errc::bad_input);
+        EXPECT_FALSE(refused.error().hint.empty());
+    }
+    EXPECT_EQ(read_all(client.tail(From::last(2), {.to = Location::end()})), (Strings{"c", "d"}));
+}
+
 TEST_F(ClientApi, TailOutlivesClient) {
     const Strings records(200, "a");
     cluster.log().add_text(records);
