@@ -313,6 +313,7 @@ void Deployment::start_member(Container& container) {
                                                                : CoveragePoint::later_member_joined);
 }
 
+/// Ends the container's process. A loss of power also takes its host off the network, and may lose unsynced writes.
 void Deployment::stop_process(Container& container, bool has_lost_power) {
     if (has_lost_power) network_.set_host_up(container.host, false);
     container.process.reset();
@@ -415,6 +416,7 @@ void Deployment::inject() {
                 return DiskFault{.cut_power = number >= at && !is_kill, .kill = number >= at && is_kill};
             };
             return;
+
         case 2:
             count("pause");
             if (container.process != nullptr) container.process->machine.set_paused(true);
@@ -433,6 +435,7 @@ void Deployment::inject() {
             count("name_server_failure");
             network_.fail_name_server(container.host, random_below(random_, seconds(6)));
             return schedule(seconds(10), heal_network);
+
         default:
             lose(container.number);
             if (random_.chance(0.5)) lose(static_cast<uint32_t>(random_.between(1, total_count_)));
@@ -589,7 +592,9 @@ void Deployment::on_replaced(size_t index) {
 /// Replaces the cluster by a recovery from one member. Checks that the old members stop, and that blank volumes can
 /// take their places.
 void Deployment::check_replacement() {
-    // Separate one initial member from all others, and recover a new cluster from it. The others return later.
+    // Recover a new cluster from one initial member, while the others cannot send to it. Only that direction is
+    // blocked. Each delay below is a random time up to the given limit, so the starts and the healing happen in any
+    // order.
     const size_t survivor = current_[static_cast<uint32_t>(random_.between(1, initial_count_))];
     for (const auto& [number, index] : current_) {
         if (index == survivor) continue;
@@ -610,12 +615,15 @@ void Deployment::check_replacement() {
         schedule(seconds(6), start, current_[number]);
     }
 
+    // Faults resume while the two clusters meet, except that lose() takes no more volumes.
     is_healed_ = false;
     schedule(fault_interval_, inject_fault);
     kernel_.run_until(kernel_.now() + seconds(8));
     heal();
 
-    // Every old member must stop for good, or clients could still write to the replaced cluster.
+    // Every old member must stop for good, or clients could still write to the replaced cluster. It has done so once
+    // its process runs without a node, because the node has refused to open. One without a process has yet to start
+    // again.
     const auto is_old = [this](const Container& container) {
         return !container.is_deleted && container.identity && container.identity->cluster_id == replaced_cluster_;
     };
@@ -628,6 +636,7 @@ void Deployment::check_replacement() {
         fail_run("a member of the replaced cluster keeps running");
 
     const auto replace_old_volumes = [&] {
+        // The loop runs over a copy, because add_container() changes `current_`.
         for (const auto& [number, index] : std::map(current_)) {
             if (!is_old(containers_[index])) continue;
             fire(remove, index);

@@ -132,12 +132,15 @@ void Simulation::wait_for(Duration timeout, const std::string& description, Done
 /// Creates the cluster, the clients, the operators and the checkers that the knobs call for, and starts the members and
 /// clients.
 void Simulation::set_up() {
+    // A restore creates `cluster_` itself.
     if (knobs_.source_members != 0) restore_from_source();
     if (!cluster_) cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster);
     context_.network.model = knobs_.net;
 
     // The numbers from 176 to 198 in this function are the simulated hosts on which the actors run.
     oracle_ = std::make_unique<ClientOracle>(cluster_->checker(), coverage_);
+
+    // The topic operator creates the checker's model of the topics, which must then learn the restored entries.
     if (knobs_.load.topics != 0) topic_operator_.emplace(context_, *cluster_, 196, knobs_.load.topics);
     if (source_ && topic_operator_) source_->replay(*cluster_->checker().topics);
     if (source_) oracle_->add_restored_records(source_->records());
@@ -159,13 +162,17 @@ void Simulation::set_up() {
     }
 
     faults_ = std::make_unique<FaultInjector>(context_, *cluster_, clients_, knobs_);
+
+    // A slow disk makes one member archive and clean later than the others.
     cluster_->disk(cluster_->count()).archive_delay = knobs_.slow_cleaner;
     if (knobs_.slow_archives != Duration{}) cluster_->disk(1).archive_delay = knobs_.slow_archives;
+
     churn_ = std::make_unique<MembershipChurn>(context_, *cluster_, clients_, *faults_, knobs_);
     log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198, source_ ? source_->first_lsn() : Lsn{1});
     log_operator_->sets_holds = knobs_.sets_holds;
 
-    // The models must exist before any member starts, so that they see every entry.
+    // The models must exist before any member starts, so that they see every entry. A run with gateways has no topic
+    // operator that would have created the model of the topics.
     if (knobs_.gateways) cluster_->checker().topics.emplace(knobs_.cluster.state.topics.topics_max);
     if (cluster_->checker().topics) set_up_retention();
     if (knobs_.rules) set_up_rules();

@@ -31,6 +31,7 @@ void add_cursor_state(Json& json, const Cursor& cursor) {
 }
 
 void add_topic_retention(Json& json, const TopicInfo& topic) {
+    // The settings come from Kafka clients, so they state "no limit" as Kafka does, with -1.
     const TopicInfo::Settings& own = topic.settings;
     if (own == TopicInfo::Settings{})
         json.add_null("settings");
@@ -44,6 +45,7 @@ void add_topic_retention(Json& json, const TopicInfo& topic) {
                 .add("tombstone_age_ms", to_json_ms(own.tombstone_age))
                 .add("compaction_lag_ms", to_json_ms(own.compaction_lag)));
 
+    // A topic has no policy if only the default of the log applies to it.
     if (const std::optional<TopicInfo::Policy>& policy = topic.policy)
         json.add("policy", Json::object()
                                .add("age_ms", to_json_ms(policy->age))

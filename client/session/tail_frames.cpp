@@ -209,6 +209,7 @@ void TailStream::on_topic_data(Slice payload, Instant now) {
 /// Checks that the entries of `frame` are in log order and continue their topics, and records them as received. Returns
 /// a description of the violation, or nullptr.
 const char* TailStream::check_pattern_entries(const proto::PatternData& data, const QueuedFrame& frame) {
+    // A pattern spans several topics, so the positions of its tail are LSNs.
     Lsn next = as_lsn(std::max(received_.topic_position, next_));
     if (data.next < next) return "the entries do not start at the requested position";
 
@@ -243,11 +244,16 @@ const char* TailStream::check_pattern_entries(const proto::PatternData& data, co
 
         end = header->position + header->record_count;
         next = end_lsn = point_after(*header).lsn_next;
+
+        // The records that superseded the omitted ones may be as late as the sender's last LSN, so the tail must not
+        // end on a member that is behind that LSN. See is_behind_compaction().
         if (batch.may_follow_gap != 0)
             received_.compacted_last = std::max(received_.compacted_last, as_position(data.last));
     }
     if (cursor.remaining() != 0 || !batches.is_at_end()) return text_of(EntryError::truncated);
 
+    // The ends are recorded only now, so that a rejected frame does not move them. Forgetting them bounds the memory,
+    // and only allows each topic one unchecked jump.
     if (received_.topic_ends.size() >= kTopicEndsMax) received_.topic_ends.clear();
     for (size_t i = 0; i < ends.size(); ++i) received_.topic_ends[frame.topic_names[i].first] = ends[i];
     return nullptr;

@@ -236,6 +236,8 @@ std::optional<Error> BackupRequests::find_obstacle(const pb::BeginBackup& params
         return error(Errc::unavailable, fmt::format("this member has no snapshot at entry {} yet", params.index_min()),
                      progress);
 
+    // A member that is behind in cleaning may still have records that others have erased, and a backup of its files
+    // would bring them back.
     const snapshot::CleaningProgress& cleaning = newest->cleaning;
     if (cleaning.finished < params.finished_min())
         return error(Errc::unavailable,
@@ -250,6 +252,8 @@ std::optional<Error> BackupRequests::find_obstacle(const pb::BeginBackup& params
         return error(Errc::unavailable,
                      fmt::format("this member has no snapshot at entry {} yet", cleaning.readable_at), progress);
 
+    // A pruned snapshot lacks archives that its state needs, because a later entry has removed them. It is usable only
+    // together with the log up to that entry, which a client that sets `accepts_pruned` also saves.
     if (files_.is_pruned() && !params.accepts_pruned())
         return error(Errc::conflict, "the log has been trimmed since the snapshot was taken",
                      "run raftctl snapshot save again");

@@ -544,6 +544,8 @@ HttpError unknown_path_error(std::string_view path) {
     std::vector<std::string_view> paths;
     for (const Route& route : kRoutes) paths.push_back(route.path);
     const auto suggestion = conf::closest_match(path, paths);
+
+    // The path is arbitrary text from the client, so the message quotes only its start.
     return {404, error(Errc::not_found, fmt::format("unknown path {}", path.substr(0, 200)),
                        suggestion ? fmt::format("did you mean {}?", *suggestion)
                                   : "docs/reference/http.md lists all paths")};
@@ -690,6 +692,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
     const size_t query_start = std::min(target.find('?'), target.size());
     const std::string_view path = target.substr(0, query_start);
 
+    // A path may have a route for each of several methods. All are collected for the Allow header of a 405 response.
     std::string allow;
     for (const Route& route : kRoutes) {
         if (!match_path(route, path, into.path_param)) continue;
@@ -699,6 +702,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
 
     if (allow.empty()) return unknown_path_error(path);
     if (into.route == nullptr) {
+        // The method is arbitrary text from the client, so the message quotes only its start.
         HttpError http_error{405, error(Errc::bad_input, fmt::format("method {} is not allowed for {}; use {}",
                                                                      method.substr(0, 20), path, allow))};
         http_error.allowed_methods = allow;

@@ -546,6 +546,8 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
     if (request.protocols.size() > kGroupProtocolsMax)
         return exchange.respond(failure(ErrorCode::inconsistent_group_protocol));
 
+    // The group keeps the request, so its memory is charged. A client retries after COORDINATOR_NOT_AVAILABLE, which is
+    // the response to this limit and to the following ones.
     auto memory = charge_request(exchange);
     if (!memory) return exchange.respond(failure(ErrorCode::coordinator_not_available));
 
@@ -566,6 +568,7 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
 
     // The client sends the member ID back, so encoding must not change it.
     const std::string client_id = to_kafka_string(exchange.header.client_id, kClientIdBytesMax);
+    // From version 4 on, a client can be told to join again with the member ID that it is given (KIP-394).
     Group::Joiner joiner{fmt::format("{}-{:016x}", client_id, exchange.services.random.next()),
                          exchange.header.version >= 4,
                          client_id,
@@ -574,6 +577,7 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
                          std::move(memory),
                          exchange.client.credential_id};
 
+    // The membership is stored in the log for the next coordinator, and a successful response waits for that.
     respond_when_stored(exchange, {name},
                         group->join(std::move(request), std::move(joiner), exchange.backend.clock.now()),
                         failure(ErrorCode::not_coordinator));

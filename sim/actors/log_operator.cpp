@@ -128,9 +128,11 @@ void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
     pb::Request request;
     const uint64_t retained_count = retention.last_lsn() + 1 - retention.first_lsn();
 
-    // The newest checkpoint stops the cleaning of all later archives.
+    // The newest checkpoint stops the cleaning of all later archives, so a checkpoint must not stay for long.
     if (!checkpoint_ids_.empty() && random_.chance(0.3)) return delete_checkpoint();
 
+    // The choices 0 to 2 trim, 3 changes the policy, and 4 to 6 change a cursor. If the policy is fixed, the choices
+    // 0 to 3 all set it, because a trim or another policy would delete records that it keeps.
     uint64_t choice = random_.below(10);
     if (!sets_holds && choice >= 4 && choice <= 6) choice = 0;
     if (fixed_policy && choice <= 3) {
@@ -142,6 +144,7 @@ void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
         case 0:
         case 1:
         case 2: {
+            // The response is compared with this LSN to count the trims that had an effect.
             lsn_ = retention.first_lsn();
             request.mutable_trim()->set_before(retention.first_lsn() + random_.below(retained_count + 1));
             return send(Phase::trim, std::move(request));

@@ -5,11 +5,13 @@
 namespace raftd::sim {
 
 Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
+    // The arbitrary constant keeps these numbers apart from those of the other generators that use `seed`.
     Random random(seed ^ 0x5c4ed01e);
     Schedule schedule;
     schedule.end = microseconds(knobs.length.ns / 1000);
     schedule.clients = knobs.clients;
 
+    // Adds the events of one group at random gaps. A gap is rounded up to whole microseconds, and is never 0.
     const auto add = [&](bool enabled, Group group, Duration gap_min, Duration gap_max) {
         const auto gap = [&] {
             const auto extra = random.below(static_cast<uint64_t>((gap_max - gap_min).ns));
@@ -28,7 +30,8 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
     for (uint32_t i = 0; i < knobs.operators; ++i)
         add(knobs.churn, Group::change, knobs.change_every_min, knobs.change_every_min * 3);
     add(knobs.log_operator, Group::retention, knobs.log_operator_every / 2, knobs.log_operator_every * 3 / 2);
-    // A quiet run is checked more strictly if it has no events.
+    // Topic events are not added to an empty schedule, because the profiles `quiet` and `speed` get stricter checks
+    // only if they have no events. See Simulation::run_fault_phase().
     add(knobs.load.topics != 0 && !schedule.events.empty(), Group::topic, {}, knobs.topic_operator_every * 2);
     add(knobs.gateways, Group::gateway, {}, knobs.gateway_every * 2);
     add(knobs.rules, Group::rule, {}, knobs.rule_operator_every * 2);
