@@ -240,10 +240,11 @@ std::optional<Error> BackupRequests::find_obstacle(const pb::BeginBackup& params
     // would bring them back.
     const snapshot::CleaningProgress& cleaning = newest->cleaning;
     if (cleaning.finished < params.finished_min())
-        return error(Errc::unavailable,
-                     fmt::format("this member has not finished round {} of cleaning, so it may have erased records",
-                                 params.finished_min()),
-                     "try another member, or try again later");
+        return error(
+            Errc::unavailable,
+            fmt::format("this member has not finished round {} of cleaning, so it may still have erased records",
+                        params.finished_min()),
+            "try another member, or try again later");
 
     // A manifest whose files are ahead of its snapshot is usable only together with the log up to `readable_at`.
     // Otherwise the client can wait, because that entry ends an archive, and a snapshot that includes it will follow.
