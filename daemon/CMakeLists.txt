@@ -28,6 +28,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         peers/peer_codec.cpp
         peers/peers.cpp
         pump.cpp
+        requests/append_conditions.cpp
         requests/append_service.cpp
         requests/append_window.cpp
         requests/backup_requests.cpp

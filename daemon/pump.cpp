@@ -16,6 +16,7 @@
 
 #include <algorithm>
 
+#include "base/atomic_append.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "proto/frame.h"
@@ -27,11 +28,11 @@ namespace msg = raft::msg;
 constexpr int kRoundsMax = 8;
 constexpr Duration kCommitReadRetryDelay = milliseconds(100);
 
-LogPoint point_of(const wal::ReadResult& result) {
+EntryHeader first_header_of(const wal::ReadResult& result) {
     EntryCursor cursor(result.entries.view());
     const EntryHeader* header = cursor.next();
     CHECK(header != nullptr);
-    return point_after(*header);
+    return *header;
 }
 
 }  // namespace
@@ -69,7 +70,7 @@ void Pump::turn() {
 
     // Step 9. An entry is applied only once this member has synced it, or a crash could leave the state ahead of the
     // log (H5).
-    has_more_work_ |= applier_.turn(std::min(output_.commit, output_.durable));
+    has_more_work_ |= applier_.turn(std::min(context_.committed.index, output_.durable));
 
     // A follower normally learns a new commit index with the leader's next message. While local readers wait for
     // entries, the core asks the leader to send each commit index at once.
@@ -260,26 +261,29 @@ void Pump::defer_until_read(NodeId to, msg::AppendEntries append) {
 void Pump::read_unsent(NodeId to, const msg::AppendEntries& append) {
     ++context_.counters.delayed_sends;
     const uint64_t bytes_max = std::min<uint64_t>(kChunkBytes, context_.options.settings.raft.message_bytes());
-    reader_.read_from_files({wal::ReadRequest::By::index, raw(append.prev.index + 1), bytes_max, append.last},
-                            ReadFrom::segments,
-                            [this, to, append](const wal::ReadResult& result) { send_from_disk(to, append, result); });
+    reader_.read_whole_appends(
+        {wal::ReadRequest::By::index, raw(append.prev.index + 1), bytes_max, append.last}, ReadFrom::segments,
+        [this, to, append](const wal::ReadResult& result) { send_from_disk(to, append, result); });
 }
 
 bool Pump::fetch(const raft::Output::FetchRequest& fetch) {
     // Entries that are still in memory are reported at once, which gives the core input for another round.
     const LogBuffer& buffer = replica_.buffer();
     if (buffer.contains(fetch.first)) {
-        Index last = buffer.last_within(fetch.first, replica_.core().last(), fetch.bytes_max);
+        const Index last =
+            buffer.end_of_append(buffer.last_within(fetch.first, replica_.core().last(), fetch.bytes_max));
         replica_.step(context_.now, raft::ev::Fetched{fetch.id, fetch.to, fetch.first, last,
                                                       buffer.bytes_of(fetch.first, last), raft::ev::FetchStatus::ok});
         return true;
     }
 
-    // The read stops where the buffer begins, because the later entries may not be on disk yet.
-    reader_.read_from_files({wal::ReadRequest::By::index, raw(fetch.first), fetch.bytes_max, buffer.first() - 1},
-                            ReadFrom::segments, [this, fetch, term = replica_.core().term()](const auto& result) {
-                                on_fetch_done(fetch.id, fetch.to, term, result);
-                            });
+    // The read stops where the buffer begins, because the later entries may not be on disk yet. It includes the first
+    // buffered entry if possible: if the log on disk ends with a torn append, followers accept it only with that entry.
+    const Index last = std::min(buffer.first(), reader_.durable());
+    reader_.read_whole_appends({wal::ReadRequest::By::index, raw(fetch.first), fetch.bytes_max, last},
+                               ReadFrom::segments, [this, fetch, term = replica_.core().term()](const auto& result) {
+                                   on_fetch_done(fetch.id, fetch.to, term, result);
+                               });
     return false;
 }
 
@@ -326,7 +330,7 @@ void Pump::on_point_read(const wal::ReadResult& result) {
 
     // After a failed read, the message is dropped, and the leader retransmits it.
     if (result.code != wal::ReadCode::ok) return;
-    replica_.provide_point(point_of(result));
+    replica_.provide_point(point_after(first_header_of(result)));
     on_append_entries(waiting.from, std::move(waiting.message));
 }
 
@@ -403,7 +407,8 @@ void Pump::advance_commit(Index commit) {
 
     // Readers need the entire log point at the commit index, including its LSN and its chain.
     if (commit <= context_.committed.index) return;
-    if (auto point = replica_.point_at(commit)) {
+    if (replica_.buffer().contains(commit)) return expose_commit(replica_.buffer().header(commit));
+    if (auto point = replica_.point_at(commit)) {  // directly before the buffer, where an append ends
         context_.committed = *point;
         return;
     }
@@ -413,13 +418,22 @@ void Pump::advance_commit(Index commit) {
     if (context_.now < committed_read_at_) return;
     committed_read_at_ = kNever;
     auto done = [this](const wal::ReadResult& result) {
-        const bool ok = result.code == wal::ReadCode::ok;
-        // Back off after a failed read. Heartbeats ensure that there is a turn for the retry.
-        committed_read_at_ = context_.now + (ok ? Duration{} : kCommitReadRetryDelay);
-        // The commit point may have passed this entry during the read, and must not move back.
-        if (ok && result.first > context_.committed.index) context_.committed = point_of(result);
+        if (result.code == wal::ReadCode::ok) expose_commit(first_header_of(result));
+        // Back off if the read has not helped. Heartbeats ensure that there is a turn for the retry.
+        const bool is_exposed = result.code == wal::ReadCode::ok && result.first <= context_.committed.index;
+        committed_read_at_ = context_.now + (is_exposed ? Duration{} : kCommitReadRetryDelay);
     };
     reader_.read_from_files({wal::ReadRequest::By::index, raw(commit), 1, commit}, ReadFrom::segments, done);
+}
+
+/// Lets the readers and the applier proceed up to the committed entry `header`.
+void Pump::expose_commit(const EntryHeader& header) {
+    // Nobody may see a part of an atomic append (H31). The core's commit index stops inside one only if a probe has
+    // matched there, and moves on with the next message.
+    if (batches_after(header) != 0) return;
+
+    // The commit point may have passed an entry while that entry was read, and must not move back.
+    if (Index{header.index} > context_.committed.index) context_.committed = point_after(header);
 }
 
 void Pump::on_role_change(const raft::Output::RoleChange& role) {

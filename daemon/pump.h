@@ -87,6 +87,7 @@ private:
     bool propose_for_core(const raft::Output::ProposalRequest& request);
     void reset_log(const EntryId& at);
     void advance_commit(Index commit);
+    void expose_commit(const EntryHeader& header);
     void complete_reads();
     void on_role_change(const raft::Output::RoleChange& role);
 

@@ -6,23 +6,28 @@
 
 namespace raftd::raft {
 
-void EntrySizes::push(Index index, uint32_t bytes) {
+void EntrySizes::push(const EntryMeta& entry) {
     if (end_offsets_.empty()) {
-        first_ = index;
+        first_ = entry.id.index;
         base_offset_ = 0;
     }
-    DCHECK(index == first_ + end_offsets_.size());
-    end_offsets_.push_back((end_offsets_.empty() ? base_offset_ : end_offsets_.back()) + bytes);
+    DCHECK(entry.id.index == first_ + end_offsets_.size());
+    end_offsets_.push_back((end_offsets_.empty() ? base_offset_ : end_offsets_.back()) + entry.bytes);
+    is_continued_.push_back(entry.is_continued);
 
     while (end_offsets_.size() > 1 && (end_offsets_.size() > kEntriesMax || total_bytes() > bytes_max_)) {
         base_offset_ = end_offsets_.front();
         end_offsets_.pop_front();
+        is_continued_.pop_front();
         ++first_;
     }
 }
 
 void EntrySizes::truncate_after(Index keep_upto) {
-    while (!end_offsets_.empty() && first_ + (end_offsets_.size() - 1) > keep_upto) end_offsets_.pop_back();
+    while (!end_offsets_.empty() && first_ + (end_offsets_.size() - 1) > keep_upto) {
+        end_offsets_.pop_back();
+        is_continued_.pop_back();
+    }
 }
 
 Index EntrySizes::last_within(Index first, Index last, uint64_t bytes_max) const {
@@ -37,7 +42,16 @@ Index EntrySizes::last_within(Index first, Index last, uint64_t bytes_max) const
         else
             high = middle - 1;
     }
-    return first + low - 1;
+
+    Index end = first + low - 1;
+    while (end >= first && is_continued_[end - first_]) end = end - 1;
+    return end;
+}
+
+Index EntrySizes::first_end(Index first, Index last) const {
+    Index end = first;
+    while (end < last && is_continued_[end - first_]) ++end;
+    return end;
 }
 
 Log::Log(const RecoveredState& recovered, uint64_t sizes_bytes_max)
@@ -87,7 +101,7 @@ void Log::append(std::span<const EntryMeta> entries) {
     for (const EntryMeta& entry : entries) {
         ++last_;
         if (runs_.empty() || runs_.back().term != entry.id.term) runs_.push_back({entry.id.term, last_});
-        sizes_.push(last_, entry.bytes);
+        sizes_.push(entry);
         if (entry.membership != nullptr) {
             configs_.push_back({last_, *entry.membership});
             raise_max_member_id(*entry.membership);

@@ -22,18 +22,24 @@ public:
     static constexpr size_t kEntriesMax = size_t{1} << 17;
 
     /// Records the size of the next entry, and evicts the oldest entries if a limit is exceeded.
-    void push(Index index, uint32_t bytes);
+    void push(const EntryMeta& entry);
     /// Removes the entries after `keep_upto`.
     void truncate_after(Index keep_upto);
-    void clear() { end_offsets_.clear(); }
+    void clear() {
+        end_offsets_.clear();
+        is_continued_.clear();
+    }
     bool contains(Index index) const {
         return !end_offsets_.empty() && index >= first_ && index - first_ < end_offsets_.size();
     }
     /// Returns the total size of the entries in [first, last]. Both must be tracked.
     uint64_t bytes(Index first, Index last) const { return end_offset(last) - start_offset(first); }
-    /// Returns the greatest index in [first, last] such that the entries in [first, index] fit in
-    /// `bytes_max`, or first - 1 if no entry fits. Both bounds must be tracked.
+    /// Returns the greatest index in [first, last] at which a message from `first` can end within `bytes_max`, or
+    /// first - 1 if there is none. A message can end at `last`, and at any entry that is not continued. Both bounds
+    /// must be tracked.
     Index last_within(Index first, Index last, uint64_t bytes_max) const;
+    /// Returns the least index in [first, last] at which a message can end. Both bounds must be tracked.
+    Index first_end(Index first, Index last) const;
     /// Returns the index of the oldest tracked entry.
     Index first() const { return first_; }
     size_t count() const { return end_offsets_.size(); }
@@ -41,7 +47,7 @@ public:
 
     template <class Archive>
     void serialize(Archive& archive) {
-        archive(bytes_max_, base_offset_, first_, end_offsets_);
+        archive(bytes_max_, base_offset_, first_, end_offsets_, is_continued_);
     }
 
 private:
@@ -54,6 +60,7 @@ private:
     uint64_t base_offset_ = 0;  // prefix sum before the oldest tracked entry
     Index first_{};
     Ring<uint64_t> end_offsets_;
+    Ring<uint8_t> is_continued_;  // EntryMeta::is_continued, for the same entries
 };
 
 /// The metadata of the entries in (base, last]. The base is the genesis or the last dropped entry, of which

@@ -178,6 +178,7 @@ void put_entries(Serializer& serializer, std::span<const EntryMeta> entries) {
     for (const EntryMeta& entry : entries) {
         serializer.out.put(entry.id);
         serializer.out.put(entry.bytes);
+        serializer.out.put(static_cast<uint8_t>(entry.is_continued));
         serializer.out.put(static_cast<uint8_t>(entry.membership != nullptr));
         if (entry.membership == nullptr) continue;
         Configuration members = *entry.membership;
@@ -236,6 +237,7 @@ struct RecordedEvent::Impl {
             EntryMeta entry;
             entry.id = deserializer.in.get<EntryId>();
             entry.bytes = deserializer.in.get<uint32_t>();
+            entry.is_continued = deserializer.in.get<uint8_t>() != 0;
             if (deserializer.in.get<uint8_t>() != 0) {
                 deserializer(memberships.emplace_back());
                 entry.membership = &memberships.back();

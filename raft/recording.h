@@ -46,7 +46,7 @@ struct Recording {
     /// The inputs for RecordedEvent::decode(), in order. An empty view stands for a call to collect_output().
     std::vector<ByteView> steps;
 
-    static constexpr uint64_t kMagic = 0x31584f4242544652;  // "RFTBBOX1"
+    static constexpr uint64_t kMagic = 0x32584f4242544652;  // "RFTBBOX2"
     static constexpr uint8_t kEvent = 1, kCollect = 2;
     /// Splits a black box file into its parts. Returns std::nullopt if the magic number is wrong or a part is
     /// truncated.

@@ -424,10 +424,12 @@ Index Core::State::next_batch(Progress& progress, uint64_t& bytes, Output& outpu
     }
 
     Index last = log.sizes().last_within(progress.next, log.last(), budget);
-    // One entry may exceed the follower's window. Otherwise large entries would travel one at a time on a long link.
-    const bool fits_limit = in_flight + log.sizes().bytes(progress.next, progress.next) <= options.in_flight_bytes_max;
+    // The shortest possible message, which is one entry unless that entry is continued, may exceed the follower's
+    // window. Otherwise large entries would travel one at a time on a long link.
+    const Index shortest = log.sizes().first_end(progress.next, log.last());
+    const bool fits_limit = in_flight + log.sizes().bytes(progress.next, shortest) <= options.in_flight_bytes_max;
     const bool may_exceed = at_least_one || (is_streaming && fits_limit);
-    if (last == prev_index && may_exceed) last = progress.next;
+    if (last == prev_index && may_exceed) last = shortest;
     if (last != prev_index) bytes = log.sizes().bytes(progress.next, last);
     return last;
 }

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/atomic_append.h"
 #include "base/check.h"
 #include "proto/control.pb.h"
 #include "state/command.h"
@@ -47,6 +48,10 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     // backup should include everything that was committed.
     const bool ends_early = requested && (open_.changes != 0 || is_forced);
     if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
+
+    // A snapshot must contain all of an atomic append or nothing, so the boundary waits for its last batch (H31).
+    is_boundary_postponed_ = batches_after(header) != 0;
+    if (is_boundary_postponed_) return false;
 
     marks_.push_back({.first = after.index + 1,
                       .lsn_first = after.lsn_next,
@@ -154,7 +159,7 @@ bool ArchiveBounds::cut_off(const LogPoint& at, uint64_t later_bytes, uint64_t a
 
 bool ArchiveBounds::check_invariants() const {
     CHECK(!marks_.empty());
-    CHECK(open_.entries < limits_.entries && open_.bytes < limits_.bytes);
+    CHECK_IMPLIES(!is_boundary_postponed_, open_.entries < limits_.entries && open_.bytes < limits_.bytes);
     CHECK(open_.changes <= open_.entries && open_.record_bytes <= open_.bytes);
     CHECK_LE(open_.own_age_bytes, open_.record_bytes);
     return true;

@@ -49,7 +49,7 @@ struct OpenArchive {
 
 /// The thresholds at which an archive ends.
 struct ArchiveLimits {
-    /// An archive ends with the entry that brings its encoded size to this limit.
+    /// An archive ends with the entry or the atomic append that brings its encoded size to this limit.
     uint64_t bytes = 64u << 20;
     /// An archive also ends after this many entries, which bounds the replay at startup. Records of 256 bytes
     /// reach the size limit first, so this limit does not cause extra snapshots under heavy load.
@@ -71,7 +71,8 @@ struct ArchiveLimits {
 
 /// Decides deterministically where archives end, and remembers the boundaries. Part of the replicated state.
 ///
-/// Invariants: the open archive has a mark and is below the limits, and its totals agree with each other.
+/// Invariants: the open archive has a mark, and its totals agree with each other. It is below the limits, except inside
+/// an atomic append.
 class ArchiveBounds {
 public:
     ArchiveBounds(const ArchiveLimits& limits, const LogPoint& base);
@@ -138,6 +139,7 @@ private:
     ArchiveLimits limits_;
     std::deque<ArchiveMark> marks_;
     OpenArchive open_;
+    bool is_boundary_postponed_ = false;  // the open archive has reached a limit inside an atomic append
     // The inputs of next_boundary_ms(). They follow from the replicated state, so the rate limit survives leader
     // changes.
     Index early_from_{};        // see ignore_early_before()

@@ -101,17 +101,18 @@ uint64_t ProducerRegistry::apply_batch(const EntryHeader& header, ProducerResult
         return kProducerBatchWork;
     }
 
+    const AppendSummary& append = appends_.summary();
     result.id = producer->id;
     producer->last_sequence = sequence;
-    producer->records += header.record_count;
+    producer->records += append.record_count;
     mark_used(*producer, LogTime{header.timestamp_ms});
 
     // Keep the result, so that a retry gets the same response. The fingerprint tells a retry from another batch with
     // the same sequence number.
-    const uint64_t fingerprint = is_proxied ? proto::content_tag_of(header.sequence) : batch_fingerprint(header);
-    add_result(*producer, {{header.index, header.lsn_first, header.term, header.timestamp_ms, fingerprint,
-                            header.record_count, static_cast<uint32_t>(sequence)},
-                           header.position});
+    const uint64_t fingerprint = is_proxied ? proto::content_tag_of(header.sequence) : append.fingerprint;
+    add_result(*producer, {{header.index, raw(append.first_lsn), header.term, header.timestamp_ms, fingerprint,
+                            append.record_count, static_cast<uint32_t>(sequence)},
+                           append.position});
     return kProducerBatchWork + (is_proxied ? kProxiedUseWork : 0);
 }
 

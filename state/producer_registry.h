@@ -15,6 +15,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/atomic_append.h"
 #include "base/entry.h"
 #include "state/evicted_producers.h"
 #include "state/owners.h"
@@ -38,7 +39,7 @@ struct ProducerLimits {
 /// when they are idle.
 inline constexpr uint64_t kProducerQuotaMin = 16;
 
-/// The result of a producer's batch. `body_checksum` holds the batch_fingerprint().
+/// The result of a producer's batch or atomic append. `body_checksum` holds the AppendSummary::fingerprint.
 struct BatchResult : BatchResultRecord {
     Position position{};  // the first record's position; 0 if unknown or if the batch has no topic
 };
@@ -133,7 +134,10 @@ public:
     ProducerRegistry(ProducerRegistry&&) = default;
     ProducerRegistry& operator=(ProducerRegistry&&) = default;
 
-    /// Records a batch that has a producer, and returns the cost.
+    /// Notes the next entry of the log, and returns the result of AppendTracker::add(). Call this first for every
+    /// entry.
+    bool track_entry(const EntryHeader& header) { return appends_.add(header); }
+    /// Records one result for the append that ends with `header`, a batch that has a producer. Returns the cost.
     uint64_t apply_batch(const EntryHeader& header, ProducerResult& result);
     /// Evicts the producers that `command` lists, and then opens or closes a producer. Requires such a command.
     ProducerResult apply_command(const EntryHeader& header, const pb::Command& command);
@@ -158,6 +162,7 @@ public:
     /// which they were last used, or to the number of all proxied producers if `idle.upto` is set.
     uint64_t count_active_proxied(const IdleLimit& idle) const;
     const EvictedProducers& evicted() const { return evicted_; }
+    const AppendTracker& appends() const { return appends_; }
     uint64_t result_count() const { return result_count_; }  // batch results of ordinary producers
     /// Returns all producers except the proxied ones, keyed by ID.
     const std::map<uint64_t, Producer>& all() const { return producers_[false]; }
@@ -209,6 +214,7 @@ private:
     uint64_t result_slots_ = 0;                              // the total capacity for the results of ordinary producers
     std::array<Tally, 2> tallies_;                           // by Producer::is_proxied
     EvictedProducers evicted_;
+    AppendTracker appends_;           // never stored, because a state is stored only at the end of an append
     Producer* last_found_ = nullptr;  // lookup cache: consecutive entries often share a producer
 };
 

@@ -61,6 +61,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     const uint64_t results_before = producers_.result_count(), cursors_before = retention_.cursors().count();
 
     // Pass the entry to the parts that it concerns. They still see the log as it was before the entry.
+    effects.follows_torn_append = !producers_.track_entry(header);
     if (header.kind == EntryKind::batch) apply_batch(header, effects);
     if (header.kind == EntryKind::membership) apply_membership(header, body);
     if (header.kind == EntryKind::command)

@@ -89,6 +89,7 @@ struct ApplyResult {
     bool has_new_plan = false;
     std::vector<TopicId> deleted_topics;  // sorted
     bool has_invalid_position = false;    // the batch does not continue its topic; a leader never appends one
+    bool follows_torn_append = false;     // the atomic append before this entry lacks its last batches
     /// The cost of the entry for the state and the listeners, in random memory accesses of about 0.1 microseconds. Any
     /// step that loops over a table must add to it, because the applier limits its turns by this count.
     uint64_t work = 0;

@@ -1,5 +1,6 @@
 #include "wal/pending_entries.h"
 
+#include "base/atomic_append.h"
 #include "base/check.h"
 
 namespace raftd::wal {
@@ -38,8 +39,13 @@ void PendingEntries::append(const Slice& entries, uint64_t run_bytes_max) {
 
         // The segment's index sees only the first entry of each run, so every entry that it must record starts a run.
         bool is_config = next.kind == EntryKind::membership;
-        bool fits = offset - start + encoded_bytes(next) <= run_bytes_max;
-        if (is_config || !fits || Term{next.term} != run.term) finish_run();
+        if (is_config || Term{next.term} != run.term) finish_run();
+
+        // A group consists of whole runs, and a crash keeps or loses whole groups, so an atomic append stays in one run
+        // (H31). It starts that run, because its size is not known yet.
+        const bool fits = offset - start + encoded_bytes(next) <= run_bytes_max && batches_after(next) == 0;
+        if (!fits && batches_after(header) == 0) finish_run();
+
         if (run.entry_count == 0) {
             run.term = Term{next.term};
             run.starts_with_config = is_config;

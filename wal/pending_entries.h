@@ -8,8 +8,8 @@
 
 namespace raftd::wal {
 
-/// Consecutive encoded entries of one term in a single buffer. A run with several entries is at most
-/// kSeekIntervalBytes long.
+/// Consecutive encoded entries of one term in a single buffer. A run is at most kSeekIntervalBytes long, unless it is a
+/// single entry or a single atomic append.
 struct EntryRun {
     Slice bytes;
     LogPoint before;  // the position before the first entry
@@ -30,8 +30,8 @@ public:
     uint64_t bytes() const;
     const EntryRun& front() const { return runs_.front(); }
 
-    /// Appends complete encoded entries, which must follow end(). Starts a new run at each term change, at
-    /// each membership entry, and wherever a run would exceed `run_bytes_max`.
+    /// Appends complete encoded entries, which must follow end(). Starts a new run at each term change, membership
+    /// entry and atomic append, and wherever a run would exceed `run_bytes_max`, but never inside an atomic append.
     void append(const Slice& entries, uint64_t run_bytes_max);
     /// Removes the entries after `last`, which must not precede begin().
     void truncate_after(Index last);

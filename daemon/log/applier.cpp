@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/atomic_append.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "proto/control.pb.h"
@@ -137,7 +138,8 @@ void Applier::mark_caught_up() {
 }
 
 void Applier::apply_from_memory() {
-    const Index first = state_.applied() + 1, upto = std::min(target_, first + (kMemoryReadEntries - 1));
+    const Index first = state_.applied() + 1;
+    const Index upto = std::min(target_, reader_.end_of_append(first + (kMemoryReadEntries - 1)));
     if (!reader_.read_from_memory(first, upto, UINT64_MAX, slices_)) return read(first);
     for (const Slice& slice : slices_) apply(slice.view());
     slices_.clear();
@@ -157,10 +159,14 @@ void Applier::apply_from_files() {
 /// Applies the encoded `entries` until the turn's budget is used up. Returns the number of bytes consumed.
 uint64_t Applier::apply(ByteView entries) {
     last_progress_at_ = context_.now;
+
+    // Nobody may see or save the state inside an atomic append, so its batches are applied whatever the budget (H31).
+    bool is_inside_append = false;
     EntryCursor cursor(entries);
-    while (can_apply()) {
+    while (is_inside_append || can_apply()) {
         const EntryHeader* header = cursor.next();
         if (header == nullptr) return entries.size();
+        is_inside_append = batches_after(*header) != 0;
 
         // Exit instead of applying an entry that would make this state differ from those of the other members.
         CHECK_LE(header->index, raw(target_));  // an uncommitted entry must never be applied
@@ -170,22 +176,28 @@ uint64_t Applier::apply(ByteView entries) {
 
         state::ApplyResult effects = state_.apply(*header, cursor.body());
         turn_work_ += effects.work;
-        if (effects.producer.change == state::ProducerChange::unknown && header->kind == EntryKind::batch) {
-            // A leader appends only batches that are in sequence, so this indicates a bug in raftd.
-            CHECK(!context_.options.simulated);
-            context_.log(LogLevel::error, "producer_order")("index", header->index)("producer", header->producer)(
-                "epoch", header->producer_epoch)("sequence", header->sequence);
-        }
-        if (effects.has_invalid_position) {
-            CHECK(!context_.options.simulated);
-            context_.log(LogLevel::error, "topic_order")("index", header->index)("topic", header->topic)(
-                "position", header->position);
-        }
+        report_anomalies(*header, effects);
 
         if (effects.ends_archive) on_archive_end(*header, cursor.body());
         for (LogListener* listener : context_.listeners) listener->on_applied(*header, effects);
     }
     return cursor.offset();
+}
+
+/// Logs an entry that no correct leader would have appended. The member continues, because every member would otherwise
+/// exit at that entry, and again after each restart.
+void Applier::report_anomalies(const EntryHeader& header, const state::ApplyResult& effects) const {
+    if (effects.producer.change == state::ProducerChange::unknown && header.kind == EntryKind::batch) {
+        CHECK(!context_.options.simulated);
+        context_.log(LogLevel::error, "producer_order")("index", header.index)("producer", header.producer)(
+            "epoch", header.producer_epoch)("sequence", header.sequence);
+    }
+    if (effects.has_invalid_position) {
+        CHECK(!context_.options.simulated);
+        context_.log(LogLevel::error, "topic_order")("index", header.index)("topic", header.topic)("position",
+                                                                                                   header.position);
+    }
+    if (effects.follows_torn_append) context_.log(LogLevel::error, "append_torn")("index", header.index - 1);
 }
 
 /// Schedules a save of the current state.
@@ -270,9 +282,9 @@ void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
 
 void Applier::read(Index first) {
     reading_ = true;
-    reader_.read_from_files({wal::ReadRequest::By::index, raw(first), kReadBytes, target_},
-                            ReadFrom::segments_or_archives,
-                            [this](const wal::ReadResult& result) { on_read_done(result); });
+    reader_.read_whole_appends({wal::ReadRequest::By::index, raw(first), kReadBytes, target_},
+                               ReadFrom::segments_or_archives,
+                               [this](const wal::ReadResult& result) { on_read_done(result); });
 }
 
 void Applier::on_read_done(const wal::ReadResult& result) {

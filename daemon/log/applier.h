@@ -161,6 +161,7 @@ private:
     bool is_waiting_on_disk(Index index) const { return index <= target_ && !reader_.is_in_memory(index); }
     void apply_from_memory();
     void apply_from_files();
+    void report_anomalies(const EntryHeader& header, const state::ApplyResult& effects) const;
     uint64_t apply(ByteView entries);
     void on_archive_end(const EntryHeader& header, ByteView body);
     void continue_encoding();

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/atomic_append.h"
 #include "base/check.h"
 
 namespace raftd::daemon {
@@ -16,12 +17,15 @@ constexpr uint32_t kAdoptBytesMin = 16u << 10;
 LogBuffer::LogBuffer(const LogPoint& end, uint32_t chunk_bytes)
     : chunk_bytes_(chunk_bytes), first_(end.index + 1), base_(end), end_(end) {}
 
+void LogBuffer::make_room(uint32_t bytes) {
+    if (open_chunk_.size() - chunk_used_ >= bytes) return;
+    open_chunk_ = Chunk::allocate(std::max(bytes, chunk_bytes_));
+    chunk_used_ = 0;
+    open_is_last_run_ = false;
+}
+
 std::byte* LogBuffer::reserve(uint32_t bytes) {
-    if (open_chunk_.size() - chunk_used_ < bytes) {
-        open_chunk_ = Chunk::allocate(std::max(bytes, chunk_bytes_));
-        chunk_used_ = 0;
-        open_is_last_run_ = false;
-    }
+    make_room(bytes);
     Slice space = open_chunk_.subslice(chunk_used_, bytes);
     chunk_used_ += bytes;
 
@@ -187,6 +191,16 @@ Index LogBuffer::last_within(Index first, Index upto, uint64_t bytes_max) const 
         ++first;
     }
     return first;
+}
+
+Index LogBuffer::end_of_append(Index index) const {
+    while (index < last() && batches_after(header(index)) != 0) ++index;
+    return index;
+}
+
+Index LogBuffer::start_of_append(Index index) const {
+    while (index > first_ && batches_after(header(index - 1)) != 0) index = index - 1;
+    return index;
 }
 
 uint64_t LogBuffer::bytes_of(Index first, Index last) const {

@@ -25,6 +25,9 @@ public:
     /// Creates an empty buffer that continues a log ending at `end`.
     explicit LogBuffer(const LogPoint& end, uint32_t chunk_bytes = kChunkBytes);
 
+    /// Ensures that the next calls of append() with a total of up to `bytes` put their entries into one run. A run is
+    /// written and released as a whole, which an atomic append relies on.
+    void make_room(uint32_t bytes);
     /// Appends an entry and copies its body. Fills in the term, index, LSN, timestamp and chain checksum of
     /// `draft`, and returns the completed header.
     EntryHeader append(EntryHeader draft, ByteView body, Term term, LogTime now_ms);
@@ -64,6 +67,10 @@ public:
     /// Returns the highest index up to `upto` such that the entries from `first` to that index fit in
     /// `bytes_max` bytes. Returns `first` if that entry alone exceeds the limit.
     Index last_within(Index first, Index upto, uint64_t bytes_max) const;
+    /// Return the last and the first entry of the atomic append that contains the buffered entry `index`. For any other
+    /// entry, both return `index`.
+    Index end_of_append(Index index) const;
+    Index start_of_append(Index index) const;
     /// Returns the encoded size of the entries in [first, last], which must be in the buffer.
     uint64_t bytes_of(Index first, Index last) const;
     /// Returns the index of the entry that contains record `lsn`, or std::nullopt if the record is not

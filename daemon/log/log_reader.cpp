@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/atomic_append.h"
 #include "base/check.h"
 #include "snapshot/archive_reader.h"
 
@@ -30,6 +31,37 @@ wal::ReadCode read_code_of(const Error& err) {
         case Errc::damaged: return wal::ReadCode::corrupt;
         default: return wal::ReadCode::failed;
     }
+}
+
+enum class End : uint8_t { first, last };
+
+/// Removes the entries after the first or the last end of an append from `result`. Returns false, and changes nothing,
+/// if no append ends within the entries.
+bool cut_after(End end, wal::ReadResult& result) {
+    uint64_t bytes = 0;
+    EntryCursor cursor(result.entries.view());
+    while (const EntryHeader* header = cursor.next()) {
+        if (batches_after(*header) != 0) continue;
+        bytes = cursor.offset();
+        result.after = point_after(*header);
+        if (end == End::first) break;
+    }
+    if (bytes == 0) return false;
+
+    result.entries = result.entries.subslice(0, static_cast<uint32_t>(bytes));
+    result.last = result.after.index;
+    return true;
+}
+
+/// Puts the entries of `earlier`, which `result` continues, in front of those of `result`.
+void prepend(const wal::ReadResult& earlier, wal::ReadResult& result) {
+    const Slice joined = Chunk::allocate(earlier.entries.size() + result.entries.size());
+    std::memcpy(joined.data(), earlier.entries.data(), earlier.entries.size());
+    std::memcpy(joined.data() + earlier.entries.size(), result.entries.data(), result.entries.size());
+
+    result.entries = joined;
+    result.before = earlier.before;
+    result.first = earlier.first;
 }
 
 }  // namespace
@@ -95,6 +127,30 @@ void LogReader::read_from_files(const wal::ReadRequest& request, ReadFrom from, 
     if (in_flight_.empty()) last_progress_at_ = context_.now;
     in_flight_.emplace(++last_cookie_, std::move(pending));
     wal_.read(request, last_cookie_);
+}
+
+void LogReader::read_whole_appends(const wal::ReadRequest& request, ReadFrom from, Callback callback) {
+    CHECK(request.by == By::index && from != ReadFrom::any_file);
+    read_from_files(request, from, [=, this](wal::ReadResult& result) {
+        if (result.code != wal::ReadCode::ok || cut_after(End::last, result)) return callback(result);
+        read_rest_of_append(result, request.last_index, from, callback);
+    });
+}
+
+/// Completes the atomic append of which `part` has the first batches. The read may have stopped at its size limit, or
+/// before a corrupt batch, which the next read reports so that it is repaired.
+void LogReader::read_rest_of_append(const wal::ReadResult& part, Index last_index, ReadFrom from, Callback callback) {
+    // An append has a limited number of batches, so this read does not go far beyond it.
+    const Index last = std::min(last_index, part.last + kAtomicBatchesMax);
+    read_from_files({By::index, raw(part.last + 1), kAtomicBytesMax, last}, from, [=, this](wal::ReadResult& rest) {
+        // Entries that are not committed can be replaced between two reads.
+        if (rest.code == wal::ReadCode::ok && rest.before != part.after) rest.code = wal::ReadCode::failed;
+        if (rest.code != wal::ReadCode::ok) return callback(rest);
+
+        prepend(part, rest);
+        if (cut_after(End::first, rest)) return callback(rest);
+        read_rest_of_append(rest, last_index, from, callback);
+    });
 }
 
 /// Reads from the first kept file that does not end before the start, or else from the start of the oldest archive.

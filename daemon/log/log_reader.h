@@ -48,10 +48,17 @@ public:
     /// Returns the index of the last entry that is durable on this member.
     Index durable() const { return replica_.core().status().durable; }
     bool is_in_memory(Index index) const { return replica_.buffer().contains(index); }
+    /// Returns the last entry of the atomic append that contains `index`, or `index` if that entry is not in memory.
+    Index end_of_append(Index index) const {
+        return is_in_memory(index) ? replica_.buffer().end_of_append(index) : index;
+    }
     using Callback = std::function<void(wal::ReadResult& result)>;
     /// Starts an asynchronous read. A later call of deliver_results() passes the result to `callback`.
     void read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback,
                          Sharing sharing = Sharing::none);
+    /// Like read_from_files() by index, but the result never stops inside an atomic append. It exceeds the size limit
+    /// if the first append does. Fails with `past_end` if that append does not end by `request.last_index`.
+    void read_whole_appends(const wal::ReadRequest& request, ReadFrom from, Callback callback);
     /// Runs the callbacks of all finished reads, in order of completion.
     void deliver_results();
     /// Returns how long segment reads have been outstanding without any job on their queue completing, or zero if none
@@ -98,6 +105,7 @@ private:
     };
     const snapshot::ArchiveInfo* choose_archive(const wal::ReadRequest& request) const;
     const snapshot::ArchiveInfo* archive_containing(const wal::ReadRequest& request) const;
+    void read_rest_of_append(const wal::ReadResult& part, Index last_index, ReadFrom from, Callback callback);
     void read_before_base(PendingRead pending);
     void read_archive(const snapshot::ArchiveInfo& archive, PendingRead pending, uint32_t buffer_bytes);
     void on_archive_read(const ArchiveJob& job, PendingRead pending);

@@ -51,8 +51,23 @@ LogTime Replica::next_timestamp(Context& context) {
 
 EntryHeader Replica::propose(Instant now, const EntryHeader& draft, ByteView body, LogTime time) {
     EntryHeader header = buffer_.append(draft, body, core_.term(), time);
-    proposals_.push_back({id_of(header), static_cast<uint32_t>(encoded_bytes(header)), nullptr});
+    proposals_.push_back(
+        {id_of(header), static_cast<uint32_t>(encoded_bytes(header)), nullptr, batches_after(header) != 0});
     proposed_at_ = now;
+    return header;
+}
+
+EntryHeader Replica::propose_atomic(Instant now, std::span<const Draft> batches, LogTime time) {
+    uint64_t bytes = 0;
+    for (const Draft& batch : batches) bytes += encoded_bytes(batch.header);
+    CHECK_LE(bytes, kAtomicBytesMax);
+    buffer_.make_room(static_cast<uint32_t>(bytes));
+
+    EntryHeader header{};
+    for (size_t at = 0; at < batches.size(); ++at) {
+        CHECK_EQ(batches_after(batches[at].header), batches.size() - 1 - at);
+        header = propose(now, batches[at].header, batches[at].body, time);
+    }
     return header;
 }
 
@@ -107,6 +122,9 @@ void Replica::flush_proposals() {
 Replica::AcceptResult Replica::accept_append(Instant now, NodeId from, const PeerMessage& message) {
     flush_proposals();
     const auto& append = std::get<raft::msg::AppendEntries>(message.message);
+
+    // This log must never stop inside an atomic append, because this member could be elected with it (H31).
+    if (!message.entries.empty() && message.entries.back().is_continued) return AcceptResult::split_append;
 
     // Verify the entries that the core would accept before it sees them, because the core cannot take an acceptance
     // back.

@@ -4,6 +4,7 @@
 #include <optional>
 #include <vector>
 
+#include "base/atomic_append.h"
 #include "daemon/log/black_box.h"
 #include "daemon/log/log_buffer.h"
 #include "daemon/log_clock.h"
@@ -53,6 +54,9 @@ public:
     /// Proposes `command` with the timestamp `time`, and returns the entry's header. Aborts before it appends anything
     /// if the encoded command does not decode to a supported one.
     EntryHeader propose_at(Instant now, const pb::Command& command, LogTime time);
+    /// Proposes the batches of an atomic append, whose batches_after() must count down to 0. Returns the completed
+    /// header of the last batch.
+    EntryHeader propose_atomic(Instant now, std::span<const Draft> batches, LogTime time);
     /// Proposes an entry without copying its body, and returns its completed header. `header_and_body` must
     /// start with kEntryHeaderBytes of space for the header.
     EntryHeader propose_in_place(Instant now, const Slice& header_and_body, const EntryHeader& draft, LogTime time);
@@ -64,10 +68,11 @@ public:
 
     /// The outcome of accept_append().
     enum class AcceptResult : uint8_t {
-        accepted,     // passed to the core, which may still reject the message
-        needs_point,  // read the entry at needed_point(), call provide_point(), and retry
-        bad_chain,    // dropped: the entries do not continue this log's checksum chain
-        bad_body,     // dropped: an entry's body does not match its header
+        accepted,      // passed to the core, which may still reject the message
+        needs_point,   // read the entry at needed_point(), call provide_point(), and retry
+        bad_chain,     // dropped: the entries do not continue this log's checksum chain
+        bad_body,      // dropped: an entry's body does not match its header
+        split_append,  // dropped: the entries stop inside an atomic append
     };
     /// Handles an AppendEntries message. Verifies the chain and body checksums of the new entries (H15, H16),
     /// passes the message to the core, and stores the entries that the core accepts.

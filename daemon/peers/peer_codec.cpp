@@ -1,5 +1,6 @@
 #include "daemon/peers/peer_codec.h"
 
+#include "base/atomic_append.h"
 #include "base/codec.h"
 #include "proto/frame.h"
 
@@ -49,7 +50,8 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
             if (!decoded || result.configurations.size() == fixed.entry_count) return false;
             membership = &result.configurations.emplace_back(std::move(*decoded)).membership;
         }
-        result.entries.push_back({id_of(*header), static_cast<uint32_t>(encoded_bytes(*header)), membership});
+        result.entries.push_back(
+            {id_of(*header), static_cast<uint32_t>(encoded_bytes(*header)), membership, batches_after(*header) != 0});
     }
     return cursor.remaining() == 0 && result.entries.size() == fixed.entry_count && index == fixed.last;
 }

@@ -24,14 +24,30 @@ proto::AppendRequest request_of(const io::Frame& frame) {
     return append;
 }
 
+bool is_atomic(const proto::AppendRequest& append) { return (append.flags & proto::kAppendAtomic) != 0; }
+
+/// Returns the header for a client's batch, with only the fields that a client may choose and without a producer.
+EntryHeader sanitize(const EntryHeader& draft) {
+    EntryHeader header{};
+    header.kind = EntryKind::batch;
+    header.flags = draft.flags;
+    header.topic = draft.topic;
+    header.position = draft.position;
+    header.body_bytes = draft.body_bytes;
+    header.record_count = draft.record_count;
+    header.body_checksum = draft.body_checksum;
+    return header;
+}
+
 }  // namespace
 
-AppendService::AppendService(Context& context, Replica& replica, const DiskMonitor& disk,
+AppendService::AppendService(Context& context, Replica& replica, const state::State& state, const DiskMonitor& disk,
                              const Snapshotter& snapshotter, Peers& peers, Clients& clients, ProducerService& producers,
                              TopicService& topics)
     : LogListener(context),
       context_(context),
       replica_(replica),
+      state_(state),
       disk_(disk),
       snapshotter_(snapshotter),
       peers_(peers),
@@ -85,19 +101,37 @@ void AppendService::process(ClientConn& conn, const io::Frame& frame, const prot
     auto code = check_format(append, body.size());
     if (!code) code = check_leadership(conn, append);
     if (!code && !sequenced) code = check_capacity(conn, body.size());
-    if (code) return refuse(conn, frame.stream, unknown_if_pending(*code, append.draft), sequenced);
+    if (code) return refuse(conn, frame.stream, {unknown_if_pending(*code, append.draft)}, sequenced);
 
     // Verifying the body reads all of it, so this check comes after the cheap ones.
-    if (check_body(append.draft, body) != EntryError::none)
-        refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
-    else
-        admit(conn, frame, append, body);
+    if (const auto refusal = read_drafts(append, body)) return refuse(conn, frame.stream, *refusal, sequenced);
+    admit(conn, frame, append);
+}
+
+/// Verifies the body of `append`, and sets drafts_ to its parts. An ordinary request has one.
+std::optional<AppendRefusal> AppendService::read_drafts(const proto::AppendRequest& append, ByteView body) {
+    if (!is_atomic(append)) {
+        drafts_.assign(1, {append.draft, body});
+        if (check_body(append.draft, body) != EntryError::none) return AppendRefusal{AppendCode::bad_batch};
+        return std::nullopt;
+    }
+
+    if (const std::optional<DraftError> fault = parse_drafts(append.draft, body, drafts_))
+        return AppendRefusal{fault->is_too_large ? AppendCode::too_large : AppendCode::bad_batch, 0, fault->draft};
+
+    // As for a single batch, an expected LSN excludes expected positions. A Kafka client's sequence numbers count the
+    // records of one partition, so they cannot describe an atomic append.
+    const auto has_condition = [](const Draft& draft) { return draft.header.position != Position{}; };
+    const bool has_two_conditions = append.expect_lsn != 0 && std::ranges::any_of(drafts_, has_condition);
+    const bool is_from_kafka = append.draft.producer != 0 && producers_.is_proxied(append.draft.producer);
+    if (has_two_conditions || is_from_kafka) return AppendRefusal{AppendCode::bad_batch};
+    return std::nullopt;
 }
 
 std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest& append, uint64_t body_bytes) const {
     const auto& settings = context_.options.settings;
     const EntryHeader& draft = append.draft;
-    if ((append.flags & ~proto::kAppendResume) != 0) return AppendCode::bad_batch;
+    if ((append.flags & ~(proto::kAppendResume | proto::kAppendAtomic)) != 0) return AppendCode::bad_batch;
     if (draft.kind != EntryKind::batch || check_header_format(draft) != EntryError::none) return AppendCode::bad_batch;
     const bool has_two_conditions = draft.position != Position{} && append.expect_lsn != 0;
     const bool lacks_producer = draft.producer == 0 && (draft.producer_epoch != 0 || draft.sequence != 0);
@@ -108,6 +142,7 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
     const uint64_t batch_bytes_max = settings.raft.batch_bytes_max;
     uint64_t limit = std::max(batch_bytes_max, settings.log.record_bytes_max + 4);
+    if (is_atomic(append)) limit = std::min(batch_bytes_max, kAtomicBytesMax);
     // A batch larger than the append queue would be refused as `busy` forever.
     limit = std::min(limit, settings.limits.append_queue_bytes_max);
     if (body_bytes > limit || (draft.record_count > 1 && body_bytes > batch_bytes_max)) return AppendCode::too_large;
@@ -207,44 +242,37 @@ std::string_view AppendService::refusal_reason() const {
     return has_failed_disk() ? "disk_failed" : "disk_full";
 }
 
-/// Checks for a duplicate, for capacity, for the topic and for the expected LSN or position (H12), in that order, and
-/// then proposes the batch. A retry therefore gets its result even if no name is left to authorize. Requires a valid
-/// body and leadership.
-void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body) {
-    bool sequenced = append.draft.producer != 0;
+/// Checks for a duplicate, for the feature level, for capacity, for the topics and for the expected LSN or positions
+/// (H12), in that order, and then proposes drafts_. A retry therefore gets its result even if no name is left to
+/// authorize. Requires leadership.
+void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append) {
+    const bool sequenced = append.draft.producer != 0;
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
-    if (auto code = check_capacity(conn, body.size())) return refuse(conn, frame.stream, *code, sequenced);
-    if (!pass_throttle(conn, encoded_bytes(append.draft)))
-        return refuse(conn, frame.stream, AppendCode::busy, sequenced);
+    const auto reject = [&](const AppendRefusal& refusal) { refuse(conn, frame.stream, refusal, sequenced); };
 
-    // Authorize the batch and assign its position. A refusal that depends on the contents of the log is deferred until
-    // those are committed.
-    Position position{};
-    const Permissions& permissions = conn.caller->permissions;
-    if (append.draft.topic == kNoTopic && !has_permission(permissions, Permission::append))
-        return refuse(conn, frame.stream, AppendCode::denied, sequenced);
-    if (append.draft.topic != kNoTopic) {
-        const auto topic = topics_.find_end(append.draft.topic, permissions, Permission::append);
-        if (!topic) return refuse(conn, frame.stream, AppendCode::retry, sequenced);
-        if (topic->is_denied) return refuse(conn, frame.stream, AppendCode::denied, sequenced);
-        position = topic->next_position;
-        if (position == Position{})
-            return defer_refusal(conn, frame.stream, AppendCode::no_topic, 0, topic->depends_on);
-        if (append.draft.position != Position{} && append.draft.position != position)
-            return defer_refusal(conn, frame.stream, AppendCode::condition_failed, raw(position), topic->depends_on);
+    // Members of version 0.4.0 could split an atomic append. Until this leader has applied an entry of its own term,
+    // its state may lack a raise that is already committed.
+    if (is_atomic(append) && state_.feature_level() < kAtomicAppendLevel) {
+        if (state_.point().term != replica_.core().term()) return reject({AppendCode::retry});
+        return reject({.code = AppendCode::needs_feature, .depends_on = state_.applied()});
     }
 
-    uint64_t next = raw(replica_.buffer().end().lsn_next);
+    if (auto code = check_capacity(conn, append.draft.body_bytes)) return reject({*code});
+    if (!pass_throttle(conn, encoded_bytes(append.draft))) return reject({AppendCode::busy});
+
+    if (auto refusal = assign_positions(topics_, conn.caller->permissions, drafts_)) return reject(*refusal);
+    const uint64_t next = raw(replica_.buffer().end().lsn_next);
     if (append.expect_lsn != 0 && append.expect_lsn != next)
-        return defer_refusal(conn, frame.stream, AppendCode::condition_failed, next, replica_.buffer().last());
-    propose(conn, frame, append, body, position);
+        return reject({.code = AppendCode::condition_failed, .value = next, .depends_on = replica_.buffer().last()});
+
+    propose(conn, frame, append);
 }
 
 /// Returns false if the batch is its producer's next batch. Otherwise queues or defers a response and returns
 /// true.
 bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const EntryHeader& draft) {
     DedupResult dedup = producers_.look_up(draft);
-    auto defer = [&](AppendCode code) { defer_refusal(conn, frame.stream, code, dedup.value, dedup.index); };
+    auto defer = [&](AppendCode code) { refuse(conn, frame.stream, {code, dedup.value, 0, dedup.index}, true); };
     switch (dedup.kind) {
         case DedupResult::Kind::next: return false;
         case DedupResult::Kind::pending: wait_for_original(conn, frame, dedup.index); break;
@@ -269,28 +297,11 @@ bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const 
 void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, Index index) {
     // If the duplicate cannot wait, its outcome is unknown, because the original may still be committed.
     if (!replica_.buffer().contains(index) || is_queue_full(conn, frame.bytes.size()))
-        return refuse(conn, frame.stream, AppendCode::unknown, true);
+        return refuse(conn, frame.stream, {AppendCode::unknown}, true);
 
     conn.pipeline_broken = false;
     ++context_.counters.appends_duplicate;
-    EntryHeader original = replica_.buffer().header(index);
-    add_pending(conn, {.index = index,
-                       .conn = conn.id,
-                       .stream = frame.stream,
-                       .bytes = frame.bytes.size(),
-                       .lsn_first = original.lsn_first,
-                       .position = original.position,
-                       .term = original.term,
-                       .timestamp_ms = original.timestamp_ms,
-                       .is_duplicate = true});
-}
-
-void AppendService::defer_refusal(ClientConn& conn, uint32_t stream, AppendCode code, uint64_t value,
-                                  Index depends_on) {
-    ++context_.counters.appends_refused;
-    conn.pipeline_broken = true;  // immediately, so that no pipelined batch is appended after this one
-    const bool is_deferred = refusals_.try_add(conn.client, {conn.id, {stream, code, value, 0, 0}, depends_on});
-    if (!is_deferred) queue_response(conn, {stream, AppendCode::retry, 0, 0, 0});
+    add_pending(conn, frame.stream, index, frame.bytes.size(), true);
 }
 
 void AppendService::queue_ready_refusals() {
@@ -337,71 +348,87 @@ bool AppendService::is_quorum_out_of_space() const {
     return raft::quorum_value(replica_.config_history().active().membership, accepts_entries) == 0;
 }
 
-/// Proposes an accepted batch at `position` of its topic, and remembers to respond once its outcome is known.
-void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
-                            Position position) {
+/// Proposes the accepted batches in `drafts_`, and remembers to respond once their outcome is known.
+void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append) {
     conn.pipeline_broken = false;
 
-    // Copy only the fields that a client may choose.
-    EntryHeader draft{};
-    draft.kind = EntryKind::batch;
-    draft.flags = append.draft.flags;
-    draft.topic = append.draft.topic;
-    draft.position = position;
-    draft.body_bytes = append.draft.body_bytes;
-    draft.record_count = append.draft.record_count;
-    draft.body_checksum = append.draft.body_checksum;
-    draft.producer = append.draft.producer;
-    draft.producer_epoch = append.draft.producer_epoch;
-    draft.sequence = append.draft.sequence;
+    // Conditions are not logged. Each batch announces how many follow, except that the last one has the producer.
+    std::erase_if(drafts_, [](const Draft& draft) { return !draft.has_records(); });
+    uint64_t bytes = 0;
+    for (size_t at = 0; at < drafts_.size(); ++at) {
+        drafts_[at].header = sanitize(drafts_[at].header);
+        drafts_[at].header.sequence = drafts_.size() - 1 - at;
+        bytes += encoded_bytes(drafts_[at].header);
+    }
+    Draft& last = drafts_.back();
+    last.header.producer = append.draft.producer;
+    last.header.producer_epoch = append.draft.producer_epoch;
+    last.header.sequence = append.draft.sequence;
 
-    LogTime time = replica_.next_timestamp(context_);
-    EntryHeader header;
+    // Reading the time can propose a note about the clocks, which must not come between the batches.
+    const LogTime time = replica_.next_timestamp(context_);
+
     // Proposing in place keeps the entire frame in memory, so the frame must not contain extra fields.
     const bool has_plain_header = proto::fixed_size(frame.bytes.view()) == sizeof(proto::AppendRequest);
-    if (has_plain_header && body.size() >= kInPlaceBytesMin) {
-        uint32_t at = proto::fixed_size(frame.bytes.view()) - kEntryHeaderBytes;
-        header = replica_.propose_in_place(context_.now, frame.bytes.suffix(at), draft, time);
+    EntryHeader header;
+    if (is_atomic(append)) {
+        header = replica_.propose_atomic(context_.now, drafts_, time);
+    } else if (has_plain_header && last.body.size() >= kInPlaceBytesMin) {
+        const uint32_t at = proto::fixed_size(frame.bytes.view()) - kEntryHeaderBytes;
+        header = replica_.propose_in_place(context_.now, frame.bytes.suffix(at), last.header, time);
     } else {
-        header = replica_.propose(context_.now, draft, body, time);
+        header = replica_.propose(context_.now, last.header, last.body, time);
     }
 
-    if (draft.producer != 0) producers_.on_proposed(header);
+    if (header.producer != 0) producers_.on_proposed(header);
     if (!first_proposed_at_) first_proposed_at_ = context_.now;
 
     ++context_.counters.appends;
-    context_.counters.append_bytes += encoded_bytes(header);
-    if (!conn.reports_writers) clients_.count_written(conn.client, encoded_bytes(header));
-    window_.on_proposed(conn, Index{header.index}, encoded_bytes(header));
-    add_pending(conn, {.index = Index{header.index},
-                       .conn = conn.id,
-                       .stream = frame.stream,
-                       .bytes = static_cast<uint32_t>(encoded_bytes(header)),
-                       .lsn_first = header.lsn_first,
-                       .position = header.position,
-                       .term = header.term,
-                       .timestamp_ms = header.timestamp_ms,
-                       .is_duplicate = false});
+    context_.counters.append_bytes += bytes;
+    if (!conn.reports_writers) clients_.count_written(conn.client, bytes);
+    window_.on_proposed(conn, Index{header.index}, bytes);
+    add_pending(conn, frame.stream, Index{header.index}, static_cast<uint32_t>(bytes), false);
 }
 
-void AppendService::add_pending(ClientConn& conn, PendingAppend pending) {
+/// Makes the request on `stream` wait for the append that ends with the buffered entry `last`.
+void AppendService::add_pending(ClientConn& conn, uint32_t stream, Index last, uint32_t bytes, bool is_duplicate) {
+    // The result describes the first record. Several batches have no common position.
+    const EntryHeader first = replica_.buffer().header(replica_.buffer().start_of_append(last));
+    const Position position = Index{first.index} == last ? first.position : Position{};
+    PendingAppend pending{.index = last,
+                          .conn = conn.id,
+                          .stream = stream,
+                          .bytes = bytes,
+                          .lsn_first = first.lsn_first,
+                          .position = position,
+                          .term = first.term,
+                          .timestamp_ms = first.timestamp_ms,
+                          .is_duplicate = is_duplicate};
+    pending.admitted_at = context_.now;
+    pending.claim = clients_.admit_append(conn, bytes);
+
     auto later = [](Index index, const PendingAppend& other) { return index < other.index; };
     auto at = pending_.end();  // only a duplicate can belong before the end
-    if (!pending_.empty() && pending.index < pending_.back().index)
-        at = std::upper_bound(pending_.begin(), pending_.end(), pending.index, later);
-    pending.admitted_at = context_.now;
-    pending.claim = clients_.admit_append(conn, pending.bytes);
+    if (!pending_.empty() && last < pending_.back().index)
+        at = std::upper_bound(pending_.begin(), pending_.end(), last, later);
     pending_.insert(at, std::move(pending));
 }
 
-void AppendService::refuse(ClientConn& conn, uint32_t stream, AppendCode code, bool sequenced) {
+void AppendService::refuse(ClientConn& conn, uint32_t stream, const AppendRefusal& refusal, bool sequenced) {
     ++context_.counters.appends_refused;
+
     // A refusal breaks the pipeline, because later batches must not overtake the batch when it is resent. An invalid
     // batch is never resent, so it breaks the pipeline only if it is sequenced: the client must renumber the others.
-    bool is_permanent = code == AppendCode::bad_batch || code == AppendCode::too_large;
+    const bool is_permanent = refusal.code == AppendCode::bad_batch || refusal.code == AppendCode::too_large;
     if (!is_permanent || sequenced) conn.pipeline_broken = true;
-    const int error_number = code == AppendCode::disk_failed ? disk_.failure() : 0;
-    queue_response(conn, {stream, code, static_cast<uint64_t>(error_number), 0, 0});
+
+    proto::AppendResponseItem item{stream, refusal.code, refusal.value, refusal.draft, 0};
+    if (refusal.code == AppendCode::disk_failed) item.lsn_first = static_cast<uint64_t>(disk_.failure());
+    if (!refusal.depends_on) return queue_response(conn, item);
+
+    // A refusal that rests on the contents of the log waits until those are committed (H12).
+    const bool is_deferred = refusals_.try_add(conn.client, {conn.id, item, *refusal.depends_on});
+    if (!is_deferred) queue_response(conn, {stream, AppendCode::retry, 0, 0, 0});
 }
 
 void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item, Position position) {

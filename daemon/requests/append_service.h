@@ -7,6 +7,8 @@
 // same result. The topic and the expected LSN or position are checked afterwards, against the end of the log
 // including uncommitted entries (H12).
 //
+// An atomic append (base/atomic_append.h) is admitted, deduplicated and answered like one batch.
+//
 // While archiving is behind, batches beyond the write budget are refused as `busy`. Small writers are exempt up to a
 // limit, which is renewed once archiving has made up for their bytes.
 //
@@ -22,6 +24,7 @@
 #include "daemon/log/disk_monitor.h"
 #include "daemon/log/replica.h"
 #include "daemon/peers/peers.h"
+#include "daemon/requests/append_conditions.h"
 #include "daemon/requests/append_window.h"
 #include "daemon/requests/deferred_refusals.h"
 #include "daemon/requests/producer_service.h"
@@ -38,14 +41,15 @@ namespace raftd::daemon {
 /// - All responses have been sent.
 class AppendService final : public LogListener {
 public:
-    AppendService(Context& context, Replica& replica, const DiskMonitor& disk, const Snapshotter& snapshotter,
-                  Peers& peers, Clients& clients, ProducerService& producers, TopicService& topics);
+    AppendService(Context& context, Replica& replica, const state::State& state, const DiskMonitor& disk,
+                  const Snapshotter& snapshotter, Peers& peers, Clients& clients, ProducerService& producers,
+                  TopicService& topics);
 
     /// Handles an append frame. Returns false if the frame is malformed, in which case the caller closes the
     /// connection.
     bool on_frame(ClientConn& conn, const io::Frame& frame);
     /// Refuses the append on `stream` because the client lacks the append permission.
-    void deny(ClientConn& conn, uint32_t stream) { refuse(conn, stream, proto::AppendCode::denied, false); }
+    void deny(ClientConn& conn, uint32_t stream) { refuse(conn, stream, {proto::AppendCode::denied}, false); }
     /// Handles the waiting appends for which there is room, now that the entries up to `settled` are committed and
     /// locally durable. Returns true if there were any.
     bool admit_waiting(Index settled);
@@ -97,6 +101,7 @@ private:
     /// Returns the size of the batches that are in the log and await a response.
     uint64_t pending_bytes() const { return clients_.admitted_bytes() - window_.waiting_bytes(); }
     std::optional<proto::AppendCode> check_format(const proto::AppendRequest& append, uint64_t body_bytes) const;
+    std::optional<AppendRefusal> read_drafts(const proto::AppendRequest& append, ByteView body);
     std::optional<proto::AppendCode> check_leadership(const ClientConn& conn, const proto::AppendRequest& append);
     proto::AppendCode unknown_if_pending(proto::AppendCode code, const EntryHeader& draft);
     bool is_queue_full(const ClientConn& conn, uint64_t more_bytes) const;
@@ -104,23 +109,22 @@ private:
     bool has_failed_disk() const;
     std::optional<proto::AppendCode> check_capacity(const ClientConn& conn, uint64_t body_bytes) const;
     bool pass_throttle(const ClientConn& conn, uint64_t entry_bytes);
-    void admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body);
+    void admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append);
     bool deduplicate(ClientConn& conn, const io::Frame& frame, const EntryHeader& draft);
     void wait_for_original(ClientConn& conn, const io::Frame& frame, Index index);
-    void defer_refusal(ClientConn& conn, uint32_t stream, proto::AppendCode code, uint64_t value, Index depends_on);
-    void add_pending(ClientConn& conn, PendingAppend pending);
+    void add_pending(ClientConn& conn, uint32_t stream, Index last, uint32_t bytes, bool is_duplicate);
     void update_quorum_capacity();
     uint64_t quorum_write_budget() const;
     bool is_quorum_out_of_space() const;
-    void propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append, ByteView body,
-                 Position position);
+    void propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append);
     void queue_response(ClientConn& conn, const proto::AppendResponseItem& item, Position position = {});
     void send_responses(ClientConn& conn, NodeId leader);
     void finish(PendingAppend& pending, proto::AppendCode code);
-    void refuse(ClientConn& conn, uint32_t stream, proto::AppendCode code, bool sequenced);
+    void refuse(ClientConn& conn, uint32_t stream, const AppendRefusal& refusal, bool sequenced);
 
     Context& context_;
     Replica& replica_;
+    const state::State& state_;
     const DiskMonitor& disk_;
     const Snapshotter& snapshotter_;
     Peers& peers_;
@@ -129,6 +133,7 @@ private:
     TopicService& topics_;
     DeferredRefusals refusals_;
     AppendWindow window_;
+    std::vector<Draft> drafts_;          // scratch; the parts of the request in progress
     std::deque<PendingAppend> pending_;  // sorted by index
     Latencies latencies_;
     std::optional<Instant> first_proposed_at_;                    // in this turn

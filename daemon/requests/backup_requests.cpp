@@ -223,7 +223,7 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
         send_response(clients_, to, response);
     };
 
-    reader_.read_from_files({.value = raw(after) + 1, .last_index = last}, ReadFrom::segments_or_archives, respond);
+    reader_.read_whole_appends({.value = raw(after) + 1, .last_index = last}, ReadFrom::segments_or_archives, respond);
 }
 
 /// Returns the reason why the current snapshot cannot serve the request, if there is one.

@@ -51,7 +51,7 @@ ProducerService::ProducerService(Context& context, Replica& replica, const state
 
 void ProducerService::on_proposed(const EntryHeader& header) {
     if (Index{header.index} == table_.last_index() + 1) return table_.push(header, {});
-    const bool is_complete = catch_up();  // a note about the clocks has preceded the batch
+    const bool is_complete = catch_up();  // a note about the clocks, or batches of the same append, came first
     CHECK(is_complete);
 }
 

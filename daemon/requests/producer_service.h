@@ -42,6 +42,10 @@ public:
     /// Returns false if `producer` is reserved for gateways and `conn` is neither a gateway nor an admin, or if
     /// `caller` is limited and does not own the producer. Requires that catch_up() has returned true.
     bool may_use(const ClientConn& conn, const Principal& caller, uint64_t producer) const;
+    /// Returns true if `producer` stands for a Kafka client. Requires that catch_up() has returned true.
+    bool is_proxied(uint64_t producer) const {
+        return table_.access_to(producer).value_or(ProducerTable::Access{}).is_proxied;
+    }
     /// Adds a newly proposed batch to the ProducerTable, so that retries of the batch are detected. Requires
     /// that catch_up() returned true before the proposal.
     void on_proposed(const EntryHeader& header);

@@ -14,6 +14,7 @@ using DedupKind = DedupResult::Kind;
 
 void ProducerTable::reset() {
     applied_ = state_.applied();
+    appends_ = state_.producers().appends();
     tail_.clear();
     views_.clear();
     names_ = {};
@@ -23,9 +24,10 @@ void ProducerTable::reset() {
 
 void ProducerTable::push(const EntryHeader& header, ByteView body) {
     CHECK_EQ(header.index, raw(last_index()) + 1);
+    appends_.add(header);
     TailEntry entry;
     if (header.kind == EntryKind::batch)
-        entry = {header.producer, header.sequence, batch_fingerprint(header), {}, header.producer_epoch};
+        entry = {header.producer, header.sequence, appends_.summary().fingerprint, {}, header.producer_epoch};
     tail_.push_back(entry);
     if (entry.producer != 0) return project(Index{header.index}, tail_.back());
     if (header.kind == EntryKind::command) project(Index{header.index}, state::decode_command(body));
@@ -180,9 +182,10 @@ bool ProducerTable::has_unapplied_entry(uint64_t producer) const {
 
 std::optional<ProducerTable::Access> ProducerTable::access_to(uint64_t producer) const {
     if (auto view = views_.find(producer); view != views_.end())
-        return Access{view->second.is_gateway_only, view->second.owner};
+        return Access{view->second.is_gateway_only, view->second.owner, view->second.is_proxied};
     const state::Producer* applied = state_.producers().find(producer);
-    return applied != nullptr ? std::optional(Access{applied->is_gateway_only, applied->owner}) : std::nullopt;
+    return applied != nullptr ? std::optional(Access{applied->is_gateway_only, applied->owner, applied->is_proxied})
+                              : std::nullopt;
 }
 
 DedupResult ProducerTable::look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t checksum) const {

@@ -61,6 +61,7 @@ public:
     struct Access {
         bool is_gateway_only;
         uint64_t owner;
+        bool is_proxied = false;
     };
     /// Returns who may use `producer`, or std::nullopt if the producer is unknown.
     std::optional<Access> access_to(uint64_t producer) const;
@@ -102,6 +103,7 @@ private:
     const state::State& state_;
     Index applied_{};  // the last index applied to the state
     raft::Ring<TailEntry> tail_;
+    AppendTracker appends_;  // at the end of the tail
     std::unordered_map<uint64_t, ProducerView> views_;
     struct NameBinding {
         uint64_t id;  // 0 if the producer was removed

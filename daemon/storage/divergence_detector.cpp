@@ -16,10 +16,18 @@ constexpr uint64_t kCheckEntriesMax = 4096;
 }  // namespace
 
 void DivergenceDetector::on_append_rejected(NodeId from, const PeerMessage& message, Replica::AcceptResult outcome) {
+    // Only a leader with a bug, or one that was downgraded after the raise, splits an atomic append.
+    const uint64_t count = ++context_.counters.chain_mismatches;
+    if (outcome == Replica::AcceptResult::split_append) {
+        const Index last = message.entries.back().id.index;
+        if (std::has_single_bit(count))
+            context_.log(LogLevel::error, "append_split")("peer", raw(from))("index", raw(last));
+        return;
+    }
+
     // The frame was intact, so either the two logs differ or one of the members has corrupt memory. Later responses
     // tell the leader which local entry its entries did not continue.
     const auto& append = std::get<raft::msg::AppendEntries>(message.message);
-    uint64_t count = ++context_.counters.chain_mismatches;
     std::optional<Index> keep = replica_.core().preview_append(append, message.entries);
     std::optional<LogPoint> point = keep ? replica_.point_at(*keep) : std::nullopt;
     if (point) dispute_ = Dispute{append.term, *point};

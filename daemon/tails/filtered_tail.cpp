@@ -1,5 +1,7 @@
 #include "daemon/tails/filtered_tail.h"
 
+#include "base/atomic_append.h"
+
 #include <algorithm>
 #include <cstring>
 
@@ -84,6 +86,7 @@ void FilteredTail::send_batches(ByteView fixed, const Frame& frame) {
         if (hides_chain) {
             EntryHeader header;
             std::memcpy(&header, out, sizeof header);
+            if (batches_after(header) != 0) header.sequence = 0;  // the later batches may be in hidden topics
             header.chain = chain_after(0, header);
             std::memcpy(out, &header, sizeof header);
         }

@@ -24,6 +24,7 @@ struct EntryMeta {
     EntryId id;
     uint32_t bytes = 0;  // encoded size of the header and body
     const Configuration* membership = nullptr;
+    bool is_continued = false;  // a message with this entry must also carry the next one, if the log has it
 };
 /// Describes which operations the local disk permits. A hole is a range of corrupt log entries that awaits
 /// repair.

@@ -28,10 +28,10 @@ struct EntryHeader {
     uint32_t producer_epoch;
     uint64_t term;
     uint64_t index;
-    uint64_t lsn_first;     // LSN of the first record; for other kinds, the next unassigned LSN
-    uint64_t timestamp_ms;  // a LogTime; never decreases along the log
-    uint64_t producer;      // index of the producer's registration, or 0 if there is no producer
-    uint64_t sequence;
+    uint64_t lsn_first;      // LSN of the first record; for other kinds, the next unassigned LSN
+    uint64_t timestamp_ms;   // a LogTime; never decreases along the log
+    uint64_t producer;       // index of the producer's registration, or 0 if there is no producer
+    uint64_t sequence;       // without a producer, see batches_after() in base/atomic_append.h
     uint64_t body_checksum;  // XXH3-64 of the body
     TopicId topic;           // kNoTopic if the entry is not a batch of a topic
     Position position;       // position of the first record in the topic, or 0 if there is no topic

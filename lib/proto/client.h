@@ -38,7 +38,8 @@ enum class AppendCode : uint32_t {
     repeated_forgotten = 15,  // duplicate of a committed batch whose LSNs are no longer known
     denied = 16,              // the client may not append to this topic or use this producer
     no_topic = 17,            // no topic has the batch's topic ID
-    disk_failed = 18,  // a disk refuses writes; lsn_first is the leader's errno value, or 0 if the disk is another's
+    disk_failed = 18,    // a disk refuses writes; lsn_first is the leader's errno value, or 0 if the disk is another's
+    needs_feature = 19,  // the cluster's feature level does not allow atomic appends; depends on the log
 };
 
 /// The maximum number of in-flight appends per producer. The cluster remembers this many results per producer
@@ -56,6 +57,9 @@ constexpr uint64_t small_writer_bytes(uint64_t batch_bytes_max) {
 /// Otherwise a later batch could be committed ahead of the rejected batch. The exceptions are `bad_batch` and
 /// `too_large` for an append without a producer, which do not affect later appends.
 inline constexpr uint32_t kAppendResume = 1;
+/// Marks an atomic append (base/atomic_append.h). The body is then a list of drafts, and AppendRequest::draft is their
+/// make_atomic_header() with the producer's fields. Members of version 0.4.0 refuse the flag with `bad_batch`.
+inline constexpr uint32_t kAppendAtomic = 2;
 
 /// Appends one batch. The frame's `stream` identifies the request. The body directly follows `draft`, so that
 /// the leader can finalize the entry in place. `draft` contains the fields set by make_batch_header() and, if
@@ -63,7 +67,7 @@ inline constexpr uint32_t kAppendResume = 1;
 /// not 0, the first record must receive that position. All other fields are zero.
 struct AppendRequest {
     uint32_t size;        // size of this struct
-    uint32_t flags;       // kAppendResume
+    uint32_t flags;       // kAppendResume, kAppendAtomic
     uint64_t expect_lsn;  // the LSN that the first record must receive, or 0 for any
     EntryHeader draft;
 };
@@ -83,7 +87,7 @@ struct AppendResponseItem {
     uint32_t stream;
     AppendCode code;
     uint64_t lsn_first;  // LSN of the first record if committed or repeated; otherwise see AppendCode
-    uint64_t term;
+    uint64_t term;       // if an atomic append is refused because of one draft, instead its number, from 1
     uint64_t timestamp_ms;
 };
 static_assert(sizeof(AppendResponse) == 24 && sizeof(AppendResponseItem) == 32);

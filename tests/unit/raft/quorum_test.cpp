@@ -207,7 +207,7 @@ TEST(RaftLog, LimitsNumberOfTrackedEntrySizes) {
     EXPECT_FALSE(sizes.contains(Index{}));
     EXPECT_EQ(sizes.total_bytes(), 0u);
     const Index last{EntrySizes::kEntriesMax + 2};
-    for (Index at{1}; at <= last; ++at) sizes.push(at, 3);
+    for (Index at{1}; at <= last; ++at) sizes.push({{Term{1}, at}, 3});
     EXPECT_EQ(sizes.total_bytes(), 3 * EntrySizes::kEntriesMax);
     EXPECT_FALSE(sizes.contains(Index{2}));
     EXPECT_TRUE(sizes.contains(Index{3}));
