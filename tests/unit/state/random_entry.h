@@ -148,6 +148,7 @@ inline LoggedEntry random_entry(StateLog& log, const state::State& state, Random
         default: {
             uint64_t sequence = producer != nullptr ? producer->last_sequence + 1 : 1;
             if (random.below(20) == 0) sequence += random.below(5) - 2;
+            if (id == 0) sequence = 0;  // Without a producer, the field would announce more batches.
             return log.batch(id, epoch, sequence, 1 + static_cast<uint32_t>(random.below(3)));
         }
     }

@@ -144,7 +144,7 @@ TEST(ProducerTable, MatchesReferenceThatAppliesEntireLog) {
                         fixture.close(id, known != nullptr && random.chance(0.8) ? known->epoch : 7);
                     }
                     break;
-                case 3: fixture.batch(any_id(), 1, random.below(4), random.below(3)); break;  // usually invalid
+                case 3: fixture.batch(any_id() + 1, 1, random.below(4), random.below(3)); break;  // usually invalid
                 case 4:
                     fixture.apply_to(Index{random.between(raw(fixture.state.applied()), raw(fixture.end()))});
                     break;
