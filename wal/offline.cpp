@@ -3,6 +3,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/atomic_append.h"
 #include "base/check.h"
 #include "base/checksum.h"
 #include "base/format.h"
@@ -21,6 +22,8 @@ std::vector<std::byte> encode_block(const T& value) {
 }
 
 constexpr uint64_t kReadAheadBytes = 1u << 20;
+// Far more than a leader accepts. The limit keeps a forged backup from exhausting the memory.
+constexpr uint64_t kUnfinishedBytesMax = 64 * kAtomicBytesMax;
 
 Result<void> write_and_sync(io::Files& files, io::FileId file, const std::string& path, uint64_t offset,
                             ByteView bytes) {
@@ -81,7 +84,7 @@ Result<Slice> OfflineReader::next(uint64_t bytes_max) {
 // --- writing
 
 OfflineWriter::OfflineWriter(io::Files& files, const Options& options, HardState hard_state)
-    : files_(files), options_(options), hard_{0, hard_state}, end_(options.base) {
+    : files_(files), options_(options), hard_{0, hard_state}, end_(options.base), written_(options.base) {
     segment_.key.salt = options.salt_seed;  // all segment salts are derived from this seed
 }
 
@@ -98,7 +101,6 @@ Result<void> OfflineWriter::write_at(uint64_t offset, ByteView bytes) {
 
 Result<void> OfflineWriter::append(ByteView entries) {
     EntryCursor cursor(entries);
-    uint64_t group_start = 0;  // offset in `entries`
     LogPoint position = end_;
     while (const EntryHeader* header = cursor.next()) {
         EntryError entry_error = check_continuity(position, *header);
@@ -106,16 +108,40 @@ Result<void> OfflineWriter::append(ByteView entries) {
             return error(Errc::bad_input, fmt::format("cannot append entry {} to the new log: {}", position.index + 1,
                                                       text_of(entry_error)));
         position = point_after(*header);
+    }
+    if (cursor.remaining() != 0) return error(Errc::bad_input, "cannot append an incomplete entry to the new log");
+    end_ = position;
 
-        // End the group before an entry that would make it too large. A group always takes its first entry.
-        uint64_t entry_offset = cursor.offset() - encoded_bytes(*header);
-        if (entry_offset == group_start || cursor.offset() - group_start <= options_.group_bytes_max) continue;
-        TRY_VOID(write_group(entries.subspan(group_start, entry_offset - group_start)));
-        group_start = entry_offset;
+    // Recovery and repair keep or lose whole groups, so the first batches of an atomic append wait for the rest (H31).
+    std::vector<std::byte> joined = std::exchange(unfinished_append_, {});
+    if (!joined.empty()) {
+        joined.insert(joined.end(), entries.begin(), entries.end());
+        entries = joined;
+    }
+    TRY(rest, write_whole_appends(entries));
+    if (rest.size() > kUnfinishedBytesMax)
+        return error(Errc::bad_input,
+                     fmt::format("cannot append entry {} to the new log: its atomic append is too large", end_.index));
+    unfinished_append_.assign(rest.begin(), rest.end());
+    return {};
+}
+
+/// Writes `entries` up to the last end of an append, and returns the entries after that end.
+Result<ByteView> OfflineWriter::write_whole_appends(ByteView entries) {
+    uint64_t group_start = 0, group_end = 0;  // offsets in `entries`
+    for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
+        if (batches_after(*header) != 0) continue;
+
+        // End the group before an append that would make it too large. A group always takes its first append.
+        if (group_end != group_start && cursor.offset() - group_start > options_.group_bytes_max) {
+            TRY_VOID(write_group(entries.subspan(group_start, group_end - group_start)));
+            group_start = group_end;
+        }
+        group_end = cursor.offset();
     }
 
-    if (cursor.remaining() != 0) return error(Errc::bad_input, "cannot append an incomplete entry to the new log");
-    return group_start < entries.size() ? write_group(entries.subspan(group_start)) : Result<void>();
+    if (group_end != group_start) TRY_VOID(write_group(entries.subspan(group_start, group_end - group_start)));
+    return entries.subspan(group_end);
 }
 
 bool OfflineWriter::has_space_for(uint64_t group_bytes) const {
@@ -133,19 +159,19 @@ Result<void> OfflineWriter::write_group(ByteView entries) {
     uint64_t offset = header.file_offset + kGroupHeaderBytes;
     EntryCursor cursor(entries);
     while (const EntryHeader* entry = cursor.next()) {
-        index_.add_entry(end_, Term{entry->term}, entry->kind == EntryKind::membership, offset, header.file_offset);
-        end_ = point_after(*entry);
+        index_.add_entry(written_, Term{entry->term}, entry->kind == EntryKind::membership, offset, header.file_offset);
+        written_ = point_after(*entry);
         offset += encoded_bytes(*entry);
         ++header.entry_count;
     }
     CHECK_EQ(offset, header.file_offset + kGroupHeaderBytes + entries.size());  // no partial entry
-    header.chain_after = end_.chain;
+    header.chain_after = written_.chain;
     set_checksum(header, segment_.key);
 
     TRY_VOID(write_at(header.file_offset, {reinterpret_cast<const std::byte*>(&header), sizeof header}));
     if (!entries.empty()) TRY_VOID(write_at(header.file_offset + kGroupHeaderBytes, entries));
 
-    segment_.end = segment_.logical_end = end_;
+    segment_.end = segment_.logical_end = written_;
     segment_.end_offset = header.file_offset + bytes;
     segment_.last_group = header.group_number;
     return {};
@@ -164,7 +190,7 @@ Result<void> OfflineWriter::begin_segment(uint64_t group_bytes) {
 
     segment_ = Segment{};
     segment_.key = {previous.key.id + 1, derive_salt(previous.key.salt, previous.key.id + 1)};
-    segment_.base = segment_.end = segment_.logical_end = end_;
+    segment_.base = segment_.end = segment_.logical_end = written_;
     const uint64_t bytes = is_first ? options_.first_segment_bytes : next_segment_bytes(options_, previous, &previous);
     segment_.file_bytes = round_up_to_block(std::max(bytes, kFirstGroupOffset + group_bytes + 8 * kBlockBytes));
     index_ = {};
@@ -196,6 +222,8 @@ Result<void> OfflineWriter::sync_and_close() {
 }
 
 Result<void> OfflineWriter::finish() {
+    // The caller decides where the log ends, so even a torn append is written.
+    if (is_inside_append()) TRY_VOID(write_group(std::exchange(unfinished_append_, {})));
     if (segment_.key.id == 0) TRY_VOID(begin_segment(0));
     if (segment_.last_group != 0) TRY_VOID(write_group({}));  // the closing marker
 

@@ -51,13 +51,16 @@ public:
 
     /// Returns the position after the last appended entry.
     const LogPoint& end() const { return end_; }
-    /// Appends complete encoded entries. Returns Errc::bad_input if they are incomplete or do not follow
-    /// end(), and Errc::io if a write fails.
+    /// Returns true if the last appended entry is not the end of its atomic append.
+    bool is_inside_append() const { return !unfinished_append_.empty(); }
+    /// Appends complete encoded entries. An atomic append goes into one group, even if it arrives in several calls.
+    /// Returns Errc::bad_input if the entries are incomplete or do not follow end(), and Errc::io if a write fails.
     Result<void> append(ByteView entries);
     /// Completes the log and syncs its files and directory. Creates an empty log if no entries were appended.
     Result<void> finish();
 
 private:
+    Result<ByteView> write_whole_appends(ByteView entries);
     Result<void> write_group(ByteView entries);
     Result<void> begin_segment(uint64_t group_bytes);
     Result<void> seal_segment();
@@ -70,7 +73,8 @@ private:
     io::Files& files_;
     const Options options_;
     NumberedHardState hard_;
-    LogPoint end_;
+    LogPoint end_, written_;
+    std::vector<std::byte> unfinished_append_;  // the entries between `written_` and `end_`
     io::FileId file_ = io::kNoFile;
     Segment segment_;  // the segment being written; its ID is 0 before the first write
     SegmentIndex index_;

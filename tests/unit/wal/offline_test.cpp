@@ -123,6 +123,68 @@ TEST(WalOffline, WrittenLogIsRecoverable) {
     EXPECT_EQ(cursor.next()->index, 101u);
 }
 
+/// Returns the last entry of each group with entries in the log at `dir`.
+std::set<Index> read_group_ends(const sim::SimStorage& storage, const std::string& dir) {
+    std::set<Index> ends;
+    for (const std::string& path : storage.paths()) {
+        if (!path.starts_with(dir + "/")) continue;
+        const auto bytes = storage.visible_bytes(path);
+        GroupHeader group{};
+        for (uint64_t offset = kFirstGroupOffset; offset < bytes.size(); offset += group.group_bytes) {
+            std::memcpy(&group, bytes.data() + offset, sizeof group);
+            if (group.magic_version != kGroupMagic) break;
+            if (group.entry_count != 0) ends.insert(group.before.index + group.entry_count);
+        }
+    }
+    return ends;
+}
+
+// If a group ended inside an atomic append, the loss of the next group would leave a part of that append (H31).
+TEST(WalOffline, GroupsEndOnlyAtTheEndsOfAppends) {
+    for (const uint64_t entries_per_call : {1, 2, 7, 1000}) {
+        SCOPED_TRACE(entries_per_call);
+        WalRig rig(3);
+        sim::SimWorld world(rig.storage);
+        rig.options.first_segment_bytes = rig.options.segment_bytes = 48u << 10;
+        rig.options.group_bytes_max = 6u << 10;
+        OfflineWriter writer(world.machine().files(), rig.options, {Term{1}, NodeId{}});
+
+        // Append n has n batches of about 1 KB, so the later ones exceed a group.
+        const std::string record(1000, 'x');
+        std::vector<std::byte> body(body_bytes_for(1, record.size())), all;
+        encode_body(std::array{as_bytes(record)}, body);
+        std::set<Index> ends;
+        LogPoint end = rig.options.base;
+        for (uint64_t batches = 1, passed_bytes = 0; batches <= 12; ++batches) {
+            for (uint64_t left = batches; left-- > 0;) {
+                EntryHeader header = make_batch_header(1, body);
+                header.sequence = left;
+                finalize_header(header, end, Term{1}, LogTime{1});
+                end = point_after(header);
+                const auto head = std::as_bytes(std::span(&header, 1));
+                all.insert(all.end(), head.begin(), head.end());
+                all.insert(all.end(), body.begin(), body.end());
+
+                const bool is_last = batches == 12 && left == 0;
+                if (raw(end.index) % entries_per_call != 0 && !is_last) continue;
+                ASSERT_TRUE(writer.append(ByteView(all).subspan(passed_bytes)));
+                EXPECT_EQ(writer.end(), end);
+                passed_bytes = all.size();
+            }
+            ends.insert(end.index);
+        }
+        ASSERT_TRUE(writer.finish());
+
+        const std::set<Index> group_ends = read_group_ends(rig.storage, rig.options.dir);
+        EXPECT_GE(group_ends.size(), 9u);
+        EXPECT_TRUE(std::ranges::includes(ends, group_ends));
+        auto walk = OfflineReader::open(world.machine().files(), rig.options);
+        ASSERT_TRUE(walk) << walk.error().message;
+        EXPECT_GT(walk->recovery_result().stats.segments, 1u);
+        EXPECT_EQ(read_whole_log(*walk, kBlockBytes), all);
+    }
+}
+
 TEST(WalOffline, WritesAndReadsEmptyLog) {
     WalRig rig(3);
     sim::SimWorld world(rig.storage);
