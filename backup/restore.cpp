@@ -5,6 +5,7 @@
 #include <cerrno>
 
 #include "backup/restored_state.h"
+#include "base/atomic_append.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/sha256.h"
@@ -48,7 +49,7 @@ Error before_gapless_error(const RestoreTarget& target, const state::State& save
                      kEarlierBackupHint);
     return error(
         Errc::not_found,
-        fmt::format("no complete batch ends at or before the restore target; the first record in the backup is {}",
+        fmt::format("no complete append ends at or before the restore target; the first record in the backup is {}",
                     first),
         kEarlierBackupHint);
 }
@@ -247,6 +248,9 @@ Result<NodeId> next_member_id(const BackupReader& backup, const state::State& sa
 }
 
 bool is_within_target(const RestoreTarget& target, const EntryHeader& header) {
+    // The new cluster would serve a part of an atomic append forever (H31).
+    if (batches_after(header) != 0) return false;
+
     if (target.by == RestoreTarget::By::time_ms) return header.timestamp_ms <= target.value;
     if (header.kind != EntryKind::batch || header.record_count == 0) return false;
     return header.lsn_first + header.record_count - 1 <= target.value;

@@ -33,7 +33,7 @@ struct RestoreTarget {
 };
 /// Returns true if a log that is restored to `target` may end with this entry. For an LSN, the entry must be a
 /// non-empty batch that lies entirely at or before the LSN. For a time, it can be any entry up to that time, so that
-/// commands such as the deletion of a topic are restored too.
+/// commands such as the deletion of a topic are restored too. Only the last batch of an atomic append qualifies.
 bool is_within_target(const RestoreTarget& target, const EntryHeader& header);
 /// The position in a backup at which a point-in-time restore ends the log.
 struct RestorePoint {

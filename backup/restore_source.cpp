@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "backup/backup_dir.h"
+#include "base/atomic_append.h"
 #include "base/features.h"
 #include "base/format.h"
 #include "proto/control.pb.h"
@@ -170,6 +171,22 @@ Error explain_early_target(const RestoreSource& source, Error refusal) {
                  "omit --to for the newest point, or restore an earlier backup");
 }
 
+/// Moves `end` to the last end of an append in `entries`, if they have one.
+void advance_to_last_end(ByteView entries, LogPoint& end) {
+    for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();)
+        if (batches_after(*header) == 0) end = point_after(*header);
+}
+
+/// Drops the entries after `last_end`, which begin an atomic append that the source does not complete (H31). Only a bug
+/// or a program of version 0.4.0 can leave such a log.
+void drop_torn_append(const LogPoint& last_end, RestoreSource& source) {
+    if (source.last.index == last_end.index) return;
+    source.warnings.push_back(
+        fmt::format("the log ends inside an atomic append, so the new cluster will lack the records {} to {}",
+                    last_end.lsn_next, raw(source.last.lsn_next) - 1));
+    source.last = last_end;
+}
+
 }  // namespace
 
 Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path) {
@@ -198,7 +215,9 @@ Result<RestoreSource> open_bucket_source(BucketReader& bucket, const std::option
 
     // Read the log once now. That verifies it, and finds its end and its membership entries.
     source.has_log = selection.last != source.last.index;
+    LogPoint last_end = source.last;
     const auto scan = [&](ByteView entries) -> Result<void> {
+        advance_to_last_end(entries, last_end);
         for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
             source.last = point_after(*header);
             if (header->kind == EntryKind::membership) TRY_VOID(add_config(source.last.index, cursor.body(), source));
@@ -206,6 +225,9 @@ Result<RestoreSource> open_bucket_source(BucketReader& bucket, const std::option
         return {};
     };
     TRY_VOID(bucket.read_log(source.last, selection.last, scan));
+
+    // With a target, truncate_source() chooses the end.
+    if (!upto) drop_torn_append(last_end, source);
     return source;
 }
 
@@ -233,21 +255,20 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
     walk.seek_after(source.dir.base.index);  // Earlier entries are in the archives.
     walk.set_last_index(source.last.index);
 
-    // `next` follows the last record that was read, so that an error can say how much is still usable.
-    for (Lsn next = source.dir.base.lsn_next;;) {
+    // `usable` follows the last complete append that was read, so that an error can say how much is still usable.
+    for (LogPoint usable = source.dir.base;;) {
         Result<Slice> entries = walk.next(kLogChunkBytes);
-        if (!entries && entries.error().code == Errc::damaged && next > source.gapless_lsn)
+        if (!entries && entries.error().code == Errc::damaged && usable.lsn_next > source.gapless_lsn)
             return wrap_error(entries.error(), Errc::damaged, entries.error().message,
                               fmt::format("use another surviving member, or add --to {} to keep only the "
                                           "records before the corruption",
-                                          raw(next) - 1));
+                                          raw(usable.lsn_next) - 1));
         if (!entries) return entries.error();
         if (entries->empty()) return {};
 
         TRY_VOID(state::check_supported(entries->view()));
         TRY_VOID(visit(entries->view()));
-        EntryCursor cursor(entries->view());
-        while (const EntryHeader* header = cursor.next()) next = point_after(*header).lsn_next;
+        advance_to_last_end(entries->view(), usable);
     }
 }
 
@@ -259,7 +280,7 @@ void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn) {
     const Result<void> read = for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
         while (const EntryHeader* header = cursor.next())
-            if (!end && point_after(*header).lsn_next > lsn) end = point_after(*header);
+            if (!end && batches_after(*header) == 0 && point_after(*header).lsn_next > lsn) end = point_after(*header);
         return Result<void>();
     });
     if (!read && end) source.last = *end;
@@ -271,7 +292,15 @@ Result<void> verify_source(io::Files& files, RestoreSource& source,
         TRY(warnings, source.backup->verify_entries(should_continue));
         source.warnings.insert(source.warnings.end(), warnings.begin(), warnings.end());
     }
-    return for_each_log_chunk(files, source, [](ByteView) { return Result<void>(); });
+    if (!source.has_log_entries()) return {};
+
+    LogPoint last_end = source.dir.base;
+    TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
+        advance_to_last_end(entries, last_end);
+        return Result<void>();
+    }));
+    drop_torn_append(last_end, source);
+    return {};
 }
 
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const RestoreTarget& upto) {
@@ -309,10 +338,11 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const Rest
 
     if (last_kept && last_kept->lsn_next <= source.first_lsn && source.bucket == nullptr)
         return explain_early_target(
-            source, error(Errc::not_found,
-                          fmt::format("no complete batch ends at or before the restore target; the first record in the "
-                                      "member's log is {}",
-                                      source.first_lsn)));
+            source,
+            error(Errc::not_found,
+                  fmt::format("no complete append ends at or before the restore target; the first record in the "
+                              "member's log is {}",
+                              source.first_lsn)));
 
     const Index last = last_kept ? last_kept->index : Index{};
     if (source.backup && last < source.backup->snapshot().cleaning.readable_at)

@@ -63,12 +63,13 @@ Result<RestoreSource> open_bucket_source(BucketReader& bucket, const std::option
 Result<RestoreSource> open_member_source(io::Files& files, const std::string& data_dir);
 
 /// Verifies every entry in the archives and the log of `source`. Calls `should_continue` before each archive.
-/// Adds a warning for each archive whose index is corrupt, which the restore then rebuilds. Errors: failed if
-/// `should_continue` returns false; damaged; too_new; io.
+/// Adds a warning for each archive whose index is corrupt, which the restore then rebuilds. If the log stops inside an
+/// atomic append, ends `source` before that append, with a warning. Errors: failed if `should_continue` returns false;
+/// damaged; too_new; io.
 Result<void> verify_source(
     io::Files& files, RestoreSource& source,
     const std::function<bool(size_t archive)>& should_continue = [](size_t) { return true; });
-/// If the member's log is corrupt only after the batch that contains `lsn`, ends the source with that batch,
+/// If the member's log is corrupt only after the append that contains `lsn`, ends the source with that append,
 /// or with the archives if they contain `lsn`. Leaves `source` unchanged if the whole log is readable or the
 /// corruption begins earlier.
 void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);

@@ -141,7 +141,7 @@ Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, 
         return writer.append(entries);
     }));
 
-    if (writer.end().index != source.last.index)
+    if (writer.end().index != source.last.index || writer.is_inside_append())
         return error(Errc::conflict, source.dir.path + " changed while it was being read");
 
     const auto& tokens = source.newest_tokens ? source.newest_tokens : retention.tokens;

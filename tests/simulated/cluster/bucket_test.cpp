@@ -2,6 +2,7 @@
 // damage that random runs do not cause could yield a wrong restore or an error that names no way out.
 #include <gtest/gtest.h>
 
+#include "base/atomic_append.h"
 #include "daemon/requests/backup_requests.h"
 #include "tests/simulated/cluster/bucket_fixture.h"
 #include "tests/support/state_log.h"
@@ -50,6 +51,65 @@ TEST_F(BucketBackup, DamageCausesAFallbackOrNamesTheNewestPoint) {
             ++outcomes["earlier point"];
         }
     EXPECT_EQ(outcomes.size(), 3u);
+}
+
+/// Returns an atomic append of three batches with one `record` each.
+AppendDraft make_atomic_append(const std::string& record) {
+    const AppendDraft batch = AppendDraft::of({record});
+    const std::vector<Draft> drafts(3, {batch.header, batch.body});
+    AppendDraft append{make_atomic_header(drafts), {}, 0, proto::kAppendResume | proto::kAppendAtomic};
+    for (const Draft& draft : drafts)
+        for (const ByteView part : {ByteView(std::as_bytes(std::span(&draft.header, 1))), draft.body})
+            append.body.insert(append.body.end(), part.begin(), part.end());
+    return append;
+}
+
+struct AtomicBucketBackup : BucketCluster, testing::Test {
+    static ClusterOptions one_segment() {
+        ClusterOptions large;
+        large.segment_bytes = 4u << 20;
+        large.use_default_sizes();
+        return large;
+    }
+    AtomicBucketBackup() : BucketCluster(one_segment()) {}
+};
+
+// A saver can stop after any log object, so none may end inside an atomic append (H31).
+TEST_F(AtomicBucketBackup, NeitherLogObjectsNorRestoresSplitAnAtomicAppend) {
+    options.log_object_bytes = 1;
+    append_and_follow(3);
+
+    // The member's limit of 1 MiB for a response is reached inside the third append.
+    for (const size_t bytes : {10u, 200'000u, 200'000u, 10u}) {
+        const uint32_t stream = appender.send_append(make_atomic_append(std::string(bytes, 'x')));
+        run_until([&] { return appender.responses.appends.contains(stream); });
+        ASSERT_EQ(appender.responses.appends[stream].code, proto::AppendCode::committed);
+    }
+    follow_for(seconds(6)).value();
+    ASSERT_EQ(process->restorable(), committed());
+    for (const BackupObject& object : stored(StoredKind::log)) EXPECT_EQ((raw(object.lsn_next) - 1) % 3, 0u);
+
+    for (uint64_t lsn = 3; lsn <= 15; ++lsn) {
+        SimStorage storage;
+        SimFiles files(storage);
+        const auto reader = open_reader();
+        backup::RestoreSource source = backup::open_bucket_source(*reader, RestoreTarget{.value = lsn}).value();
+        ASSERT_TRUE(backup::truncate_source(files, source, {.value = lsn}));
+        EXPECT_EQ(raw(source.last.lsn_next) - 1, lsn - lsn % 3);
+    }
+
+    // Replace the last object with one that lacks the last batch, as a faulty saver would leave it.
+    BackupObject torn = stored(StoredKind::log).back();
+    objects.erase(torn.info.name);
+    while (point(torn.last).lsn_next != Lsn{15}) torn.last = torn.last - 1;
+    torn.lsn_next = Lsn{15};
+    torn.time_ms = raw(point(torn.last).timestamp_ms);
+    std::string entries;
+    for (Index index = torn.after + 1; index <= torn.last; ++index) entries += entry(index);
+    const std::string content = backup::compress_entries(entries);
+    torn.set_content(content);
+    objects[torn.info.name] = content;
+    EXPECT_EQ(restore().value().lsn_next, Lsn{13});
 }
 
 // Only the hash in the name protects the settings in a manifest.

@@ -7,6 +7,7 @@ raftd_add_unit_tests(backup_format core
 
 raftd_add_unit_tests(backup ci
     SOURCES
+        atomic_restore_test.cpp
         backup_file_test.cpp
         recover_test.cpp
         restored_cluster_test.cpp
