@@ -39,7 +39,7 @@ struct Node::Impl {
     Applier applier;
     AgeClock ages{context, replica, applier.state()};
     EndRecorder end_recorder{context, *wal, applier.state()};
-    Peers peers{context};
+    Peers peers{context, applier.state()};
     Clients clients{context};
     Revocations revocations{context, applier.state(), clients};
     TransferPin transfer_pin;

@@ -350,6 +350,18 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
     return validate_boot(context, remote);
 }
 
+std::optional<HandshakeError> check_feature_level(const Context& context, NodeId peer, FeatureLevels levels) {
+    if (levels.supported >= levels.required) return std::nullopt;
+
+    // Both sides show this text, so it names the outdated one.
+    const std::string name = name_of(context, peer);
+    return HandshakeError{
+        HandshakeError::Code::version,
+        fmt::format("the raftd of {} supports only the feature levels up to {}, and the cluster has level {}", name,
+                    levels.supported, levels.required),
+        fmt::format("upgrade {} to the version that the other members run, and restart it", name)};
+}
+
 bool is_new_boot(const Context& context, const HelloInfo& remote) {
     if (remote.id == NodeId{}) return false;
     auto seen = context.dir.boots.peers.find(remote.id);

@@ -17,7 +17,7 @@ struct HandshakeError {
     /// The kind of rejection. The values match pb::HelloReject::Code.
     enum class Code : uint8_t {
         other,
-        version,            // no common protocol version
+        version,            // no common protocol version, or an outdated feature level
         other_cluster,      // the cluster IDs differ
         other_node,         // the connection reached a different member than intended
         other_incarnation,  // the data directory was recreated or has a different genesis
@@ -87,6 +87,13 @@ Slice encode_tls_mismatch(bool has_certificate);
 /// restarts to raise its boot number again.
 std::optional<HandshakeError> validate_hello(const Context& context, const HelloInfo& remote,
                                              const std::optional<Principal>& principal);
+/// The highest feature level that a peer supports, and the level that this member has applied.
+struct FeatureLevels {
+    uint32_t supported, required;
+};
+/// Returns the reason for rejecting the member `peer` if it is too old for the cluster. Such a member would store and
+/// replicate entries that it does not understand, and could split an atomic append (H31).
+std::optional<HandshakeError> check_feature_level(const Context& context, NodeId peer, FeatureLevels levels);
 /// Returns true if `principal` is from another CA and is valid for the host of the peer address of `member`.
 bool is_issued_for_member(const Principal& principal, const MemberInfo& member);
 /// Checks that the certificate (`principal`) belongs to this cluster and to member `claimed_id`, or to a

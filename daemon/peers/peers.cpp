@@ -8,6 +8,7 @@
 #include "base/uuid.h"
 #include "conf/units.h"
 #include "proto/frame.h"
+#include "state/state.h"
 
 namespace raftd::daemon {
 namespace {
@@ -38,8 +39,9 @@ struct BootsJob {
 
 }  // namespace
 
-Peers::Peers(Context& context)
+Peers::Peers(Context& context, const state::State& state)
     : Component(context),
+      state_(state),
       random_(context.world.seed ^ 0x7065657273),
       faults_(context.world.seed ^ 0x6661756c7473),
       old_members_(context) {
@@ -307,7 +309,7 @@ Peers::Failure Peers::link_failure(NodeId id) const {
 
 std::optional<uint32_t> Peers::feature_level(NodeId id) const {
     const Peer* peer = find(id);
-    return peer != nullptr && peer->connected ? std::optional(peer->feature_level) : std::nullopt;
+    return peer != nullptr && peer->connected ? std::optional(conns_.at(peer->conn).feature_level) : std::nullopt;
 }
 
 std::vector<NodeId> Peers::reachable_peers() const {
@@ -361,8 +363,10 @@ void Peers::finish_probe(Conn& conn, std::optional<HelloInfo> remote, Failure fa
 Instant Peers::deadline() const {
     Instant at = faults_.deadline();
     for (const Peer& peer : peers_) at = std::min(at, peer.dial_at);
-    for (const auto& [id, conn] : conns_)
+    for (const auto& [id, conn] : conns_) {
         if (!conn.ready) at = std::min(at, conn.handshake_deadline);
+        if (conn.feature_level < state_.feature_level()) at = std::min(at, context_.now);
+    }
     return at;
 }
 
@@ -379,6 +383,15 @@ void Peers::tick(Instant now) {
             finish_probe(conn, std::nullopt, {"no response", {}});
         else
             drop(id);
+    }
+
+    // An applied raise or an installed snapshot can outdate a peer that has passed the handshake. This runs before the
+    // turn sends anything.
+    for (auto next = conns_.begin(); next != conns_.end();) {
+        Conn& conn = next->second;
+        ++next;
+        if (auto refusal = check_feature_level(context_, conn.peer, {conn.feature_level, state_.feature_level()}))
+            refuse(conn, *refusal);
     }
 
     for (Peer& peer : peers_)
@@ -404,6 +417,8 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     if (remote->cluster_id && context_.dir.genesis.replaces(*remote->cluster_id))
         return refuse_old_member(conn, *remote);
     if (auto refusal = validate_hello(context_, *remote, conn.principal)) return refuse(conn, *refusal, remote->id);
+    if (auto refusal = check_feature_level(context_, remote->id, {remote->feature_level, state_.feature_level()}))
+        return refuse(conn, *refusal, remote->id);
 
     // A probe or a bulk connection does not replace the peer's link.
     if (remote->probe) {
@@ -464,6 +479,9 @@ void Peers::on_hello_accept(Conn& conn, const io::Frame& frame) {
 
     if (conn.probe != 0 && refusal) return finish_probe(conn, std::nullopt, {refusal->message, refusal->hint});
     if (conn.probe != 0) return finish_probe(conn, std::move(remote), {});
+
+    // A probe has reported the level instead, because the membership change has its own error for that.
+    if (!refusal) refusal = check_feature_level(context_, conn.peer, {remote->feature_level, state_.feature_level()});
     if (refusal) return refuse(conn, *refusal);
     if (conn.bulk) return on_bulk_validated(conn, *remote);
 
@@ -497,6 +515,7 @@ void Peers::on_bulk_validated(Conn& conn, const HelloInfo& remote) {
     }
 
     conn.ready = true;
+    conn.feature_level = remote.feature_level;
     bulk_events_.push_back({.conn = conn.id, .peer = conn.peer, .accepted = conn.accepted, .up = true});
 }
 
@@ -549,7 +568,7 @@ void Peers::on_validated(Conn& conn, const HelloInfo& remote) {
     // Several members can share a host, so only one that is new shows that an old member has made way.
     if (peer.incarnation != remote.incarnation) old_members_.forget_host(conn.source);
 
-    peer.feature_level = remote.feature_level;
+    conn.feature_level = remote.feature_level;
     peer.incarnation = remote.incarnation;
     if (!peer.is_member) return finish_handshake(conn);  // boots are recorded only for members
     // Defer recording the boot: an uncommitted addition may be rolled back and its ID reassigned.
@@ -682,7 +701,8 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
             fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
 
         peer->backoff.fail(kRejectedBackoff);
-        if (peer->last_refusal != refusal->message) {
+        // A repeated reason is logged only after `peer_connected`, which would otherwise suggest that it has ended.
+        if (peer->last_refusal != refusal->message || conn.ready) {
             // The successor of a replaced member sends no hint, because the operator has nothing to do.
             const bool is_replaced = refusal->code == HandshakeError::Code::other_node && refusal->hint.empty();
             LogLine line = context_.log(is_replaced ? LogLevel::info : LogLevel::error, "refused_by_peer");

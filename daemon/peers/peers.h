@@ -17,6 +17,10 @@
 #include "daemon/peers/old_members.h"
 #include "daemon/peers/peer_codec.h"
 
+namespace raftd::state {
+class State;
+}
+
 namespace raftd::daemon {
 
 /// Reports that the link to a peer came up or went down. Must be passed to the Raft core.
@@ -25,7 +29,8 @@ struct LinkChange {
     bool up;
 };
 
-/// Manages the connections to other members: dialing, handshakes, reconnection and message transport.
+/// Manages the connections to other members: dialing, handshakes, reconnection and message transport. Refuses a peer
+/// that does not support the feature level of this member's state, and disconnects one when that level rises.
 ///
 /// Invariants, which check_invariants() verifies after each turn:
 /// - The peers are sorted by ID.
@@ -34,7 +39,7 @@ struct LinkChange {
 /// - The `boots` file is written only while it is behind the boots in memory, and is never ahead of them.
 class Peers final : public Component {
 public:
-    explicit Peers(Context& context);
+    Peers(Context& context, const state::State& state);
 
     /// Dials all peers, so that a member of a replaced cluster learns of that before its first election timeout.
     void start();
@@ -134,7 +139,7 @@ public:
     std::optional<LinkChange> take_link_change() { return take_first(link_changes_); }
 
     Instant deadline() const override;
-    /// Runs the timers that are due: fault expiry, handshake timeouts and reconnects.
+    /// Runs the timers that are due: fault expiry, handshake timeouts and reconnects. Closes outdated connections.
     void tick(Instant now);
     void close_all();
 
@@ -166,6 +171,7 @@ private:
         bool used_advertised = false;          // dialed at the peer's advertised address
         std::optional<Principal> principal{};  // the identity in the remote certificate
         std::string source{};                  // the address from which an accepted connection came
+        uint32_t feature_level = UINT32_MAX;   // the peer's highest level, once its handshake is validated
     };
     struct Peer {
         NodeId id;
@@ -174,7 +180,6 @@ private:
         bool advertised_failed = false;          // the last bulk dial to that address failed
         bool is_member = true;                   // is in the active configuration
         io::ConnId conn = io::kNoConn;           // connecting, in the handshake, or established
-        uint32_t feature_level = 0;              // from the handshake
         Incarnation incarnation{};               // from the handshake
         std::optional<snapshot::BootId> boot{};  // to be recorded once the peer's addition commits
         bool connected = false;
@@ -214,6 +219,7 @@ private:
     void remove_conn(io::ConnId conn);
     void write_boots();
 
+    const state::State& state_;
     Random random_;
     std::vector<Peer> peers_;           // sorted by ID
     std::map<io::ConnId, Conn> conns_;  // ordered for deterministic iteration

@@ -1,10 +1,11 @@
 """Tests feature levels with two versions. build/newer has the programs built from the same sources for the next
 level. A mixed cluster runs at the older level, which can be raised after all members are upgraded. The older raftd then
-exits with code 24 and a hint."""
+exits with code 24 and a hint, or is refused by the other members. If its own files lack the raise, the other members refuse it."""
 
 import json
 import os
 import shutil
+import signal
 import subprocess
 import unittest
 
@@ -113,16 +114,24 @@ class Upgrade(unittest.TestCase):
         cluster.new("stop", "n3")
         self.stops_as_too_old(cluster, "n3")
 
-        # The log alone must suffice, as after a crash before the next manifest.
+        # After a crash before the next manifest, only the log has the raise, and n3 does not know that it is committed.
         shutil.rmtree(cluster.dir / "n3/data/state", ignore_errors=True)
         shutil.rmtree(cluster.dir / "n3/data/snapshot")
         (cluster.work / "snapshot before the raise").rename(cluster.dir / "n3/data/snapshot")
         self.assertIn(f"raises the feature level to {NEXT}", cluster.old("fsck", "n3", check=1).stderr)
-        self.stops_as_too_old(cluster, "n3")
+        self.check_old_member_is_refused(cluster)
         cluster.new("start", "n3")
         cluster.new("wait", "healthy", "--timeout", "30s")
         until(lambda: cluster.new("tail", "--stale", "--member", "n3", "-n", "1").stdout == "at the next level\n",
               "the last committed record on n3")
+
+    def check_old_member_is_refused(self, cluster):
+        hint = "upgrade n3 to the version that the other members run"
+        self.assertIn(hint, cluster.old("start", "n3", check=7).stderr)
+        until(lambda: hint in cluster.new("why", check=None).stdout, "why names the outdated member")
+        self.assertIn(f"only the feature levels up to {NEXT - 1}", cluster.new("status", check=None).stdout)
+        cluster.new("append", "at the next level")
+        cluster.old("stop", "n3")
 
     def stops_as_too_old(self, cluster, name):
         done = subprocess.run([BUILD / "raftd", "--config", cluster.dir / name / "raftd.toml"], capture_output=True,
@@ -130,6 +139,22 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(done.returncode, TOO_NEW, done.stderr)
         self.assertRegex(done.stderr, "feature level")
         self.assertRegex(done.stderr, "install the version that the other members run")
+
+    def test_member_that_is_downgraded_before_it_gets_the_raise_is_refused(self):
+        with Mixed(made_by_old=True) as cluster:
+            cluster.new("start")
+            cluster.new("transfer-leader", "n1")
+            cluster.all_linked()
+            cluster.signal("n3", signal.SIGSTOP)  # keeps the connections open
+            cluster.new("feature", "raise")
+            cluster.kill("n3")
+
+            hint = "upgrade n3 to the version that the other members run"
+            self.assertIn(hint, cluster.old("start", "n3", check=7).stderr)
+            until(lambda: hint in cluster.new("why", check=None).stderr, "why names the outdated member")
+            self.assertIn(f"only the feature levels up to {NEXT - 1}", cluster.new("status", check=None).stdout)
+            self.assertEqual(cluster.new("append", "without n3").stdout, "1\n")
+            cluster.upgrade("n3")
 
     @fast_tier
     def test_new_cluster_starts_at_the_highest_level(self):

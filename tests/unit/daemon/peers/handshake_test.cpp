@@ -2,7 +2,9 @@
 // request may hang, and legitimate members must reconnect.
 #include <gtest/gtest.h>
 
+#include "base/features.h"
 #include "daemon/peers/handshake.h"
+#include "proto/serialize.h"
 #include "snapshot/datadir/boots.h"
 #include "tests/unit/daemon/fake_leader.h"
 #include "tests/unit/daemon/observed_harness.h"
@@ -28,6 +30,19 @@ struct HandshakeTest : testing::Test {
         hello.mutable_cluster_id()->set_low(harness.genesis.cluster_id.low);
         hello.set_genesis(snapshot::genesis_hash(harness.genesis));
         return hello;
+    }
+    /// Returns a Hello or a HelloAccept of member `id` that is valid except that it comes from version 0.4.0.
+    template <class Greeting>
+    Greeting make_outdated(Greeting greeting, uint64_t id) const {
+        proto::set_id(*greeting.mutable_cluster_id(), harness.genesis.cluster_id);
+        proto::set_id(*greeting.mutable_incarnation(),
+                      snapshot::genesis_incarnation(harness.genesis.cluster_id, NodeId{id}));
+        greeting.set_genesis(snapshot::genesis_hash(harness.genesis));
+        greeting.set_node_id(id);
+        greeting.set_boot(1);
+        greeting.set_boot_nonce(make_peer(id).nonce());
+        greeting.set_features(kFirstFeatureLevel);
+        return greeting;
     }
     static pb::HelloReject make_reject(int code) {
         pb::HelloReject reject;
@@ -123,6 +138,61 @@ TEST_F(HandshakeTest, RejectionIncludesReason) {
     const io::ConnId client = harness.open_client_connection();
     harness.inject_event(io::Wakeup{});
     EXPECT_TRUE(reject_for(wrong_cluster, client).message().starts_with("received a request for cluster"));
+}
+
+// An outdated member could split an atomic append (H31).
+TEST_F(HandshakeTest, RefusesOutdatedMemberInBothDirections) {
+    harness.start();
+    ASSERT_TRUE(harness.wait_for_leadership());
+    harness.disconnect(harness.peer(2));
+    const pb::HelloReject reject = reject_for(make_outdated(client_hello(), 2), open_inbound());
+    EXPECT_EQ(reject.code(), pb::HelloReject::VERSION);
+    EXPECT_TRUE(reject.hint().starts_with("upgrade n2 ")) << reject.hint();
+
+    pb::HelloAccept accept;
+    accept.set_version(proto::kProtocolVersion);
+    const io::ConnId dialed = accept_dial("n2:7001");
+    harness.deliver(dialed, message_frame(Type::hello_accept, 0, make_outdated(accept, 2)), true);
+    EXPECT_EQ(find_reject(dialed).value_or(make_reject(-1)).message(), reject.message());
+
+    // The operator learns the reason once, and the others continue until the member is upgraded.
+    EXPECT_FALSE(link_status(2).connected());
+    EXPECT_EQ(link_status(2).hint(), reject.hint());
+    EXPECT_EQ(harness.count_events("peer_refused"), 1);
+    EXPECT_EQ(harness.count_events("peer_connected"), 2) << "only at the start";
+    harness.append_records(1);
+    harness.connect(harness.peer(2));
+    EXPECT_TRUE(harness.run_until([&] { return harness.peer(2).linked; }));
+}
+
+// A member that was downgraded after the leader had proposed the raise would otherwise keep its connections.
+TEST_F(HandshakeTest, RaiseClosesTheConnectionsOfAnOutdatedMember) {
+    harness.genesis.feature_level = kFirstFeatureLevel;
+    harness.start();
+    ASSERT_TRUE(harness.wait_for_leadership());
+    harness.peer(2).mute = harness.peer(3).mute = true;
+    pb::Request raise;
+    raise.mutable_raise_feature();
+    const uint32_t raising = harness.send_request(raise);
+    harness.run_for(milliseconds(5));
+
+    harness.disconnect(harness.peer(3));
+    std::vector<io::ConnId> conns;
+    for (const bool is_bulk : {false, true}) {
+        pb::Hello hello = make_outdated(client_hello(), 3);
+        hello.set_bulk(is_bulk);
+        conns.push_back(open_inbound());
+        harness.deliver(conns.back(), message_frame(Type::hello, 0, hello), true);
+        ASSERT_FALSE(find_reject(conns.back()));
+    }
+    ASSERT_TRUE(link_status(3).connected());
+
+    harness.peer(2).mute = false;
+    ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.contains(raising); }));
+    ASSERT_TRUE(harness.responses.control[raising].features().raised());
+    for (const io::ConnId conn : conns) EXPECT_TRUE(find_reject(conn) && harness.closed.contains(conn));
+    EXPECT_TRUE(link_status(3).hint().starts_with("upgrade n3 "));
+    EXPECT_TRUE(link_status(2).connected());
 }
 
 // The limit keeps anyone who can reach the port from exhausting memory. Disconnected peers must not count, or
