@@ -1,6 +1,7 @@
 # The client logic, which runs on any implementation of the I/O interfaces, including the simulator.
 raftd_add_library(raftd_client PCH raftd_std_pch
     SOURCES
+        atomic_batch.cpp
         backup_fetcher.cpp
         batch.cpp
         checkpoints.cpp
@@ -13,6 +14,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         partitions.cpp
         requests.cpp
         session/appender.cpp
+        session/atomic_topics.cpp
         session/connection_pool.cpp
         session/leader_call.cpp
         session/locator.cpp

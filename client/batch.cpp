@@ -107,6 +107,8 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
 }
 
 uint64_t EncodedBatch::body_checksum() const {
+    if (is_atomic) return batch_fingerprint(complete_drafts(*this));
+
     proto::AppendRequest append;
     std::memcpy(&append, frame.data() + proto::kFrameHeaderBytes, sizeof append);
     append.draft.topic = topic_id;
@@ -115,8 +117,10 @@ uint64_t EncodedBatch::body_checksum() const {
 
 void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& params) const {
     // A reference from the network means that an earlier attempt may still be sent, so its header must not change.
+    // An atomic append has headers throughout its body.
     const bool is_resend = frame.chunk()->is_shared();
-    Slice prefix = is_resend ? Slice::copy_of(frame.view().first(kHeaderBytes)) : frame;
+    const size_t changed_bytes = is_atomic ? frame.size() : kHeaderBytes;
+    Slice prefix = is_resend ? Slice::copy_of(frame.view().first(changed_bytes)) : frame;
 
     proto::AppendRequest append;
     std::memcpy(&append, frame.data() + proto::kFrameHeaderBytes, sizeof append);
@@ -124,6 +128,10 @@ void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& p
     append.expect_lsn = raw(expected_lsn);
     append.draft.topic = topic_id;
     append.draft.position = expected_position;
+    if (is_atomic) {
+        append.flags |= proto::kAppendAtomic;
+        append.draft = complete_drafts(*this, prefix.writable().subspan(kHeaderBytes));
+    }
     append.draft.producer = params.producer;
     append.draft.producer_epoch = params.epoch;
     append.draft.sequence = params.sequence;
@@ -133,7 +141,7 @@ void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& p
     std::memcpy(prefix.data(), &header, sizeof header);
     std::memcpy(prefix.data() + sizeof header, &append, sizeof append);
     buffers.push_back(std::move(prefix));
-    if (is_resend) buffers.push_back(frame.suffix(kHeaderBytes));
+    if (is_resend && !is_atomic) buffers.push_back(frame.suffix(kHeaderBytes));
 }
 
 }  // namespace raftd::client

@@ -1,4 +1,7 @@
 // A batch of records in wire format. A batch is encoded only once, when it is submitted.
+//
+// An atomic append (base/atomic_append.h) is one EncodedBatch too, because it is sent, numbered and retried as a unit.
+// client/atomic_batch.cpp has the code for it.
 #pragma once
 
 #include <algorithm>
@@ -34,6 +37,23 @@ struct BatchSeries {
     bool has_failed = false;
 };
 
+/// A topic of an atomic append. The ID and the condition may be changed until the append is submitted.
+struct AtomicTopic {
+    std::string name = {};  // empty if `id` alone selects the topic
+    TopicId id = kNoTopic;
+    TopicId expected_id = kNoTopic;     // the ID that `name` must have, or kNoTopic for any
+    Position expected_position{};       // the topic's next position before the append; 0 for any
+    bool is_written = false;            // otherwise the topic has only a condition, which must not be 0
+    std::vector<uint32_t> drafts = {};  // the numbers of the topic's drafts, from 1
+
+    /// Returns true if the append creates the topic if that is missing or was deleted.
+    bool may_create() const {
+        return is_written && !name.empty() && expected_position <= Position{1} && expected_id == kNoTopic;
+    }
+    /// Returns the topic as messages name it, such as "topic orders".
+    std::string describe() const;
+};
+
 /// An encoded append request. append_frame() completes its header for each attempt.
 struct EncodedBatch {
     Slice frame;  // space for the headers, followed by the body
@@ -49,11 +69,15 @@ struct EncodedBatch {
     Position expected_position{};          // the position that the first record must get; 0 for any
     bool has_metadata = false;
     bool has_producer_times = false;  // the metadata has timestamps, which are relative to this batch
-    const char* problem = nullptr;    // if set, Appender refuses the batch with `bad_input` and this message
+    /// If true, the body is a list of drafts, `count` and `record_bytes_max` cover all of them, and `topics` replaces
+    /// the fields above that concern a topic.
+    bool is_atomic = false;
+    std::vector<AtomicTopic> topics = {};       // each topic once, in the order in which the parts first name them
+    std::shared_ptr<const Error> problem = {};  // if set, Appender refuses the batch with this error
 
     static constexpr uint32_t kHeaderBytes = proto::kFrameHeaderBytes + sizeof(proto::AppendRequest);
     uint64_t body_bytes() const { return frame.size() - kHeaderBytes; }
-    /// Returns the checksum by which the cluster recognizes a retry of this batch. It covers `topic_id`.
+    /// Returns the checksum by which the cluster recognizes a retry of this batch. It covers the IDs of the topics.
     uint64_t body_checksum() const;
     /// Returns true if the batch creates its topic if that is missing or was deleted.
     bool may_create_topic() const {
@@ -63,7 +87,7 @@ struct EncodedBatch {
     Scope condition_scope() const { return expected_position != Position{} ? Scope(topic, topic_id) : Scope(); }
     /// Returns the position that the first record must get in condition_scope(), or 0 for any.
     Position expected() const { return std::max(as_position(expected_lsn), expected_position); }
-    /// Returns true if the batch has an expected LSN, position or topic ID.
+    /// Returns true if the batch has an expected LSN, position or topic ID. Ignores `topics`.
     bool is_conditional() const {
         return expected_lsn != Lsn{} || expected_position != Position{} || expected_topic_id != kNoTopic;
     }
@@ -83,6 +107,20 @@ struct EncodedBatch {
     /// Returns a batch with the records of all `parts`, in order. The parts must have records, the same topic,
     /// the same `has_metadata` and no producer times, and their total size must be below 4 GiB.
     static EncodedBatch concatenate(std::span<const EncodedBatch> parts);
+    /// Returns one request that commits all `parts` in order, or none. A part with records becomes one batch. A part
+    /// without records only gives its topic a condition or an ID, wherever it is in the list. The result is an ordinary
+    /// batch if one part has records and no other topic is named.
+    ///
+    /// Fails: with `bad_input` and a message that names the part, and with Reason::too_large if the parts exceed a
+    /// limit of base/atomic_append.h.
+    static Result<EncodedBatch> join(std::vector<EncodedBatch> parts, Lsn expected_lsn = {});
 };
+
+/// Checks an atomic append against the limits of a cluster. Fails with Reason::too_large and names the offending batch.
+Result<void> check_atomic_size(const EncodedBatch& batch, uint64_t record_bytes_max, uint64_t batch_bytes_max);
+
+/// Returns the header of the request for the atomic append `batch`, with the current IDs and conditions of its topics.
+/// Unless `body` is empty, it must have the body of `batch`, and the function writes those into its drafts.
+EntryHeader complete_drafts(const EncodedBatch& batch, MutableBytes body = {});
 
 }  // namespace raftd::client

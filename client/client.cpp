@@ -24,6 +24,7 @@ Reason reason_of_refusal(client::Refusal refusal) {
         case client::Refusal::out_of_order: return Reason::out_of_order;
         case client::Refusal::sequence_reused: return Reason::sequence_reused;
         case client::Refusal::no_topic: return Reason::no_topic;
+        case client::Refusal::needs_feature:
         case client::Refusal::other: break;
     }
     return Reason::none;
@@ -55,12 +56,13 @@ AppendResult make_append_result(const AppendReceipt& source) {
 void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
     batch.topic = options.topic.name();
     batch.expected_topic_id = options.topic.id();
-    if (options.topic.is_topic() && batch.topic.empty()) batch.problem = "invalid topic name: the name is empty";
+    if (options.topic.is_topic() && batch.topic.empty())
+        batch.problem = client::make_shared_error(Errc::bad_input, "invalid topic name: the name is empty");
 
     if (!options.expected) return;
     const std::optional<Position> number = options.expected->number();
     if (!number) {
-        batch.problem = "the condition of an append must be a number";
+        batch.problem = client::make_shared_error(Errc::bad_input, "the condition of an append must be a number");
         return;
     }
 
@@ -75,8 +77,9 @@ client::EncodedBatch encode_append(const Batch& records, const AppendOptions& op
     client::EncodedBatch batch = client::Internals::encode(records);
     apply_options(options, batch);
     if (options.topic.is_log() && client::Internals::has_topic_record(records))
-        batch.problem =
-            "a record belongs to a topic, but the append has none; set AppendOptions::topic, or clear Record::topic";
+        batch.problem = client::make_shared_error(
+            Errc::bad_input,
+            "a record belongs to a topic, but the append has none; set AppendOptions::topic, or clear Record::topic");
     return batch;
 }
 
@@ -206,7 +209,8 @@ uint64_t client::Internals::memory_bytes(const Batch& batch) {
 client::EncodedBatch client::Internals::encode(const Batch& batch) {
     EncodedBatch encoded =
         EncodedBatch::encode_packed(batch.lengths_, as_bytes(batch.payload_), as_bytes(batch.metadata_));
-    if (batch.has_invalid_tombstone_) encoded.problem = "a tombstone cannot have data";
+    if (batch.has_invalid_tombstone_)
+        encoded.problem = client::make_shared_error(Errc::bad_input, "a tombstone cannot have data");
     return encoded;
 }
 

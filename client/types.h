@@ -99,6 +99,7 @@ enum class Refusal : uint8_t {
     out_of_order,     // the sequence number is not the next one
     sequence_reused,  // the sequence number was already used for different data
     no_topic,         // the topic does not exist, and the append may not create it
+    needs_feature,    // the cluster's feature level or a member's version does not allow atomic appends
 };
 
 /// The result of one append. Appends that were combined into one batch share its outcome and sequence number.
@@ -125,6 +126,10 @@ struct AppendReceipt {
     Position next_position{};            // the next position in the condition's scope, after Refusal::condition
     bool has_topic_condition = false;    // that scope is the topic instead of the entire log
     std::shared_ptr<const Error> error;  // set if not committed; may be shared between batches
+    /// The names and IDs of EncodedBatch::topics. An atomic append has a `topic` and a `first_position` only if it was
+    /// committed as a single batch.
+    std::vector<Scope> topics = {};
+    std::optional<uint32_t> refused_topic = {};  // the index in `topics` of the topic that caused a refusal
     /// Returns the position of the first record of a committed append in `scope`, or 0 if it is no longer known.
     Position position_in(const Scope& scope) const { return scope.position_of(first_lsn, first_position); }
     /// Returns the LSN of the last record. Meaningful only if `first_lsn` is not 0.

@@ -76,6 +76,7 @@ constexpr AppendCodeInfo classify_append_code(proto::AppendCode code) {
         case Code::denied: return {refused, always, Errc::denied};
         case Code::condition_failed: return {refused, always, Errc::conflict, Refusal::condition};
         case Code::no_topic: return {refused, always, Errc::not_found, Refusal::no_topic};
+        case Code::needs_feature: return {refused, always, Errc::too_new, Refusal::needs_feature};
         case Code::fenced: return {refused, always, Errc::conflict, Refusal::fenced, true};
         case Code::expired: return {refused, always, Errc::conflict, Refusal::expired, true};
         case Code::out_of_order: return {refused, always, Errc::conflict, Refusal::out_of_order, true};

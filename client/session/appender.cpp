@@ -39,7 +39,6 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
 
 /// Returns the reason why no cluster can accept `batch`, or nullptr if the batch is well formed.
 const char* find_problem(const EncodedBatch& batch) {
-    if (batch.problem != nullptr) return batch.problem;
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
     if (batch.topic.ends_with('*')) return "an append needs the name of one topic, not a pattern";
     if (batch.expected_topic_id != kNoTopic && batch.topic.empty()) return "a topic ID requires a topic";
@@ -77,7 +76,8 @@ void Appender::check_invariants() const {
         }
 
         in_flight += pending.state == State::sent;
-        CHECK_IMPLIES(pending.state != State::queued, pending.was_sent && !pending.lookup);
+        CHECK_IMPLIES(pending.state != State::queued,
+                      pending.was_sent && !pending.lookup && pending.atomic_lookups.empty());
         CHECK_IMPLIES(pending.state == State::deferred, run_.drain);
         CHECK_IMPLIES(pending.is_in_doubt || pending.sequence() != 0, pending.was_sent && options_.exactly_once);
         CHECK_IMPLIES(pending.sequence() != 0, pending.sequence() > last_sequence);
@@ -107,9 +107,15 @@ uint64_t Appender::submit(EncodedBatch&& batch, Instant now) {
     pending.result.has_topic_condition = batch.expected_position != Position{};
     pending.batch = std::move(batch);
 
-    if (const char* problem = find_problem(pending.batch)) {
+    if (const std::shared_ptr<const Error>& cause = pending.batch.problem) {
+        if (cause->reason == Reason::too_large) pending.result.refusal = Refusal::too_large;
+        refuse(pending, cause, now);
+        skip_done();
+    } else if (const char* problem = find_problem(pending.batch)) {
         refuse(pending, make_shared_error(Errc::bad_input, problem), now);
         skip_done();
+    } else if (pending.batch.is_atomic) {
+        pending.atomic_lookups.start(topics_, pending.batch, kNoTopic);
     } else if (!pending.batch.topic.empty() && pending.batch.topic_id == kNoTopic) {
         look_up_topic(pending);
     }
@@ -192,6 +198,10 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     pending.result.topic = pending.batch.topic_id;
     if (outcome != Outcome::committed) pending.result.first_position = {};
     pending.lookup.reset();
+    if (pending.batch.is_atomic) {
+        pending.atomic_lookups = {};
+        report_atomic_topics(pending.batch, pending.result);
+    }
 
     // A named producer may give this sequence number to another batch, so resolving this one later needs its checksum.
     if (outcome == Outcome::unknown && producer_.is_named())
@@ -345,9 +355,14 @@ void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& ite
 /// of that name. The batch keeps its sequence number: the deletion is committed and the leader has found no duplicate,
 /// so no earlier attempt can be committed.
 void Appender::on_no_topic(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
-    deleted_topic_ = pending.batch.topic_id;
-    topics_.forget(pending.batch.topic, deleted_topic_);
-    if (!pending.batch.may_create_topic()) return refuse_permanently(pending, item, now);
+    const EncodedBatch& batch = pending.batch;
+    const std::optional<uint32_t> index = find_refused_topic(batch, item);
+    const AtomicTopic* const part = index ? &batch.topics[*index] : nullptr;
+    deleted_topic_ = part ? part->id : batch.topic_id;
+    topics_.forget(part ? part->name : batch.topic, deleted_topic_);
+
+    const bool may_create = part ? part->may_create() : batch.may_create_topic();
+    if (!may_create) return refuse_permanently(pending, item, now);
     pending.is_in_doubt = false;
     stall(pending);
 }
@@ -378,6 +393,8 @@ void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseI
     uint64_t sequence = pending.sequence();
     pending.result.refusal = classify_append_code(item.code).refusal;
     if (item.code == AppendCode::condition_failed) pending.result.next_position = Position{item.lsn_first};
+    if (std::optional<Error> specific = explain_atomic_refusal(pending.batch, item, pending.result))
+        cause = std::make_shared<const Error>(std::move(*specific));
     if (sequence == 0) return refuse(pending, std::move(cause), now);
 
     // The sequence number is free for the next batch only if no earlier attempt of this batch can be committed. That is
@@ -669,14 +686,19 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
     if (pending.is_in_doubt) return true;  // checked before the first attempt
 
     std::string message;
-    if (batch.record_bytes_max > limits.record_bytes_max)
+    if (batch.is_atomic) {
+        const Result<void> fits = check_atomic_size(batch, limits.record_bytes_max, limits.batch_bytes_max);
+        if (fits) return true;
+        message = fits.error().message;
+    } else if (batch.record_bytes_max > limits.record_bytes_max) {
         message = "a record is too large: " + std::to_string(batch.record_bytes_max) + " bytes, but the limit is " +
                   std::to_string(limits.record_bytes_max);
-    else if (batch.count > 1 && batch.body_bytes() > limits.batch_bytes_max)
+    } else if (batch.count > 1 && batch.body_bytes() > limits.batch_bytes_max) {
         message = "the batch is too large: " + std::to_string(batch.body_bytes()) + " bytes, but the limit is " +
                   std::to_string(limits.batch_bytes_max);
-    else
+    } else {
         return true;
+    }
 
     pending.result.refusal = Refusal::too_large;
     refuse(pending, make_shared_error(Errc::bad_input, message), now);
@@ -685,13 +707,18 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
 
 /// Returns true if the batch must be redirected, because its topic was deleted and the batch cannot be in a log.
 bool Appender::has_deleted_topic(const Pending& pending) const {
-    return deleted_topic_ != kNoTopic && pending.batch.topic_id == deleted_topic_ && pending.batch.may_create_topic() &&
-           pending.state == State::queued && !pending.is_in_doubt;
+    if (deleted_topic_ == kNoTopic || pending.state != State::queued || pending.is_in_doubt) return false;
+    const EncodedBatch& batch = pending.batch;
+    const auto is_replaced = [&](const AtomicTopic& topic) { return topic.id == deleted_topic_ && topic.may_create(); };
+    return (batch.topic_id == deleted_topic_ && batch.may_create_topic()) ||
+           std::ranges::any_of(batch.topics, is_replaced);
 }
 
 /// Takes the ID of the batch's topic from the cache, or starts a lookup.
 void Appender::look_up_topic(Pending& pending) {
     EncodedBatch& batch = pending.batch;
+    if (batch.is_atomic) return pending.atomic_lookups.start(topics_, batch, deleted_topic_);
+
     const TopicId cached = topics_.find_cached(batch.topic);
     batch.topic_id = batch.expected_topic_id == kNoTopic || batch.expected_topic_id == cached ? cached : kNoTopic;
     if (batch.topic_id == kNoTopic) pending.lookup = topics_.look_up({}, batch.topic, batch.may_create_topic());
@@ -700,14 +727,13 @@ void Appender::look_up_topic(Pending& pending) {
 /// Returns true if the batch has the ID of its topic or needs none. Otherwise refuses the batch. Requires that the
 /// batch's lookup, if any, is done.
 bool Appender::check_topic(Pending& pending, Instant now) {
-    const std::shared_ptr<const TopicLookup> lookup = std::move(pending.lookup);
-    if (!lookup) return true;
-
-    pending.batch.topic_id = lookup->id;
-    std::shared_ptr<const Error> cause = lookup->error;
-    if (const TopicId expected = pending.batch.expected_topic_id;
-        !cause && expected != kNoTopic && expected != lookup->id)
-        cause = std::make_shared<const Error>(wrong_topic_id_error(lookup->name, expected));
+    std::shared_ptr<const Error> cause;
+    if (pending.batch.is_atomic) {
+        cause = pending.atomic_lookups.finish(pending.batch, pending.result);
+    } else if (const std::shared_ptr<const TopicLookup> lookup = std::move(pending.lookup)) {
+        pending.batch.topic_id = lookup->id;
+        cause = find_lookup_error(*lookup, pending.batch.expected_topic_id);
+    }
 
     if (!cause) return true;
     if (cause->reason == Reason::no_topic) pending.result.refusal = Refusal::no_topic;
@@ -720,7 +746,7 @@ bool Appender::can_combine(const Pending& pending, const EncodedBatch& first) co
     const EncodedBatch& batch = pending.batch;
     const TopicId topic = pending.lookup ? pending.lookup->id : batch.topic_id;
     if (topic != first.topic_id || batch.topic != first.topic) return false;
-    if (batch.has_metadata != first.has_metadata || batch.has_producer_times) return false;
+    if (batch.is_atomic || batch.has_metadata != first.has_metadata || batch.has_producer_times) return false;
     return pending.state == State::queued && !pending.was_sent && !batch.is_conditional() && !batch.series &&
            batch.record_bytes_max <= pool_.lowest_limits().record_bytes_max;
 }
@@ -785,6 +811,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
                    make_shared_error(Errc::unavailable, "the batch was not sent because an earlier batch failed"), now);
         if (has_deleted_topic(pending)) look_up_topic(pending);
         if (pending.lookup && !pending.lookup->is_done()) break;
+        if (pending.batch.is_atomic && pending.atomic_lookups.must_wait(pending.batch)) break;
         if (pending.state == State::done || !check_size_limits(pending, now) || !check_topic(pending, now)) {
             ++next_unsent_;
             continue;

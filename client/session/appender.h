@@ -10,7 +10,7 @@
 //
 // Automatic batching (docs/decisions/0029-automatic-batching.md): just before a batch is first sent, it absorbs
 // the batches that wait after it. The absorbed batches keep their slots in the window, and receive their share of
-// the result when the caller collects it.
+// the result when the caller collects it. An atomic append counts as one batch, and is never combined.
 #pragma once
 
 #include <deque>
@@ -18,6 +18,7 @@
 
 #include "base/backoff.h"
 #include "client/batch.h"
+#include "client/session/atomic_topics.h"
 #include "client/session/connection_pool.h"
 #include "client/session/producer.h"
 #include "client/session/topic_resolver.h"
@@ -130,6 +131,7 @@ private:
         // The error to refuse the batch with if reopening the producer shows that it was not committed.
         std::shared_ptr<const Error> deferred_error;
         std::shared_ptr<const TopicLookup> lookup;  // set until the topic's ID is known
+        AtomicLookups atomic_lookups;               // replaces `lookup` in an atomic append
         AppendReceipt result;
         uint64_t sequence() const { return result.sequence; }
     };

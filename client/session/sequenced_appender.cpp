@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "client/session/append_response.h"
+#include "client/session/atomic_topics.h"
 #include "client/session/producer.h"
 #include "proto/proxied_producer.h"
 
@@ -70,6 +71,7 @@ void SequencedAppender::cancel(uint64_t ticket) {
 
 void SequencedAppender::finish(PendingIterator it, Outcome outcome) {
     it->second.result.outcome = outcome;
+    if (it->second.batch.is_atomic) report_atomic_topics(it->second.batch, it->second.result);
     bytes_ -= it->second.batch.frame.size();
     finished_.push_back(std::move(it->second.result));
     pending_.erase(it);
@@ -77,10 +79,10 @@ void SequencedAppender::finish(PendingIterator it, Outcome outcome) {
 
 /// Finishes a rejected batch. The outcome is unknown if an earlier attempt is in doubt, because that
 /// attempt's frame may still be in the network.
-void SequencedAppender::refuse(PendingIterator it, Refusal refusal, Errc code, std::string message) {
+void SequencedAppender::refuse(PendingIterator it, Error cause) {
     Pending& pending = it->second;
-    pending.result.refusal = refusal;
-    pending.result.error = make_shared_error(pending.is_in_doubt ? Errc::unknown : code, std::move(message));
+    if (pending.is_in_doubt) cause.code = Errc::unknown;
+    pending.result.error = make_shared_error(cause.code, std::move(cause.message), std::move(cause.hint));
     finish(it, pending.is_in_doubt ? Outcome::unknown : Outcome::refused);
 }
 
@@ -145,7 +147,9 @@ void SequencedAppender::on_result(Channel& channel, const proto::AppendResponseI
 
     // No earlier attempt can be committed if the sequence number belongs to other bytes or the topic is gone.
     if (item.code == AppendCode::sequence_reused || item.code == AppendCode::no_topic) pending.is_in_doubt = false;
-    refuse(it, info.refusal, info.errc, describe_response(item, pending.id.producer, pending.batch));
+    result.refusal = info.refusal;
+    const std::optional<Error> specific = explain_atomic_refusal(pending.batch, item, result);
+    refuse(it, specific.value_or(error(info.errc, describe_response(item, pending.id.producer, pending.batch))));
 }
 
 void SequencedAppender::handle(io::Event& event) {

@@ -32,7 +32,7 @@ public:
         : network_(network), options_(options), channels_{{{{network, options_}}, {{network, options_}}}} {}
 
     /// Queues `batch` under `batch_id` and returns its ticket. Returns 0 and queues nothing if the window is
-    /// full. A batch for a topic must have its `topic_id` set. Each kind of `traffic` has its own connection. A
+    /// full. Every topic of the batch must have its ID set. Each kind of `traffic` has its own connection. A
     /// batch is not sent while a predecessor of the other kind is pending.
     uint64_t submit(EncodedBatch batch, const BatchId& batch_id, Instant now, Traffic traffic = Traffic::bulk);
     /// Moves the outcome of any finished batch to `into`, or returns false if there is none. After a
@@ -87,7 +87,7 @@ private:
     void on_result(Channel& channel, const proto::AppendResponseItem& item, Position position, NodeId leader,
                    Instant now);
     void defer(Pending& pending, std::string message, Instant now);
-    void refuse(PendingIterator it, Refusal refusal, Errc code, std::string message);
+    void refuse(PendingIterator it, Error cause);
     void finish(PendingIterator it, Outcome outcome);
     bool has_pending_predecessor(const Pending& pending) const;
     void on_connection_lost(Channel& channel, Instant now);

@@ -85,6 +85,7 @@ HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
         case Refusal::expired: http_error.error.reason = Reason::producer_expired; break;
         case Refusal::sequence_reused: http_error.error.reason = Reason::sequence_reused; break;
         case Refusal::no_topic:
+        case Refusal::needs_feature:
         case Refusal::other: break;
     }
     return http_error;
