@@ -181,6 +181,7 @@ bool Node::check_invariants() const { return impl_->check_invariants(); }
 bool Node::is_stopped() const { return impl_->stopped; }
 const raft::Core& Node::core() const { return impl_->replica.core(); }
 LogPoint Node::log_end() const { return impl_->replica.buffer().end(); }
+LogPoint Node::commit_point() const { return impl_->context.committed; }
 std::optional<LogPoint> Node::log_at(Index index) const { return impl_->replica.point_at(index); }
 Slice Node::log_entry(Index index) const {
     std::vector<Slice> entry;

@@ -95,6 +95,9 @@ public:
     const raft::Core& core() const;
     /// Returns the log point after the last entry, whether or not that entry is committed.
     LogPoint log_end() const;
+    /// Returns the log point up to which readers and the applier may proceed. It can lag behind the core's commit
+    /// index.
+    LogPoint commit_point() const;
     /// Returns the log point after entry `index`, or std::nullopt if that point is not in memory.
     std::optional<LogPoint> log_at(Index index) const;
     /// Returns the encoded entry `index`, which must be in memory.

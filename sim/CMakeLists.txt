@@ -36,6 +36,7 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         actors/source_cluster.cpp
         actors/topic_operator.cpp
         actors/topic_reader.cpp
+        checks/atomic_checker.cpp
         checks/client_oracle.cpp
         checks/compaction_checker.cpp
         checks/config_checker.cpp

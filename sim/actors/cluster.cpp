@@ -752,6 +752,7 @@ void Cluster::check_recovery(uint32_t number) {
     SimStorage image = members_[number]->storage;
     Random random(random_.next());
     image.crash(random, CrashPolicy::lose_all());
+    checker_.atomic.check_groups(number, image, wal_options(number).dir);
     SimWorld world(image, random.next());
 
     world.machine().run([&] {

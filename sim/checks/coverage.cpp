@@ -196,6 +196,16 @@ constexpr PointInfo kPoints[] = {
     {"compacted_in_passes", kKept},
     {"gap_read", kKept},
     {"tombstone_removed", kKept},
+    {"atomic_committed", kNoProfiles},
+    {"atomic_truncated", kNoProfiles},
+    {"atomic_lost_in_crash", kNoProfiles},
+    {"atomic_in_hole", kNoProfiles},
+    {"atomic_boundary_postponed", kNoProfiles},
+    {"atomic_sent_from_memory", kNoProfiles},
+    {"atomic_sent_fetched", kNoProfiles},
+    {"atomic_sent_from_disk", kNoProfiles},
+    {"atomic_matched_inside", kNoProfiles},
+    {"atomic_commit_inside", kNoProfiles},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

@@ -163,39 +163,49 @@ enum class CoveragePoint : uint8_t {
     records_expired,      // records reached the age limit of their topic
     last_rule_removed,
     checkpoint_deleted,
-    kept_unchanged,            // an archive became a kept file without being written again
-    kept_rewritten,            // a kept file replaced one other file
-    kept_merged,               // a kept file replaced several others
-    rounds_compared,           // two members' results of the same round were compared
-    round_skipped,             // a member finished a round without having finished the preceding one
-    round_blocked,             // a follower reported that its round lacks space or a readable source
-    readable_at_set,           // a member's files were cleaned with a plan that follows its snapshot
-    started_with_later_files,  // a member restarted with such files
-    files_adopted,             // a member without room for a snapshot swapped in the files that it had fetched
-    installed_for_source,      // a member with a corrupt source installed a snapshot and kept its log
-    installed_for_hole,        // a member with a hole in its log did so
-    kept_installed,            // a member installed a snapshot with kept files
-    kept_saved,                // a backup had kept files
-    kept_restored,             // the cluster started from a backup with kept files
-    kept_read,                 // a tail of a topic started before the log's trim point
-    kept_disk_lost,            // a member lost its disk during a round
-    kept_rotted,               // a source that another member had replaced was corrupted
-    all_copies_rotted,         // a kept file was corrupted on every member
-    purge_started,             // a leader started a purge
-    erasure_checked,           // the disks were searched for erased records at the end of a run
-    erasure_done,              // a leader reported an erasure as done
-    first_phase_read,          // a read of the log returned a record before the gapless LSN
-    log_gap_skipped,           // a read of the log passed a gap
-    log_gap_reported,          // a read of the log failed at a gap
-    log_read_overtaken,        // a read of the log began after the gapless LSN and later passed a gap
-    pattern_read_kept,         // a tail of a pattern returned a record before the log's trim point
-    pattern_trimmed,           // a tail of a pattern failed because records were lost
-    pattern_resumed,           // a tail of a pattern continued at a cursor
-    settings_changed,          // the settings of a topic were changed
-    compacted,                 // a plan compacted records with keys
-    compacted_in_passes,       // a plan compacted more keys than fit into the map
-    gap_read,                  // a tail passed a record that compaction had removed
-    tombstone_removed,         // a member's files lacked a tombstone that no later record supersedes
+    kept_unchanged,             // an archive became a kept file without being written again
+    kept_rewritten,             // a kept file replaced one other file
+    kept_merged,                // a kept file replaced several others
+    rounds_compared,            // two members' results of the same round were compared
+    round_skipped,              // a member finished a round without having finished the preceding one
+    round_blocked,              // a follower reported that its round lacks space or a readable source
+    readable_at_set,            // a member's files were cleaned with a plan that follows its snapshot
+    started_with_later_files,   // a member restarted with such files
+    files_adopted,              // a member without room for a snapshot swapped in the files that it had fetched
+    installed_for_source,       // a member with a corrupt source installed a snapshot and kept its log
+    installed_for_hole,         // a member with a hole in its log did so
+    kept_installed,             // a member installed a snapshot with kept files
+    kept_saved,                 // a backup had kept files
+    kept_restored,              // the cluster started from a backup with kept files
+    kept_read,                  // a tail of a topic started before the log's trim point
+    kept_disk_lost,             // a member lost its disk during a round
+    kept_rotted,                // a source that another member had replaced was corrupted
+    all_copies_rotted,          // a kept file was corrupted on every member
+    purge_started,              // a leader started a purge
+    erasure_checked,            // the disks were searched for erased records at the end of a run
+    erasure_done,               // a leader reported an erasure as done
+    first_phase_read,           // a read of the log returned a record before the gapless LSN
+    log_gap_skipped,            // a read of the log passed a gap
+    log_gap_reported,           // a read of the log failed at a gap
+    log_read_overtaken,         // a read of the log began after the gapless LSN and later passed a gap
+    pattern_read_kept,          // a tail of a pattern returned a record before the log's trim point
+    pattern_trimmed,            // a tail of a pattern failed because records were lost
+    pattern_resumed,            // a tail of a pattern continued at a cursor
+    settings_changed,           // the settings of a topic were changed
+    compacted,                  // a plan compacted records with keys
+    compacted_in_passes,        // a plan compacted more keys than fit into the map
+    gap_read,                   // a tail passed a record that compaction had removed
+    tombstone_removed,          // a member's files lacked a tombstone that no later record supersedes
+    atomic_committed,           // an append with several batches was committed
+    atomic_truncated,           // a follower truncated such an append
+    atomic_lost_in_crash,       // a crash discarded one that was not synced
+    atomic_in_hole,             // a hole began with one
+    atomic_boundary_postponed,  // an archive reached its limit inside one
+    atomic_sent_from_memory,    // one that exceeds the window was sent from the log buffer
+    atomic_sent_fetched,        // or from a read that the core had requested
+    atomic_sent_from_disk,      // or from a read that the core did not know about
+    atomic_matched_inside,      // a follower acknowledged an entry inside an append
+    atomic_commit_inside,       // a core's commit index was inside an append after a turn
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);

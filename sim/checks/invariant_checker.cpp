@@ -25,6 +25,7 @@ InvariantChecker::InvariantChecker(Kernel& kernel, uint32_t count, const LogPoin
                                    const daemon::ClusterConfig& genesis, uint64_t lag_max, Coverage& coverage)
     : log_time(kernel),
       configs(genesis, base.chain, coverage),
+      atomic(coverage),
       kernel_(kernel),
       coverage_(coverage),
       base_(base),
@@ -72,6 +73,7 @@ std::optional<uint64_t> InvariantChecker::chain_at(uint64_t index, const LogPoin
 
 void InvariantChecker::check_promises(uint32_t number, const HardState& hard, const LogPoint& last) const {
     const Member& member = members_[number];
+    atomic.require_end(number, last.chain, "A2", "the recovered log");
 
     // A member that forgets its term or its vote could vote twice in one term, and so elect two leaders.
     if (hard.term < member.sent_term)
@@ -121,6 +123,7 @@ void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
             chain = found->previous_chain;
             --at;
         }
+        atomic.on_cut(number, member.chains, at, CoveragePoint::atomic_lost_in_crash);
         std::copy(member.chains.begin(), member.chains.begin() + static_cast<ptrdiff_t>(at) + 1, chains.begin());
         member.chains = std::move(chains);
         coverage_.hit(CoveragePoint::restarted_torn);
@@ -144,6 +147,7 @@ void InvariantChecker::on_stopped(uint32_t number) {
     Member& member = members_[number];
     if (member.alive && member.role == Role::leader && configs.at(configs.active(number)).config.membership.is_joint())
         coverage_.hit(CoveragePoint::leader_lost_while_joint);
+    atomic.on_stopped(number);
     member.alive = false;
     member.role = Role::follower;
     if (std::ranges::none_of(members_, &Member::alive)) coverage_.hit(CoveragePoint::all_down);
@@ -186,6 +190,7 @@ void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
     }
 
     if (core.commit() != member.commit) track_commit(number, member, node, core.commit(), previous_leader_term);
+    atomic.after_turn(number, node, member.chains, member.applied);
 
     if (node.state().applied() != member.applied) {
         member.applied = node.state().applied();
@@ -253,7 +258,8 @@ void InvariantChecker::check_size_limit(uint32_t number, const state::State& sta
     // parts of the log.
     const state::ArchiveLimits& limits = state.limits().archive;
     const uint64_t parts = std::max<uint64_t>((limits.marks_max - limits.marks_max / 64 - 3) / 2, 1);
-    uint64_t excess_max = std::max(limits.bytes + entry_bytes_max_, retained_bytes_max_ / parts);
+    const uint64_t archive_bytes_max = limits.bytes + std::max(entry_bytes_max_, atomic.bytes_max());
+    uint64_t excess_max = std::max(archive_bytes_max, retained_bytes_max_ / parts);
     for (const auto& [id, checkpoint] : policy_state.checkpoints().all()) excess_max += checkpoint.received;
 
     // Too little would mean the loss of records that the policy promises, and too much would fill the disk. Less
@@ -293,6 +299,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         coverage_.hit(CoveragePoint::log_cut);
         coverage_.hit(CoveragePoint::config_cut, configs.truncate(number, keep));
         if (before - keep >= 10) coverage_.hit(CoveragePoint::log_cut_long);
+        atomic.on_cut(number, member.chains, keep, CoveragePoint::atomic_truncated);
         member.chains.resize(keep + 1);
 
         // A follower may discard acknowledged entries that conflict with a newer leader's log. Its promise then covers
@@ -325,6 +332,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
             entry_bytes_max_ = std::max<uint64_t>(entry_bytes_max_, entry.size());
             if (on_created) on_created(entry.view());
             if (auto violation = log_time.check_expiry(entry.view())) fail(number, "{}", *violation);
+            atomic.on_created(number, node, entry.view(), member.chains.back());
             if (topics) topics->on_created(entry.view());
             if (retention) retention->on_created(entry.view());
         }
@@ -332,6 +340,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         member.chains.push_back(point->chain);
     }
 
+    atomic.on_stored(number, node, member.chains, keep);
     track_configs(number, member, node, keep);
 }
 
@@ -495,6 +504,7 @@ void InvariantChecker::track_commit(uint32_t number, Member& member, const daemo
         for (uint64_t at = known + 1; at <= to; ++at) {
             committed_.push_back(member.chains[at]);
             log_time.on_committed(member.chains[at]);
+            atomic.on_committed(member.chains[at]);
             if (topics) topics->on_committed(member.chains[at]);
             if (retention) retention->on_committed(member.chains[at]);
             if (find_version(at, member.chains[at])->term != last) coverage_.hit(CoveragePoint::old_term_committed);
@@ -635,6 +645,7 @@ void InvariantChecker::on_sent(uint32_t from, uint32_t to, io::ConnClass kind, c
             if (!proto::read_fixed(payload, append)) break;
             record_sent_term(from, Term{append.term});
             reads_.on_append_sent(from, Term{append.term}, append.round, kernel_.now());
+            atomic.on_entries_sent(from, payload);
             break;
         }
         case FrameType::append_ack: on_append_ack_sent(from, payload); break;
@@ -686,6 +697,7 @@ void InvariantChecker::on_append_ack_sent(uint32_t from, ByteView payload) {
         member.acked_index = response.match;
         member.acked_chain = member.chains[response.match];
     }
+    atomic.on_acked(member.chains[response.match]);
     if (on_promise) on_promise(from, false);
 }
 

@@ -16,6 +16,7 @@
 // - Configurations: see sim/checks/config_checker.h. Only a committed configuration can make a member
 //   consider itself removed.
 // - Topics: see sim/checks/topic_checker.h and sim/checks/retention_checker.h.
+// - Atomic appends: see sim/checks/atomic_checker.h.
 //
 // The cost of a check is proportional to the changes in the turn.
 #pragma once
@@ -27,6 +28,7 @@
 
 #include "base/format.h"
 #include "daemon/node.h"
+#include "sim/checks/atomic_checker.h"
 #include "sim/checks/config_checker.h"
 #include "sim/checks/coverage.h"
 #include "sim/checks/log_time_checker.h"
@@ -108,6 +110,7 @@ public:
 
     LogTimeChecker log_time;
     ConfigChecker configs;
+    AtomicChecker atomic;
     std::optional<TopicChecker> topics;         // if needed, must be set before any member starts
     std::optional<RetentionChecker> retention;  // likewise; requires `topics`
 
