@@ -15,6 +15,8 @@ raftd_add_library(raftd_sim_world PCH raftd_fmt_pch
 
 raftd_add_library(raftd_sim PCH raftd_proto_pch
     SOURCES
+        actors/atomic_appends.cpp
+        actors/atomic_reader.cpp
         actors/backup.cpp
         actors/bit_rot.cpp
         actors/change_plan.cpp

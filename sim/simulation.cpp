@@ -4,6 +4,7 @@
 
 #include "base/alarm.h"
 #include "base/format.h"
+#include "sim/actors/atomic_reader.h"
 #include "sim/actors/commit_flood.h"
 #include "sim/actors/cursor_workers.h"
 #include "sim/actors/greedy_client.h"
@@ -114,6 +115,7 @@ private:
     std::optional<FileChecker> file_checker_;
     std::optional<ErasureWaiter> erasure_waiter_;
     std::optional<PatternReader> pattern_reader_;
+    std::optional<AtomicReader> atomic_reader_;
     std::optional<CursorWorkers> cursor_workers_;
     std::optional<GreedyClient> greedy_client_;
     std::unique_ptr<ProgressChecker> progress_;
@@ -177,6 +179,8 @@ void Simulation::set_up() {
     if (cluster_->checker().topics) set_up_retention();
     if (knobs_.rules) set_up_rules();
 
+    if (knobs_.load.atomic.share > 0 && profile_ != Profile::slow)  // a slow link has no room for another reader
+        atomic_reader_.emplace(context_, *cluster_, *oracle_, 178, knobs_.load.topics != 0);
     if (knobs_.cursor_workers != 0) cursor_workers_.emplace(context_, *cluster_, 180, knobs_.cursor_workers);
     if (knobs_.greedy_bursts != 0)
         greedy_client_.emplace(context_, *cluster_, 176, knobs_.greedy_bursts, knobs_.length);
@@ -250,7 +254,7 @@ void Simulation::set_retention() {
 /// told about the restore.
 void Simulation::restore_from_source() {
     source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members, knobs_.cluster.members,
-                                              knobs_.load.topics, knobs_.rules);
+                                              knobs_.load.topics, knobs_.rules, knobs_.load.atomic);
     if (knobs_.rules) source_->keep_topics(!knobs_.has_restore_point, knobs_.load.has_keys);
     source_->set_policy(knobs_.has_restore_point);
 
@@ -784,6 +788,7 @@ void Simulation::run() {
     const std::set<uint32_t> all = all_members();  // converging changes the membership
     if (gateways_) check_gateways(all);
     check_full_reads(all);
+    atomic_reader_.reset();
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
 
     check_stable_leader();

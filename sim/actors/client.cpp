@@ -156,6 +156,8 @@ void SimClient::end_turn(Instant now) {
 /// Submits a batch of new records, and returns false if the session does not take it. A probe is one record without a
 /// topic.
 bool SimClient::submit(bool is_probe) {
+    if (!is_probe && load_.atomic.share > 0 && random_.chance(load_.atomic.share)) return submit_atomic();
+
     auto count = static_cast<uint32_t>(is_probe ? 1 : random_.between(1, load_.batch_max));
     std::array<ByteView, 64> views;
     count = std::min<uint32_t>(count, views.size());
@@ -179,13 +181,30 @@ bool SimClient::submit(bool is_probe) {
     if (load_.topics != 0) oracle_.on_submitted(first, batch, has_keys);
     if (batch.topic_id != kNoTopic) batch.topic.clear();
     if (session_->submit(std::move(batch)) == 0) return false;
+    on_submitted(count, is_probe);
+    return true;
+}
 
+bool SimClient::submit_atomic() {
+    const RecordId first{number_, seq_ + 1};
+    const AtomicSubmission append = make_atomic_append(random_, load_, oracle_, first);
+    client::EncodedBatch batch = client::EncodedBatch::join(append.parts, append.expected_lsn).value();
+    CHECK(batch.is_atomic);
+
+    const uint32_t count = batch.count;
+    if (session_->submit(std::move(batch)) == 0) return false;
+    oracle_.on_submitted(first, append);
+    on_submitted(count, false);
+    return true;
+}
+
+void SimClient::on_submitted(uint32_t count, bool is_probe) {
+    const RecordId first{number_, seq_ + 1};
     seq_ += count;
     if (is_named_) named_sent_ += count;
     if (window_.empty()) last_outcome_at_ = kernel_.now();
     window_.push_back({first, count, oracle_.acked_end(), is_probe});
     if (history_ != nullptr) history_->on_append_submitted(kernel_.now(), number_, count);
-    return true;
 }
 
 /// Consecutive batches usually have the same topic, or none, so that they can be combined. A condition expects the

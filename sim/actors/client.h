@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "client/session/session.h"
+#include "sim/actors/atomic_appends.h"
 #include "sim/actors/context.h"
 #include "sim/actors/topic_reader.h"
 #include "sim/checks/client_oracle.h"
@@ -35,6 +36,7 @@ struct ClientLoad {
     bool has_slow_tails = false;    // a tail sometimes leaves its records unread for seconds
     uint32_t topics = 0;            // the number of topic names to use; requires InvariantChecker::topics unless 0
     bool has_keys = false;          // most batches have records with keys; requires `topics`
+    AtomicLoad atomic{};
 };
 
 /// A client process that appends records, tails the log and makes linearizable reads. It reports every result
@@ -105,6 +107,8 @@ private:
         bool is_probe;
     };
     bool submit(bool is_probe);
+    bool submit_atomic();
+    void on_submitted(uint32_t count, bool is_probe);
     client::EncodedBatch make_topic_batch(std::span<const ByteView> records, bool has_keys);
     void collect_outcomes();
     /// Records the outcome of the oldest pending append in the run's history.

@@ -1,11 +1,13 @@
 #include "sim/actors/knobs.h"
 
+#include "base/atomic_append.h"
+
 namespace raftd::sim {
 namespace {
 
-constexpr std::string_view kProfiles[] = {"swarm",   "quiet",    "crash",     "disk",    "network",
-                                          "speed",   "damage",   "churn",     "install", "restored",
-                                          "bounded", "gateways", "bootstrap", "kept",    "slow"};
+constexpr std::string_view kProfiles[] = {"swarm",     "quiet", "crash",   "disk",     "network", "speed",
+                                          "damage",    "churn", "install", "restored", "bounded", "gateways",
+                                          "bootstrap", "kept",  "slow",    "atomic"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
     return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
@@ -54,6 +56,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
         case Profile::restored:
         case Profile::gateways:
         case Profile::kept:
+        case Profile::atomic:
             knobs.network = random.chance(0.5);
             knobs.topology = random.chance(0.5);
             knobs.process = random.chance(0.5);
@@ -163,7 +166,7 @@ void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
 void randomize_restore(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xf0e3e1);
     double chance = profile == Profile::swarm ? 0.06 : 0;
-    if (profile == Profile::kept) chance = 0.2;
+    if (profile == Profile::kept || profile == Profile::atomic) chance = 0.2;
     if (profile == Profile::restored) chance = 1;
 
     const bool on = random.chance(chance) && !knobs.corruption;
@@ -198,7 +201,8 @@ void randomize_segment_growth(Knobs& knobs, uint64_t seed) {
 /// Half of the runs use topics. Only those runs restore to a point, so the others do not depend on this function.
 void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x70c0de ^ static_cast<uint64_t>(profile) << 32);
-    if ((random.chance(0.5) && profile != Profile::kept) || knobs.gateways) return;  // gateways have their own topics
+    const bool needs_topics = profile == Profile::kept || profile == Profile::atomic;
+    if ((random.chance(0.5) && !needs_topics) || knobs.gateways) return;  // gateways have their own topics
 
     knobs.load.topics = static_cast<uint32_t>(random.between(2, 6));
     if (random.chance(0.3)) knobs.cluster.state.topics.topics_max = random.between(1, knobs.load.topics - 1);
@@ -353,6 +357,44 @@ void randomize_state_limits(Knobs& knobs, Profile profile, uint64_t seed) {
         knobs.cluster.state.archive.marks_max = random.between(7, 12);
 }
 
+/// Makes windows, buffers, archives and turns so small that they would often end inside an atomic append.
+void tighten_for_atomic_appends(Random& random, Knobs& knobs) {
+    ClusterOptions& cluster = knobs.cluster;
+    if (random.chance(0.5)) cluster.in_flight_bytes_max = 16u << 10;
+    if (random.chance(0.5)) cluster.buffer_bytes = 32u << 10;
+    if (random.chance(0.5)) cluster.segment_bytes = 32u << 10;
+    if (random.chance(0.5)) cluster.turn_work_max = random.between(1, 50);
+    if (random.chance(0.3)) cluster.state.archive.entries = 64;
+    if (knobs.rules && random.chance(0.3)) cluster.feature_level = kFirstFeatureLevel;  // until RuleOperator raises it
+
+    // Followers that catch up from the leader's disk need frequent faults more than they need a heavy load.
+    knobs.process |= !knobs.topology;
+    knobs.process_every = std::min(knobs.process_every, seconds(4));
+    knobs.topology_every = std::min(knobs.topology_every, seconds(4));
+    knobs.load.appends_per_second = std::min(knobs.load.appends_per_second, 40.0 / knobs.clients);
+    knobs.load.bytes_max = std::min(knobs.load.bytes_max, 1000u);
+}
+
+/// Half of the runs with topics have atomic appends. So do half of the runs with gateways or slow links, but none of
+/// their batches has a topic.
+void randomize_atomic_appends(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0xa70317c ^ static_cast<uint64_t>(profile) << 32);
+    const bool is_eligible = knobs.load.topics != 0 || knobs.gateways || profile == Profile::slow;
+    if (profile != Profile::atomic && (!is_eligible || random.chance(0.5))) return;
+    if (profile == Profile::atomic) tighten_for_atomic_appends(random, knobs);
+
+    AtomicLoad& atomic = knobs.load.atomic;
+    atomic.share = static_cast<double>(random.between(1, profile == Profile::atomic ? 9 : 4)) / 10;
+    atomic.bytes_max = std::min(knobs.cluster.batch_bytes_max, kAtomicBytesMax);
+    // The accounts would take all the room under a low topic limit.
+    atomic.has_accounts = knobs.load.topics != 0 && knobs.cluster.state.topics.topics_max > knobs.load.topics;
+
+    // A run has a limited number of large appends, whatever its length and its load.
+    const double appends = knobs.length.fractional_ms() / 1000 * knobs.load.appends_per_second * knobs.clients;
+    const double large_appends = profile == Profile::atomic ? 40 : 15;
+    atomic.large_share = profile == Profile::slow ? 0.5 : std::min(0.3, large_appends / (appends * atomic.share));
+}
+
 /// Leaves most of the load to the clients of the gateways, and keeps the run short.
 void randomize_gateways(Knobs& knobs, uint64_t seed) {
     Random random(seed ^ 0x6a7e);
@@ -417,6 +459,7 @@ void describe_clients(const Knobs& knobs, const auto& number) {
     number("appends_per_s", knobs.load.appends_per_second);
     number("bytes_max", knobs.load.bytes_max);
     number("window", knobs.load.window);
+    number("atomic_share", knobs.load.atomic.share);
     number("one_name", knobs.shared_names);
     number("greedy_bursts", knobs.greedy_bursts);
 }
@@ -486,6 +529,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     if (profile == Profile::slow) {
         randomize_slow_run(random, knobs);
         knobs.length = length.value_or(knobs.length);
+        randomize_atomic_appends(knobs, profile, seed);
         return knobs;
     }
 
@@ -509,7 +553,8 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     // Most runs are short and a few are long: roughly log-uniform between 10 and 170 s.
     knobs.length = seconds(10) * (int64_t{1} << random.below(5)) + random_time(random, {}, seconds(10));
     if (profile == Profile::gateways) randomize_gateways(knobs, seed);
-    if (profile == Profile::kept) knobs.length = random_time(random, seconds(10), seconds(35));
+    if (profile == Profile::kept || profile == Profile::atomic)
+        knobs.length = random_time(random, seconds(10), seconds(35));
     if (length) knobs.length = *length;
 
     // The order matters, because the later functions read and override what the earlier ones have chosen.
@@ -525,6 +570,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_rules(knobs, profile, seed);
     randomize_cleaning(knobs, profile, seed);
     randomize_state_limits(knobs, profile, seed);
+    randomize_atomic_appends(knobs, profile, seed);
     return knobs;
 }
 

@@ -54,6 +54,7 @@ void Schedule::apply_to(Knobs& knobs) const {
     if (disabled.contains("strikes")) knobs.change_crash_chance = 0;
     if (disabled.contains("restore")) knobs.source_members = 0;
     if (disabled.contains("topics")) knobs.load.topics = 0;
+    if (disabled.contains("topics")) knobs.load.atomic = {};
     if (knobs.load.topics == 0) knobs.rules = knobs.loses_kept_files = knobs.strands_members = false;
 }
 

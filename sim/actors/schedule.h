@@ -30,7 +30,7 @@ struct Schedule {
     static constexpr std::array<std::string_view, 11> kGroups = {
         "topology", "process", "disk", "clock", "client", "damage", "change", "retention", "topic", "gateway", "rule"};
     /// The conditions that last for a whole run: delayed and lost frames, clock drift, crashes during
-    /// membership changes, starting from another cluster's backup, and the use of topics.
+    /// membership changes, starting from another cluster's backup, and the use of topics and atomic appends.
     static constexpr std::array<std::string_view, 5> kConditions = {"network", "drift", "strikes", "restore", "topics"};
 
     /// One scheduled fault or operator action.

@@ -1,5 +1,6 @@
 #include "sim/actors/source_cluster.h"
 
+#include "base/atomic_append.h"
 #include "sim/actors/backup.h"
 #include "sim/actors/control_client.h"
 #include "state/command.h"
@@ -20,7 +21,7 @@ ClusterOptions source_options(ClusterOptions options, uint32_t members) {
 }  // namespace
 
 SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members,
-                             uint32_t restored_members, uint32_t topics, bool has_rules)
+                             uint32_t restored_members, uint32_t topics, bool has_rules, const AtomicLoad& atomic)
     : kernel_(context.kernel),
       network_(context.network),
       cluster_(std::make_unique<Cluster>(context, source_options(options, members))),
@@ -33,6 +34,7 @@ SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options,
         load.appends_per_second = 20;
         load.topics = topics;
         load.has_keys = has_rules;
+        load.atomic = atomic;
         load.tail_lifetime = seconds(600);  // keep the same tail open
         load.producer_chance = 1;           // always resend unanswered appends
         clients_.push_back(std::make_unique<SimClient>(context, *oracle_, kFirstClient + i, names, load));
@@ -162,8 +164,9 @@ bool SourceCluster::run_until_backup(bool take_second) {
 Lsn SourceCluster::choose_restore_point() {
     const uint64_t lsn_min = kernel_.random.between(raw(settled_.lsn_end), records().size());
     for (EntryCursor cursor(as_bytes(entries_));;) {
-        const Lsn last = point_after(*cursor.next()).lsn_next - 1;
-        if (raw(last) < lsn_min) continue;
+        const EntryHeader header = *cursor.next();
+        const Lsn last = point_after(header).lsn_next - 1;
+        if (raw(last) < lsn_min || batches_after(header) != 0) continue;
         omitted_entries_ = entries_.substr(cursor.offset());
         entries_.resize(cursor.offset());
         return last;

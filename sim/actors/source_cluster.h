@@ -20,7 +20,7 @@ public:
     /// Starts a cluster of `members` members and two clients. The clients also know the addresses of the next
     /// `restored_members` hosts, which the restored cluster will use. `topics` is the number of topic names to use.
     SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members, uint32_t restored_members,
-                  uint32_t topics = 0, bool has_rules = false);
+                  uint32_t topics = 0, bool has_rules = false, const AtomicLoad& atomic = {});
 
     /// Sets a rule, trims a topic and the log, and erases, so that the backup has kept files. If `expires` is true, the
     /// rule's age limit passes during the downtime of set_policy(). If `compacts` is true, the rule compacts the topic.

@@ -13,8 +13,8 @@
 namespace raftd::sim {
 
 const AtomicChecker::Append* AtomicChecker::find_batch(uint64_t chain) const {
-    const auto found = batches_.find(chain);
-    return found != batches_.end() ? &found->second : nullptr;
+    const auto found = appends_.find(chain);
+    return found != appends_.end() ? &found->second : nullptr;
 }
 
 bool AtomicChecker::is_inside(uint64_t chain) const {
@@ -38,7 +38,8 @@ void AtomicChecker::on_created(uint32_t member, const daemon::Node& leader, Byte
         if (batches_after(header) == 0) return;
         if (leader.state().feature_level() < kAtomicAppendLevel)
             fail_run("n{} began an atomic append at entry {} before it applied the raise", member, header.index);
-        batches_[header.chain] = {Lsn{header.lsn_first}, header.record_count, entry.size(), fingerprint, header};
+        appends_[header.chain] = {Index{header.index}, Lsn{header.lsn_first}, header.record_count,
+                                  entry.size(),        fingerprint,           header};
         return;
     }
 
@@ -51,7 +52,7 @@ void AtomicChecker::on_created(uint32_t member, const daemon::Node& leader, Byte
     append.bytes += entry.size();
     append.fingerprint = checksum(std::as_bytes(std::span(&fingerprint, 1)), append.fingerprint);
     append.last = header;
-    batches_[header.chain] = append;
+    appends_[header.chain] = append;
     bytes_max_ = std::max(bytes_max_, append.bytes);
 }
 
@@ -87,7 +88,7 @@ void AtomicChecker::on_stored(uint32_t member, const daemon::Node& node, Chains 
 
 void AtomicChecker::after_turn(uint32_t member, const daemon::Node& node, Chains log, Index applied_before) {
     nodes_[member] = &node;
-    if (batches_.empty()) return;
+    if (appends_.empty()) return;
 
     require_end(member, node.log_end().chain, "A2", "the log");
     if (node.snapshot() != nullptr) require_end(member, node.snapshot()->at.chain, "A2", "the snapshot");
@@ -138,30 +139,28 @@ void AtomicChecker::check_results(uint32_t member, const state::State& state, Ch
 }
 
 void AtomicChecker::on_entries_sent(uint32_t member, ByteView payload) {
-    if (batches_.empty()) return;
+    if (appends_.empty()) return;
     EntryHeader last{};
     for (EntryCursor cursor(payload.subspan(proto::fixed_size(payload))); const EntryHeader* header = cursor.next();)
         last = *header;
     require_end(member, last.chain, "A2", "a message");
 
-    // Count the paths on which an append has left the leader although it exceeds the window.
+    // Count the paths on which an append has left the leader.
     const Append* append = find_batch(last.chain);
     const auto sender = nodes_.find(member);
     if (append == nullptr || sender == nodes_.end()) return;
     const daemon::Node& node = *sender->second;
-    if (append->bytes <= node.settings().raft.in_flight_bytes_max) return;
-
-    const Index index{last.index};
-    if (node.log_at(index - 1))
-        coverage_.hit(CoveragePoint::atomic_sent_from_memory);
-    else if (node.core().state().log.sizes().contains(index))
+    const bool exceeds_window = append->bytes > node.settings().raft.in_flight_bytes_max;
+    if (node.log_at(append->first))
+        coverage_.hit(CoveragePoint::atomic_sent_from_memory, exceeds_window);
+    else if (node.core().state().log.sizes().contains(append->first))  // only for an append within the window
         coverage_.hit(CoveragePoint::atomic_sent_from_disk);
     else
-        coverage_.hit(CoveragePoint::atomic_sent_fetched);
+        coverage_.hit(CoveragePoint::atomic_sent_fetched, exceeds_window);
 }
 
 void AtomicChecker::check_groups(uint32_t member, const SimStorage& storage, const std::string& dir) const {
-    if (batches_.empty()) return;
+    if (appends_.empty()) return;
 
     for (const std::string& path : storage.durable_paths()) {
         const auto id = wal::parse_segment_name(std::string_view(path).substr(path.rfind('/') + 1));

@@ -26,6 +26,7 @@ class AtomicChecker {
 public:
     /// An append with several batches, up to and including one of them.
     struct Append {
+        Index first{};
         Lsn first_lsn{};
         uint32_t record_count = 0;
         uint64_t bytes = 0, fingerprint = 0;
@@ -70,7 +71,7 @@ private:
     void check_results(uint32_t member, const state::State& state, Chains log, Index applied_before) const;
 
     Coverage& coverage_;
-    std::unordered_map<uint64_t, Append> batches_;   // by chain value
+    std::unordered_map<uint64_t, Append> appends_;   // by chain value
     std::map<Lsn, const Append*> committed_;         // by the LSN after the last record
     std::map<uint32_t, const daemon::Node*> nodes_;  // of the running members
     uint64_t bytes_max_ = 0;

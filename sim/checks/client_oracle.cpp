@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/atomic_append.h"
 #include "base/format.h"
 #include "base/record_metadata.h"
 
@@ -111,6 +112,31 @@ void ClientOracle::assign_lsn(RecordId id, uint64_t lsn, const char* verb) {
         fail_run("{} was {} at LSN {} before it was committed", describe(id), verb, lsn);
     // A restored record was submitted to the source cluster, so this oracle does not know how it was sent.
     if (checker_.topics && id.client < first_source_client_) check_location(id, state);
+    if (const size_t atomic = submissions_[state.submission].atomic) check_atomic(id, Lsn{lsn}, atomics_[atomic]);
+}
+
+void ClientOracle::check_atomic(RecordId id, Lsn lsn, const Atomic& sent) const {
+    // A client may see a record only once the entire append is committed.
+    const Lsn first = lsn - (id.seq - sent.first_seq);
+    const AtomicChecker::Append* append = checker_.atomic.find(lsn);
+    const bool is_whole = append != nullptr && append->first_lsn == first && append->record_count == sent.record_count;
+    if (sent.batch_count > 1 && !is_whole)
+        fail_run("P16: {} is at LSN {} without the rest of its atomic append", describe(id), lsn);
+
+    if (sent.expected_lsn != Lsn{} && first != sent.expected_lsn)
+        fail_run("the atomic append of {} starts at LSN {}, but expected {}", describe(id), first, sent.expected_lsn);
+    for (const auto& condition : sent.conditions) {
+        // Several topics may have had the name. The index of a single batch is unknown here.
+        const auto has_held = [&](const auto& item) {
+            const TopicChecker::Topic& topic = item.second;
+            const Index at{append != nullptr ? append->last.index : 0};
+            const bool has_existed = append == nullptr || (creation_index(item.first) < at && topic.exists_at(at));
+            return topic.name == condition.first && has_existed && topic.position_at(first) == condition.second;
+        };
+        if (std::ranges::none_of(topics().all(), has_held))
+            fail_run("{} was committed although topic {} was not at position {}", describe(id), condition.first,
+                     condition.second);
+    }
 }
 
 void ClientOracle::check_location(RecordId id, const RecordState& state) const {
@@ -129,10 +155,30 @@ void ClientOracle::on_submitted(RecordId first, const client::EncodedBatch& batc
         {batch.topic, first.seq, batch.expected_position, batch.has_metadata, has_keys, commit_mark()});
 }
 
+void ClientOracle::on_submitted(RecordId first, const AtomicSubmission& append) {
+    Atomic atomic{.first_seq = first.seq, .expected_lsn = append.expected_lsn};
+    atomic.is_allowed = retention() == nullptr || retention()->replayed().feature_level() >= kAtomicAppendLevel;
+
+    for (const client::EncodedBatch& part : append.parts) {
+        if (part.count == 0) {
+            atomic.conditions[part.topic] = part.expected_position;
+            continue;
+        }
+        on_submitted({first.client, first.seq + atomic.record_count}, part, append.has_keys);
+        submissions_.back().atomic = atomics_.size();
+        atomic.record_count += part.count;
+        ++atomic.batch_count;
+    }
+    atomics_.push_back(std::move(atomic));
+}
+
 void ClientOracle::check_topic_result(RecordId first, const client::AppendReceipt& result) {
     const Submission& sent = submissions_[state_of(first).submission];
 
-    if (result.outcome == Outcome::committed && result.first_lsn != Lsn{}) {
+    if (result.outcome == Outcome::committed && atomics_[sent.atomic].batch_count > 1) {
+        if (result.first_position != Position{}) fail_run("the atomic append of {} has a position", describe(first));
+        coverage_.hit(CoveragePoint::atomic_repeated, result.is_duplicate);
+    } else if (result.outcome == Outcome::committed && result.first_lsn != Lsn{}) {
         const auto [topic, position] = topics().locate(result.first_lsn);
         // The receipt must name the record's topic and position. The receipt for a retry may lack the position, because
         // the cluster may no longer know it.
@@ -145,20 +191,46 @@ void ClientOracle::check_topic_result(RecordId first, const client::AppendReceip
 
     if (result.outcome != Outcome::refused) return;
     coverage_.hit(CoveragePoint::topic_limit, result.error->reason == Reason::topic_limit);
+    if (sent.atomic != 0) return check_atomic_refusal(first, sent, result);
 
     if (result.error->reason == Reason::no_topic) {
         topics().check_missing(sent.topic, result.topic, sent.sent_at);
         coverage_.hit(CoveragePoint::topic_append_deleted, result.topic != kNoTopic);
     } else if (result.refusal == client::Refusal::condition) {
-        // The position in the refusal must have been the topic's end at some time during the request, and must differ
-        // from the expected one. Otherwise the condition was tested against a stale state, or was in fact met.
-        const TopicChecker::Topic& topic = topics().at(result.topic);
-        const Position observed = result.next_position;
-        if (observed == sent.expected_position || observed < topic.position_at(sent.sent_at.lsn_end) ||
-            observed > topic.next_position())
-            fail_run("{} was refused with the wrong next position {}", describe(first), observed);
-        coverage_.hit(CoveragePoint::topic_position_taken, observed > sent.expected_position);
+        check_failed_condition(first, sent, result.topic, result.next_position);
     }
+}
+
+/// The position in a refusal must have been the topic's end at some time during the request, and must differ from the
+/// expected one. Otherwise the condition was tested against a stale state, or was in fact met.
+void ClientOracle::check_failed_condition(RecordId first, const Submission& sent, TopicId id, Position observed) {
+    const TopicChecker::Topic& topic = topics().at(id);
+    if (observed == sent.expected_position || observed < topic.position_at(sent.sent_at.lsn_end) ||
+        observed > topic.next_position())
+        fail_run("{} was refused with the wrong next position {}", describe(first), observed);
+    coverage_.hit(CoveragePoint::topic_position_taken, observed > sent.expected_position);
+}
+
+void ClientOracle::check_atomic_refusal(RecordId first, const Submission& sent, const client::AppendReceipt& result) {
+    const Atomic& atomic = atomics_[sent.atomic];
+    const bool needs_feature = result.refusal == client::Refusal::needs_feature;
+    if ((needs_feature && atomic.is_allowed) || result.error->reason == Reason::too_large)
+        fail_run("the atomic append of {} was wrongly refused: {}", describe(first), result.error->message);
+    coverage_.hit(CoveragePoint::atomic_needs_feature, needs_feature);
+
+    // The remaining refusals of interest must name the topic that is at fault.
+    const bool is_condition = result.refusal == client::Refusal::condition && atomic.expected_lsn == Lsn{};
+    if (!is_condition && result.error->reason != Reason::no_topic) return;
+    if (!result.refused_topic) fail_run("the refusal of {} names no topic: {}", describe(first), result.error->message);
+    const Scope& topic = result.topics.at(*result.refused_topic);
+    if (!is_condition) return topics().check_missing(topic.name(), topic.id(), sent.sent_at);
+
+    const auto condition = atomic.conditions.find(topic.name());
+    if (condition == atomic.conditions.end())
+        fail_run("{} was refused because of topic {}, which has no condition", describe(first), topic.name());
+    check_failed_condition(first, {.expected_position = condition->second, .sent_at = sent.sent_at}, topic.id(),
+                           result.next_position);
+    coverage_.hit(CoveragePoint::atomic_condition_failed);
 }
 
 void ClientOracle::on_acked(RecordId first, uint32_t count, Lsn lsn, Lsn lsn_min) {

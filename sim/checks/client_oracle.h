@@ -6,6 +6,7 @@
 // - A linearizable read sees every append that was acknowledged before the read began (checked by SimClient).
 // - In a run with topics, each record has the topic, the expected position and the metadata that it was sent with.
 //   Positions are unique, so at most one of two appends that expect the same position is committed.
+// - The records of an atomic append are one append in the log, before which all of its conditions held.
 //
 // Each record contains its client and sequence number, so a record that is read identifies its append.
 #pragma once
@@ -24,6 +25,13 @@ namespace raftd::sim {
 struct RecordId {
     uint32_t client = 0;
     uint64_t seq = 0;
+};
+
+/// The arguments of client::EncodedBatch::join(). Only the parts without records have conditions.
+struct AtomicSubmission {
+    std::vector<client::EncodedBatch> parts;
+    Lsn expected_lsn{};
+    bool has_keys = false;  // see ClientOracle::on_submitted()
 };
 
 /// Tracks the outcome and the LSN of every record that simulated clients send. The on_*() functions throw
@@ -70,6 +78,8 @@ public:
     /// Records the topic, the condition and the metadata flag of a batch. A record's metadata must be from
     /// encode_key() if `has_keys` is true, and otherwise its first kRecordBytesMin bytes. Requires a run with topics.
     void on_submitted(RecordId first, const client::EncodedBatch& batch, bool has_keys);
+    /// Like on_submitted() for a batch, but does not require a run with topics.
+    void on_submitted(RecordId first, const AtomicSubmission& append);
     /// Checks the position or the refusal in the result of an append that was passed to on_submitted().
     void check_topic_result(RecordId first, const client::AppendReceipt& result);
     const TopicChecker& topics() const { return *checker_.topics; }
@@ -109,12 +119,23 @@ private:
         uint64_t lsn = 0;
     };
     struct Submission {
-        std::string topic;
+        std::string topic{};
         uint64_t first_seq = 0;
         Position expected_position{};
         bool has_metadata = false, has_keys = false;
         CommitMark sent_at;
+        size_t atomic = 0;  // index into atomics_, or 0 for an ordinary batch
     };
+    struct Atomic {
+        uint64_t first_seq = 0;
+        uint32_t record_count = 0, batch_count = 0;
+        std::map<std::string, Position> conditions{};
+        Lsn expected_lsn{};
+        bool is_allowed = true;  // by the feature level that was committed when the append was sent
+    };
+    void check_atomic(RecordId id, Lsn lsn, const Atomic& sent) const;
+    void check_atomic_refusal(RecordId first, const Submission& sent, const client::AppendReceipt& result);
+    void check_failed_condition(RecordId first, const Submission& sent, TopicId id, Position observed);
     void check_location(RecordId id, const RecordState& state) const;
     std::string describe_lsn(Lsn lsn) const;
     RecordState& state_of(RecordId id);
@@ -127,6 +148,7 @@ private:
     std::vector<RecordId> records_by_lsn_;                     // client 0 means not yet known
     uint32_t first_source_client_ = UINT32_MAX;                // clients from this number up used the source cluster
     std::vector<Submission> submissions_{1};                   // the first one stands for all plain appends
+    std::vector<Atomic> atomics_{1};                           // the first one is unused
     Lsn acked_end_{1};
     uint64_t acked_ = 0;
 };

@@ -28,6 +28,7 @@ constexpr ProfileSet kRestored = profile_set({Profile::swarm, Profile::restored}
 constexpr ProfileSet kCorruption = profile_set({Profile::swarm, Profile::damage});
 constexpr ProfileSet kGateways = profile_set({Profile::gateways});
 constexpr ProfileSet kKept = profile_set({Profile::kept});
+constexpr ProfileSet kAtomic = profile_set({Profile::atomic});
 constexpr ProfileSet kRules = profile_set({Profile::swarm, Profile::kept});
 
 struct PointInfo {
@@ -196,16 +197,21 @@ constexpr PointInfo kPoints[] = {
     {"compacted_in_passes", kKept},
     {"gap_read", kKept},
     {"tombstone_removed", kKept},
-    {"atomic_committed", kNoProfiles},
-    {"atomic_truncated", kNoProfiles},
-    {"atomic_lost_in_crash", kNoProfiles},
-    {"atomic_in_hole", kNoProfiles},
-    {"atomic_boundary_postponed", kNoProfiles},
-    {"atomic_sent_from_memory", kNoProfiles},
-    {"atomic_sent_fetched", kNoProfiles},
-    {"atomic_sent_from_disk", kNoProfiles},
+    {"atomic_committed", kAtomic},
+    {"atomic_truncated", kAtomic},
+    {"atomic_lost_in_crash", kAtomic},
+    {"atomic_in_hole", kAtomic},
+    {"atomic_boundary_postponed", kAtomic},
+    {"atomic_sent_from_memory", kAtomic},
+    {"atomic_sent_fetched", kAtomic},
+    {"atomic_sent_from_disk", kAtomic},
     {"atomic_matched_inside", kNoProfiles},
     {"atomic_commit_inside", kNoProfiles},
+    {"atomic_repeated", kAtomic},
+    {"atomic_condition_failed", kAtomic},
+    {"atomic_needs_feature", kAtomic},
+    {"atomic_ended_read", kAtomic},
+    {"atomic_accounts_balanced", kAtomic},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

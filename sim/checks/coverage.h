@@ -27,7 +27,8 @@ enum class Profile : uint8_t {
     gateways,   // like swarm, with gateways and their HTTP and Kafka clients
     bootstrap,  // containers that start from blank volumes (sim/containers.h)
     kept,       // like swarm, but always with topics and retention rules
-    slow        // no faults, but slow links or disks, and batches and chunks of the default sizes
+    slow,       // no faults, but slow links or disks, and batches and chunks of the default sizes
+    atomic      // like swarm, but always with atomic appends, and with limits that cut the log often
 };
 /// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);
@@ -203,9 +204,14 @@ enum class CoveragePoint : uint8_t {
     atomic_boundary_postponed,  // an archive reached its limit inside one
     atomic_sent_from_memory,    // one that exceeds the window was sent from the log buffer
     atomic_sent_fetched,        // or from a read that the core had requested
-    atomic_sent_from_disk,      // or from a read that the core did not know about
+    atomic_sent_from_disk,      // one was read from disk after the core had sent it
     atomic_matched_inside,      // a follower acknowledged an entry inside an append
     atomic_commit_inside,       // a core's commit index was inside an append after a turn
+    atomic_repeated,            // a retry received the result of an append with several batches
+    atomic_condition_failed,
+    atomic_needs_feature,      // an atomic append was refused below its feature level
+    atomic_ended_read,         // the last record of a read was in an append with several batches
+    atomic_accounts_balanced,  // a read of all accounts was checked for its sum
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);
