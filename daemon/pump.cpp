@@ -405,10 +405,14 @@ void Pump::reset_log(const EntryId& at) {
 void Pump::advance_commit(Index commit) {
     appends_.on_committed(commit);
 
+    // Nobody may see a part of an atomic append (H31). The appends before it have just been acknowledged, though.
+    const LogBuffer& buffer = replica_.buffer();
+    if (buffer.contains(commit) && batches_after(buffer.header(commit)) != 0)
+        commit = buffer.start_of_append(commit) - 1;
+
     // Readers need the entire log point at the commit index, including its LSN and its chain.
     if (commit <= context_.committed.index) return;
-    if (replica_.buffer().contains(commit)) return expose_commit(replica_.buffer().header(commit));
-    if (auto point = replica_.point_at(commit)) {  // directly before the buffer, where an append ends
+    if (auto point = replica_.point_at(commit)) {  // in the buffer, or directly before it, where an append ends
         context_.committed = *point;
         return;
     }
@@ -426,7 +430,7 @@ void Pump::advance_commit(Index commit) {
     reader_.read_from_files({wal::ReadRequest::By::index, raw(commit), 1, commit}, ReadFrom::segments, done);
 }
 
-/// Lets the readers and the applier proceed up to the committed entry `header`.
+/// Lets the readers and the applier proceed up to the committed entry `header`, which was read from disk.
 void Pump::expose_commit(const EntryHeader& header) {
     // Nobody may see a part of an atomic append (H31). The core's commit index stops inside one only if a probe has
     // matched there, and moves on with the next message.
