@@ -1,6 +1,9 @@
-// Fuzzes the parsing of concatenated entries, as they arrive from a peer, a file or a tail stream.
+// Fuzzes the parsing of concatenated entries, as they arrive from a peer, a file or a tail stream, and of
+// the drafts of an atomic append.
+#include "base/atomic_append.h"
 #include "base/checksum.h"
 #include "base/compacted_batch.h"
+#include "tests/fuzz/require.h"
 
 using namespace raftd;
 
@@ -18,7 +21,27 @@ static void read_compacted(EntryHeader header, ByteView body) {
     if (count != count_present(header) || count == 0) __builtin_trap();
 }
 
+/// Corrects the checksums of the drafts in `body` and of their request, so that their structure is examined.
+static void read_drafts(std::vector<std::byte> body) {
+    std::vector<Draft> drafts;
+    for (EntryCursor cursor(body); const EntryHeader* header = cursor.next();) {
+        Draft& draft = drafts.emplace_back(Draft{*header, cursor.body()});
+        draft.header.body_checksum = checksum(draft.body);
+        std::memcpy(body.data() + cursor.offset() - encoded_bytes(*header), &draft.header, kEntryHeaderBytes);
+    }
+    const EntryHeader request = make_atomic_header(drafts);
+    if (const auto fault = parse_drafts(request, body, drafts)) return require(fault->draft <= drafts.size() + 1);
+
+    // The leader relies on these properties when it proposes the batches.
+    require(request.record_count != 0 && request.body_bytes == body.size());
+    for (const Draft& draft : drafts) {
+        require(draft.header.kind == EntryKind::batch && draft.header.producer == 0 && draft.header.sequence == 0);
+        require(draft.has_records() ? check_body(draft.header, draft.body) == EntryError::none : draft.body.empty());
+    }
+}
+
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+    read_drafts({reinterpret_cast<const std::byte*>(data), reinterpret_cast<const std::byte*>(data) + size});
     EntryCursor cursor(ByteView(reinterpret_cast<const std::byte*>(data), size));
     LogPoint at;
     while (const EntryHeader* header = cursor.next()) {

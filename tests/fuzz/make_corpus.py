@@ -302,6 +302,7 @@ def main():
         "entries/noop_and_batch": entry(2, b"", 0, 1) + entry(1, body, count, 2),
         "entries/metadata": with_metadata(),
         "entries/compacted": compacted(),
+        "entries/drafts": with_topic(draft, 1024, 7) + with_topic(entry(1, b"", 0, 0), 2048, 1) + draft,
         "archive/topics": b"\x01" + golden("archive_times.hex"),
         "archive/kept": b"\x01" + golden("archive_kept.hex"),
         "archive/as_it_is": b"\x00" + golden("archive.hex"),

@@ -62,3 +62,5 @@ raftd_add_unit_tests(daemon ci
         tails/tail_requests_test.cpp
         tails/topic_tail_test.cpp
     LINK raftd_daemon raftd_sim raftd_long_log)
+raftd_add_unit_tests(atomic ci SOURCES atomic_log_test.cpp node_harness.cpp requests/atomic_requests_test.cpp
+    LINK raftd_daemon raftd_sim_world)

@@ -54,6 +54,21 @@ TEST(RaftLeader, SendsNoMoreThanTheWindowOfEachFollower) {
     EXPECT_EQ(node.sent_to<msg::AppendEntries>(3).at(0).last, Index{1});
 }
 
+// A follower that received only the first entries of an atomic append could be elected with them (H31).
+TEST(RaftLeader, EndsNoMessageAtAContinuedEntry) {
+    SingleCore node;
+    node.become_leader();
+    for (const uint64_t id : {2u, 3u}) node.ack_from(id);
+    node.step(ev::SendWindow{NodeId{2}, 50});
+    for (const bool is_continued : {true, true, false, false}) {
+        const EntryMeta entry{node.core.next_id(), 100, nullptr, is_continued};
+        node.step(ev::Propose{{&entry, 1}});
+    }
+    node.step(ev::SendWindow{NodeId{3}, 250});
+    node.turn();
+    for (const uint64_t id : {2u, 3u}) EXPECT_EQ(node.sent_to<msg::AppendEntries>(id).at(0).last, Index{4});
+}
+
 TEST(RaftLeader, ATransferAndAWriteCheckWaitForAFollowerThatAdvances) {
     for (const bool is_transfer : {true, false}) {
         SingleCore node;
