@@ -10,6 +10,8 @@ constexpr std::string_view kEventKinds[] = {
     "alarm_raised",
     "append_body_bad",
     "append_chain_mismatch",
+    "append_split",
+    "append_torn",
     "became_leader",
     "checkpoint",
     "checkpoint_dropped",
