@@ -25,6 +25,8 @@ public:
             return std::optional<InputRecord>();
         }
 
+        if (topic_id_ != kNoTopic || expected_position_ != Position{}) return finish_condition();
+
         if (is_tombstone_ && !data_.value_or("").empty()) return error(Errc::bad_input, "a tombstone cannot have data");
         if (!is_tombstone_ && !data_)
             return error(Errc::bad_input, R"(the record needs "data", "data_base64" or "tombstone":true)");
@@ -55,6 +57,7 @@ public:
     bool null() { return find_bytes() != nullptr || ignore(); }
     bool number_unsigned(uint64_t value) {
         if (place_ == Place::gap) return field_ == "first_lsn" || field_ == "last_lsn" || reject();
+        if (is_in_condition()) return set_condition(value);
         if (place_ != Place::record || field_ != "schema") return ignore();
         return value == 1 || stop(fmt::format("schema {} is not supported", value));
     }
@@ -99,6 +102,31 @@ private:
     enum class Place : uint8_t { outside, record, headers, header, gap };
     static constexpr std::string_view kBase64Suffix = "_base64";
 
+    Result<std::optional<InputRecord>> finish_condition() {
+        // A condition refers to the time before the append. On a record, it would seem to refer to that record.
+        for (const char* name : {"schema", "topic", "topic_id", "expect_position"}) record_fields_.erase(name);
+        if (!record_fields_.empty())
+            return error(Errc::bad_input,
+                         fmt::format(R"("expect_position" and "topic_id" need a line of their own, without {})",
+                                     quote_json(*record_fields_.begin())));
+
+        if (!topic_) return error(Errc::bad_input, R"(a condition needs "topic")");
+        TRY_VOID(check_topic_name(*topic_));
+        return std::optional(InputRecord{"", "", std::move(*topic_), topic_id_, expected_position_});
+    }
+    bool is_in_condition() const {
+        return place_ == Place::record && (field_ == "expect_position" || field_ == "topic_id");
+    }
+    bool set_condition(uint64_t value) {
+        if (value == 0) return reject();
+
+        if (field_ == "topic_id")
+            topic_id_ = TopicId{value};
+        else
+            expected_position_ = Position{value};
+        return true;
+    }
+
     /// Returns the variable for the current field if that field holds bytes, and otherwise nullptr.
     std::optional<std::string>* find_bytes() {
         if (place_ == Place::record && field_ == "topic") return &topic_;
@@ -120,6 +148,7 @@ private:
         if (place_ == Place::headers) return stop("a header must be a JSON object");
         if (field_ == "size" || field_ == "key_size" || field_ == "headers_omitted")
             return stop("the record was truncated when it was read");
+        if (is_in_condition()) return stop(fmt::format("field {} must be a positive integer", quote_json(field_)));
         if (find_bytes() != nullptr) return stop(fmt::format("field {} must be a string", quote_json(field_)));
         if (place_ == Place::record && field_ == "headers")
             return stop(R"(field "headers" must be an array such as [{"name":"a","value":"b"}])");
@@ -135,6 +164,8 @@ private:
     std::string field_, headers_, problem_;
     std::optional<std::string> data_, key_, topic_, name_, value_;
     std::set<std::string> record_fields_;
+    TopicId topic_id_ = kNoTopic;
+    Position expected_position_{};
     bool is_tombstone_ = false;
 };
 
@@ -151,8 +182,8 @@ Result<std::string> LineRouter::route(const std::string& named) {
 
     if (!first_) first_ = topic;
     if (options_.requires_one_topic && topic != *first_)
-        return error(Errc::bad_input, "the records of an atomic or conditional append must all have the same topic",
-                     "append the records of each topic separately");
+        return error(Errc::bad_input, "the records of a conditional append must all have the same topic",
+                     "make the append atomic, or append the records of each topic separately");
     return topic;
 }
 

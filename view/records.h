@@ -63,16 +63,23 @@ private:
     std::string assembled_;  // a record that spanned chunks and was completed by the last one
 };
 
-/// A record to be appended.
+/// A record to be appended, or a condition of an atomic append. A condition has a topic, but no data or metadata.
 struct InputRecord {
     std::string data;
-    std::string metadata;    // the result of RecordMetadata::encode_if_needed()
-    std::string topic = {};  // a valid name, or empty if the record names no topic
+    std::string metadata;          // the result of RecordMetadata::encode_if_needed()
+    std::string topic = {};        // a valid name, or empty if the record names no topic
+    TopicId topic_id = kNoTopic;   // in a condition, the ID that the topic must have, or kNoTopic for any
+    Position expected_position{};  // in a condition, the topic's next position before the append, or 0 for any
+
+    bool is_condition() const { return topic_id != kNoTopic || expected_position != Position{}; }
 };
 /// Parses a JSON object in the format of format_record_json(). Ignores only the fields that the cluster assigns:
 /// `lsn`, `position` and `timestamp_ms`. Fails with Errc::bad_input if the object is malformed, has an unknown or
 /// repeated field, was truncated for output, or does not have either data or `"tombstone":true`. Needs at most a few
 /// times the memory of `line`. Returns std::nullopt for the line with which an HTTP read reports a gap.
+///
+/// An object that has only `topic` with `expect_position`, `topic_id` or both is a condition, which the caller must not
+/// append as a record.
 Result<std::optional<InputRecord>> parse_record_json(std::string_view line);
 
 /// Decides to which topic each JSON line of one append goes. An empty name stands for no topic.
@@ -81,7 +88,7 @@ public:
     struct Options {
         std::string topic = {};           // the topic that the append itself names
         bool ignores_topics = false;      // all lines go to `topic`, whichever topic they name
-        bool requires_one_topic = false;  // the append is atomic or conditional
+        bool requires_one_topic = false;  // the append is conditional, but not atomic
         std::string_view ignore_option;   // how the user sets `ignores_topics`, for hints
     };
     explicit LineRouter(Options options) : options_(std::move(options)) {}

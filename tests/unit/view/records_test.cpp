@@ -162,6 +162,15 @@ TEST(RecordJson, GapIsNoRecord) {
         EXPECT_FALSE(parse_record_json(json)) << json;
 }
 
+TEST(RecordJson, ConditionHasOnlyItsTopic) {
+    const InputRecord line = parse_record_json(R"({"topic":"a","topic_id":12,"expect_position":7})").value().value();
+    EXPECT_TRUE(line.is_condition() && line.topic_id == TopicId{12} && line.expected_position == Position{7});
+    for (const char* json : {R"({"expect_position":7})", R"({"topic":"a","expect_position":7,"data":""})",
+                             R"({"topic":"a","expect_position":0,"data":""})", R"({"topic":"a*","topic_id":1})",
+                             R"({"topic":"a","topic_id":1,"key":"k"})", R"({"topic":"a","expect_position":"7"})"})
+        EXPECT_FALSE(parse_record_json(json)) << json;
+}
+
 TEST(RecordJson, ErrorNamesTheExpectedType) {
     EXPECT_EQ(parse_record_json(R"({"data":{"plan":1}})").error().message, R"(field "data" must be a string)");
     EXPECT_TRUE(parse_record_json(R"({"data":"","headers":{"a":"b"}})").error().message.find("must be an array") !=
