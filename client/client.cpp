@@ -4,6 +4,7 @@
 
 #include "base/record_metadata.h"
 #include "client/client_impl.h"
+#include "client/part_encoder.h"
 
 namespace raftd {
 namespace {
@@ -40,6 +41,8 @@ AppendResult make_append_result(const AppendReceipt& source) {
     }
 
     result.error = *source.error;
+    if (source.outcome == Outcome::refused && source.refused_topic)
+        result.refused_topic = source.topics[*source.refused_topic].name();
     if (source.outcome != Outcome::refused || source.refusal == client::Refusal::other) return result;
     result.error->reason = reason_of_refusal(source.refusal);
 
@@ -51,13 +54,19 @@ AppendResult make_append_result(const AppendReceipt& source) {
     return result;
 }
 
-/// Adds the topic and the conditions of `options` to `batch`. In a batch, 0 means that there is no condition, so an
-/// expected value of 0 becomes another number that never matches.
-void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
-    batch.topic = options.topic.name();
-    batch.expected_topic_id = options.topic.id();
-    if (options.topic.is_topic() && batch.topic.empty())
+void apply_topic(const Scope& topic, client::EncodedBatch& batch) {
+    batch.topic = topic.name();
+    batch.expected_topic_id = topic.id();
+    if (topic.is_topic() && batch.topic.empty())
         batch.problem = client::make_shared_error(Errc::bad_input, "invalid topic name: the name is empty");
+}
+
+/// In a batch, 0 means that there is no condition, so an expected value of 0 becomes another number that never matches.
+Position as_condition(Position expected) { return expected == Position{} ? Position{UINT64_MAX} : expected; }
+
+/// Adds the topic and the condition `expected` of `options` to `batch`.
+void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
+    apply_topic(options.topic, batch);
 
     if (!options.expected) return;
     const std::optional<Position> number = options.expected->number();
@@ -66,20 +75,47 @@ void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
         return;
     }
 
-    const Position expected = *number == Position{} ? Position{UINT64_MAX} : *number;
+    const Position expected = as_condition(*number);
     if (options.expected->kind() == Location::Kind::position)
         batch.expected_position = expected;
     else
         batch.expected_lsn = as_lsn(expected);
 }
 
+/// Encodes an append that may involve several topics.
+client::EncodedBatch encode_atomic(const Batch& records, const AppendOptions& options) {
+    std::vector<client::EncodedBatch> parts = client::Internals::encode_parts(records, options.topic);
+    for (const ExpectedPosition& condition : options.expected_positions) {
+        apply_topic(condition.topic, parts.emplace_back());
+        parts.back().expected_position = as_condition(condition.position);
+    }
+
+    // The topic of the options is only a default, which no record needs to use, unless it comes with a condition.
+    client::EncodedBatch common;
+    apply_options(options, common);
+    const Lsn expected_lsn = std::exchange(common.expected_lsn, {});
+    if (common.is_conditional() || common.problem) parts.push_back(std::move(common));
+
+    Result<client::EncodedBatch> joined = client::EncodedBatch::join(std::move(parts), expected_lsn);
+    if (joined) return std::move(*joined);
+
+    // The refusal still needs a ticket, so that the outcomes stay in the order of submission.
+    client::EncodedBatch invalid;
+    invalid.count = static_cast<uint32_t>(records.size());
+    invalid.problem = std::make_shared<const Error>(joined.error());
+    return invalid;
+}
+
 client::EncodedBatch encode_append(const Batch& records, const AppendOptions& options) {
-    client::EncodedBatch batch = client::Internals::encode(records);
-    apply_options(options, batch);
+    const bool is_plain = options.expected_positions.empty() && !client::Internals::has_own_topics(records);
+    client::EncodedBatch batch = is_plain ? client::Internals::encode(records) : encode_atomic(records, options);
+    if (is_plain) apply_options(options, batch);
+
     if (options.topic.is_log() && client::Internals::has_topic_record(records))
         batch.problem = client::make_shared_error(
             Errc::bad_input,
-            "a record belongs to a topic, but the append has none; set AppendOptions::topic, or clear Record::topic");
+            "a record belongs to a topic, but the append has none; set AppendOptions::topic, use "
+            "Batch::add_to(), or clear Record::topic");
     return batch;
 }
 
@@ -183,6 +219,13 @@ void Batch::add_record(const Record& record) {
     has_invalid_tombstone_ |= record.is_tombstone && !record.data.empty();
 }
 
+void Batch::assign_last_record(const Scope& topic) {
+    const size_t index = size() - 1;
+    const bool is_adjacent = !ranges_.empty() && ranges_.back().end == index && ranges_.back().topic == topic;
+    if (!is_adjacent) ranges_.push_back({topic, index, index});
+    ++ranges_.back().end;
+}
+
 void client::Internals::add_record(Batch& batch, std::string_view data, std::string_view item) {
     batch.add_text(data);
     if (item.empty()) return;
@@ -212,6 +255,36 @@ client::EncodedBatch client::Internals::encode(const Batch& batch) {
     if (batch.has_invalid_tombstone_)
         encoded.problem = client::make_shared_error(Errc::bad_input, "a tombstone cannot have data");
     return encoded;
+}
+
+std::vector<client::EncodedBatch> client::Internals::encode_parts(const Batch& batch, const Scope& topic) {
+    // The lengths cannot be trusted from 4 GiB on.
+    std::vector<EncodedBatch> parts;
+    if (batch.payload_.size() > UINT32_MAX) {
+        parts.emplace_back().problem = make_shared_error(Errc::bad_input, "a batch must be smaller than 4 GiB");
+        return parts;
+    }
+
+    PartEncoder encoder;
+    std::string_view payload = batch.payload_;
+    std::string_view items = batch.metadata_;
+    auto range = batch.ranges_.begin();
+    for (size_t index = 0; index < batch.size(); ++index) {
+        if (range != batch.ranges_.end() && range->end == index) ++range;
+        const Scope& own = range != batch.ranges_.end() && range->begin <= index ? range->topic : topic;
+
+        // The items are empty if no record has metadata.
+        const std::string_view data = payload.substr(0, batch.lengths_[index]);
+        const size_t item_bytes = take_varint(items).value_or(0);
+        encoder.add(own, as_bytes(data), as_bytes(items.substr(0, item_bytes)));
+        payload.remove_prefix(data.size());
+        items.remove_prefix(item_bytes);
+    }
+
+    parts = encoder.finish();
+    if (batch.has_invalid_tombstone_)
+        parts.emplace_back().problem = make_shared_error(Errc::bad_input, "a tombstone cannot have data");
+    return parts;
 }
 
 AppendResult Client::append(const Batch& records, const AppendOptions& options) {

@@ -50,6 +50,10 @@ struct Internals {
     static bool has_topic_record(const Batch& batch) { return batch.has_topic_record_; }
     /// Returns `batch` in wire format.
     static EncodedBatch encode(const Batch& batch);
+    /// Returns true if `batch` has a record from Batch::add_to().
+    static bool has_own_topics(const Batch& batch) { return !batch.ranges_.empty(); }
+    /// Returns the input of EncodedBatch::join() for `batch`. The records without their own topic go to `topic`.
+    static std::vector<EncodedBatch> encode_parts(const Batch& batch, const Scope& topic);
     /// Starts a tail without validating `request`.
     static Tail open_tail(const Client& client, TailRequest request);
 };

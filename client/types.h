@@ -127,7 +127,7 @@ struct AppendReceipt {
     bool has_topic_condition = false;    // that scope is the topic instead of the entire log
     std::shared_ptr<const Error> error;  // set if not committed; may be shared between batches
     /// The names and IDs of EncodedBatch::topics. An atomic append has a `topic` and a `first_position` only if it was
-    /// committed as a single batch.
+    /// committed as a single batch. Appender also lists the topic of an ordinary batch if that is `refused_topic`.
     std::vector<Scope> topics = {};
     std::optional<uint32_t> refused_topic = {};  // the index in `topics` of the topic that caused a refusal
     /// Returns the position of the first record of a committed append in `scope`, or 0 if it is no longer known.

@@ -37,6 +37,15 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
     }
 }
 
+/// Names the topic of an ordinary batch if it has caused the refusal in `receipt`. The caller may have asked for an
+/// atomic append, and should not need to know that EncodedBatch::join() has made it an ordinary one.
+void report_refused_topic(const EncodedBatch& batch, AppendReceipt& receipt) {
+    const bool has_failed_condition = receipt.refusal == Refusal::condition && receipt.has_topic_condition;
+    if (!has_failed_condition && receipt.refusal != Refusal::no_topic) return;
+    receipt.topics = {Scope(batch.topic, batch.topic_id)};
+    receipt.refused_topic = 0;
+}
+
 /// Returns the reason why no cluster can accept `batch`, or nullptr if the batch is well formed.
 const char* find_problem(const EncodedBatch& batch) {
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
@@ -201,6 +210,8 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     if (pending.batch.is_atomic) {
         pending.atomic_lookups = {};
         report_atomic_topics(pending.batch, pending.result);
+    } else if (outcome == Outcome::refused) {
+        report_refused_topic(pending.batch, pending.result);
     }
 
     // A named producer may give this sequence number to another batch, so resolving this one later needs its checksum.

@@ -93,6 +93,10 @@ concept RecordData = !std::is_null_pointer_v<T> && (std::convertible_to<const T&
 
 /// Records that are appended atomically and get consecutive LSNs. A Batch owns a copy of its records. The constructors
 /// are implicit, so Client::append() accepts a record, a braced list of strings, or a range of records.
+///
+/// With add_to(), a batch can write to several topics. Such a batch, like one with a condition on another topic, needs
+/// feature level 5, and is refused with `too_new` below it. It may have 64 runs of adjacent records with the same
+/// topic, 64 conditions, and 1,000,000 bytes, of which each run and each condition on an unwritten topic takes 96.
 class Batch {
 public:
     /// Creates an empty batch.
@@ -124,6 +128,15 @@ public:
         else
             add_text(as_text(record));
     }
+    /// Like add(), but the record goes to `topic`, whatever AppendOptions::topic and Record::topic say. `topic` is
+    /// created or refused like AppendOptions::topic. If it is the entire log, the record gets no topic.
+    template <RecordData T>
+    void add_to(const Scope& topic, const T& record) {
+        const bool had_topic_record = has_topic_record_;
+        add(record);
+        has_topic_record_ = had_topic_record;
+        assign_last_record(topic);
+    }
     /// Returns the number of records.
     [[nodiscard]] size_t size() const { return lengths_.size(); }
     /// Removes all records, but keeps the memory for the next ones.
@@ -131,12 +144,20 @@ public:
         lengths_.clear();
         payload_.clear();
         metadata_.clear();
+        ranges_.clear();
         has_invalid_tombstone_ = has_topic_record_ = false;
     }
 
 private:
     friend struct client::Internals;
+    /// The records in [begin, end) were added with add_to().
+    struct TopicRange {
+        Scope topic;
+        size_t begin, end;
+    };
+
     void add_record(const Record& record);
+    void assign_last_record(const Scope& topic);
     void add_text(std::string_view record) {
         payload_.append(record);
         lengths_.push_back(static_cast<uint32_t>(record.size()));  // a batch of 4 GiB or more is refused
@@ -147,8 +168,15 @@ private:
     std::vector<uint32_t> lengths_;
     std::string payload_;
     std::string metadata_;  // empty if no record has metadata; otherwise each record's item, preceded by its length
+    std::vector<TopicRange> ranges_;
     bool has_invalid_tombstone_ = false;
     bool has_topic_record_ = false;  // a Record with a `topic` was added
+};
+
+/// A condition of an append: `topic` must have `position` as its next position before the append.
+struct ExpectedPosition {
+    Scope topic;
+    Position position;
 };
 
 /// Settings for Client::append() and Client::submit().
@@ -161,6 +189,10 @@ struct AppendOptions {
     /// If set, the batch is committed only if its first record gets this Lsn, or this Position in `topic`. Otherwise
     /// the batch is refused with `conflict` and Reason::condition_failed. Any other form is refused with `bad_input`.
     std::optional<Location> expected = {};
+    /// The batch is committed only if all of these conditions hold, and is otherwise refused as for `expected`, which
+    /// must not be an Lsn. A topic that the batch does not write to must exist. Its condition locks nothing, so two
+    /// batches can both pass it.
+    std::vector<ExpectedPosition> expected_positions = {};
 };
 
 /// Identifies a batch among those of one Client. Later batches have higher tickets.
@@ -188,9 +220,12 @@ struct [[nodiscard]] AppendResult {
     std::optional<Error> error = {};
     std::optional<Lsn> next_lsn = {};  // if a condition on the entire log failed, the LSN that the batch would have had
     std::optional<BatchId> id = {};    // set if the batch was sent
-    /// The position of the first record of a batch that was committed to a topic. Like `first_lsn`, it may be unknown.
+    /// The position of the first record of a batch that was committed to one topic. Like `first_lsn`, it may be
+    /// unknown. Is empty if the records have several topics.
     std::optional<Position> first_position = {};
-    std::optional<Position> next_position = {};  // if a condition on the topic failed, the topic's next position
+    std::optional<Position> next_position = {};  // if a condition on a topic failed, that topic's next position
+    /// The name of the topic whose condition failed, or that is missing or has another ID.
+    std::optional<std::string> refused_topic = {};
 
     /// Returns true if the batch was committed.
     explicit operator bool() const { return outcome == Outcome::committed; }

@@ -387,7 +387,7 @@ void FakeCluster::on_append(FakeMember& to, io::ConnId conn, uint32_t stream, By
     }
     if (check_header_format(append.draft) != EntryError::none || check_body(append.draft, body) != EntryError::none)
         code = AppendCode::bad_batch;
-    proto::AppendResponseItem item{stream, code, 0, 1, 0};
+    proto::AppendResponseItem item{stream, code, 0, code == AppendCode::bad_batch ? 0u : 1u, 0};
     uint64_t end = raw(to.log->end().lsn_next);
     const bool is_condition_false = append.expect_lsn != 0 && append.expect_lsn != end;
     if (code == AppendCode::committed && is_condition_false && to.log->is_next_in_sequence(append.draft)) {

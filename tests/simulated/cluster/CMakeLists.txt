@@ -41,6 +41,7 @@ raftd_add_unit_tests(kafka ci
 raftd_add_unit_tests(bucket ci SOURCES bucket_check_test.cpp bucket_random_test.cpp bucket_test.cpp
     LINK raftd_backup raftd_sim)
 raftd_add_unit_tests(lost_attempts ci SOURCES lost_attempts_test.cpp LINK raftd_sim raftd_gateway raftd_client_admin)
+raftd_add_unit_tests(atomic_client ci SOURCES atomic_client_test.cpp LINK raftd_sim)
 raftd_add_unit_tests(eraser ci SOURCES eraser_test.cpp LINK raftd_sim)
 raftd_add_unit_tests(topic_retention ci SOURCES erasure_ticket_test.cpp topic_retention_test.cpp
     LINK raftd_sim)
