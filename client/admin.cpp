@@ -115,6 +115,11 @@ void Admin::add_record(Batch& batch, ByteView data, ByteView metadata) {
     Internals::add_record(batch, as_text(data), as_text(metadata));
 }
 
+std::optional<Ticket> Admin::submit(EncodedBatch batch) {
+    const auto scope = impl_->use_check.enter();
+    return unless_zero(Ticket{impl_->session.submit(std::move(batch))});
+}
+
 std::span<const AppendReceipt> Admin::last_receipts() const { return impl_->reported_appends; }
 
 std::span<const AppendReceipt> Admin::poll_receipts(Duration wait) {

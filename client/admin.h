@@ -26,6 +26,7 @@ struct Reply;
 namespace raftd::client {
 
 class MemberCall;
+struct EncodedBatch;
 using proto::Reply;
 
 /// What the client has learned about the cluster from its handshakes with members.
@@ -108,6 +109,8 @@ public:
 
     /// Adds a record with the result of RecordMetadata::encode_if_needed() to `batch`.
     static void add_record(Batch& batch, ByteView data, ByteView metadata);
+    /// Like Client::submit(), for a request that is already encoded.
+    std::optional<Ticket> submit(EncodedBatch batch);
     /// Returns the details of the outcomes that the latest poll reported, in the same order. They are valid until the
     /// next poll.
     std::span<const AppendReceipt> last_receipts() const;

@@ -1,6 +1,7 @@
 // `raftctl append` appends records from arguments, files or standard input, in order, and prints their LSNs
 // or positions as they are committed. It uses an idempotent producer, so a batch that is resent after a lost connection
 // is committed only once. If the outcome of a batch is still unknown, `--resolve` looks it up later.
+// With `--atomic`, it reads the entire input first, and sends it as one append.
 #include <fcntl.h>
 #include <unistd.h>
 
@@ -11,6 +12,7 @@
 #include "cli/cluster/connect.h"
 #include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
+#include "cli/records/atomic_input.h"
 #include "cli/records/batcher.h"
 #include "cli/records/input_files.h"
 #include "cli/records/resume_skipper.h"
@@ -44,6 +46,8 @@ struct AppendFlags {
     TopicId topic_id = kNoTopic;       // --topic-id
     bool ignore_topics = false;        // --ignore-topics
     Position expect_position{};        // --expect-position: required position of the first record
+    bool atomic = false;               // --atomic
+    std::vector<std::string> expect;   // --expect TOPIC=POSITION
     std::string resolve;               // --resolve PRODUCER:SEQUENCE
     MetadataFlags metadata;
 
@@ -80,10 +84,26 @@ uint64_t input_record_bytes_max(const AppendFlags& options, const client::Limits
                                               : limits.record_bytes_max;
 }
 
+/// Returns a command that shows the records that made a condition fail. Suggesting the append with the current value
+/// instead would bypass the condition.
+std::string command_to_show_conflict(const ExpectedPosition& condition, Position observed) {
+    const std::string tail = "raftctl tail" + topic_flag(condition.topic);
+    return observed > condition.position ? fmt::format("{} --from {}", tail, condition.position) : tail + " -n 1";
+}
+
+/// Returns the names and IDs of the topics of an atomic append.
+Json topics_to_json(const std::vector<Scope>& topics) {
+    Json array = Json::array();
+    for (const Scope& topic : topics) array.add(Json::object().add("name", topic.name()).add("id", topic.id()));
+    return array;
+}
+
 class AppendCommand {
 public:
-    /// `bytes` is the total size of the input, or 0 if unknown.
-    AppendCommand(const Context& context, const AppendFlags& options, ClusterConnection& connection, uint64_t bytes)
+    /// `bytes` is the total size of the input, or 0 if unknown. `atomic` has the conditions of the flags, and is set if
+    /// and only if the append is atomic.
+    AppendCommand(const Context& context, const AppendFlags& options, ClusterConnection& connection, uint64_t bytes,
+                  std::optional<AtomicInput> atomic)
         : context_(context),
           options_(options),
           client_(connection.client),
@@ -91,8 +111,9 @@ public:
           limits_(admin_.cluster().limits),
           splitter_(options.format.framing, input_record_bytes_max(options, limits_)),
           decoder_(options.metadata,
-                   {options.topic, options.ignore_topics, options.expected().has_value(), "--ignore-topics"}),
+                   {options.topic, options.ignore_topics, options.expected() && !options.atomic, "--ignore-topics"}),
           batcher_(connection, {options.batch, options.linger, {.expected = options.expected()}}),
+          atomic_(std::move(atomic)),
           input_bytes_(bytes) {
         scope_ = named_scope(options.topic);
     }
@@ -117,6 +138,7 @@ public:
                                              describe_shortfall())));
 
         // Send the last partial batch, and wait for the outcome of every batch.
+        if (atomic_ && has_read_all_input) submit_atomic();
         flush_batch();
         while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
@@ -124,6 +146,34 @@ public:
 
 private:
     bool should_stop() const { return failure_ || is_interrupted(); }
+
+    /// Sends the complete input of --atomic, unless --resume finds that an earlier run has appended it.
+    void submit_atomic() {
+        if (resumed_records_ != 0) {
+            const Result<bool> is_same = atomic_->was_appended(client_, resumed_records_, resumed_batches_);
+            if (!is_same) failure_ = is_same.error();
+            if (!is_same) return;
+
+            // Appending only the rest of a longer input would not be atomic.
+            if (*is_same) return print_note(context_, options_.producer + " has already appended this input");
+            return on_input_mismatch(
+                error(Errc::bad_input,
+                      fmt::format("{} has already appended {}, but not as one append with this input and these topics",
+                                  options_.producer, format_count(resumed_records_, "record"))));
+        }
+        if (atomic_->empty()) return;
+
+        Result<client::EncodedBatch> batch = atomic_->prepare(context_, client_);
+        if (!batch && !is_interrupted()) failure_ = batch.error();
+        if (!batch || is_interrupted()) return;
+
+        // With a single topic, the request is an ordinary one.
+        for (const client::AtomicTopic& topic : batch->topics) atomic_topics_.emplace_back(topic.name, topic.id);
+        if (!batch->topic.empty()) atomic_topics_.emplace_back(batch->topic, batch->topic_id);
+        for (const Scope& topic : atomic_topics_)
+            if (topic.name() == scope_.name()) scope_ = topic;
+        admin_.submit(std::move(*batch));  // An empty window has room for any batch.
+    }
 
     /// Returns the scope in which the expected position counts.
     Scope condition_scope() const { return options_.expect_position != Position{} ? scope_ : Scope(); }
@@ -208,6 +258,13 @@ private:
             if (is_topic_missing()) return explain_failure(no_topic_error(scope_.name()), "cannot resume: ");
             TRY(remembered, admin_.last_batches());
             batches = std::move(remembered);
+        }
+
+        // An atomic append is compared as a whole, once the input is complete.
+        if (atomic_) {
+            resumed_records_ = info.records;
+            resumed_batches_ = std::move(batches);
+            return {};
         }
 
         // --expect-lsn and --expect-position apply to the first record of the input. If an earlier run has appended
@@ -306,6 +363,14 @@ private:
         // precedence, because the user must not assume that nothing was appended.
         const bool is_worse = result.outcome == Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
         if (!failure_ || is_worse) failure_ = result.error;
+
+        // Any topic of an atomic append may have the failed condition, so the message always names it.
+        if (!atomic_ || !result.next_position) return;
+        const std::string name = result.refused_topic.value_or("");
+        const ExpectedPosition condition{name, atomic_->expected_position(name)};
+        failure_->message =
+            fmt::format("the next position of topic {} is {}, not {}", name, observed_, condition.position);
+        failure_->hint = command_to_show_conflict(condition, observed_);
     }
 
     /// The result has no LSN and no position if the cluster has forgotten them.
@@ -338,6 +403,7 @@ private:
                         .add("timestamp_ms", if_known(result.timestamp_ms));
 
         if (scope_.is_topic()) line.add("topic", scope_.name()).add("position", null_if_empty(result.first_position));
+        if (atomic_) line.add("topics", topics_to_json(atomic_topics_));
         if (result.producer != 0)
             line.add("producer", result.producer).add("sequence", result.sequence).add("repeated", result.is_duplicate);
         return line.to_line();
@@ -414,7 +480,8 @@ private:
         // A file that is still growing can end inside a record. Once that part was committed, the finished input would
         // differ from the log, and no run could resume. A record that is only skipped does no harm.
         const bool lacks_delimiter = !records.empty() && options_.format.framing != Framing::raw;
-        if (lacks_delimiter && options_.resume && skipper_.remaining() == 0)
+        const bool is_only_compared = skipper_.remaining() != 0 || resumed_records_ != 0;
+        if (lacks_delimiter && options_.resume && !is_only_compared)
             return on_input_error(unfinished_record_error(path, options_.format.framing));
         add_records(records);
     }
@@ -438,6 +505,12 @@ private:
     Result<std::optional<DecodedRecord>> decode(ByteView input) {
         ++input_records_;
         TRY(record, decoder_.decode(input));
+        const bool is_condition = record && record->is_condition();
+        if (is_condition && !atomic_) return error(Errc::bad_input, "a condition requires --atomic");
+        if (is_condition && options_.ignore_topics)
+            return error(Errc::bad_input, "a condition names a topic, so it cannot be used with --ignore-topics",
+                         "use --expect TOPIC=POSITION instead");
+
         // The splitter's limit is higher if the input also has keys or JSON syntax, so check the decoded data too.
         if (!record || record->data.size() <= limits_.record_bytes_max) return record;
         return error(Errc::bad_input, Reason::too_large,
@@ -455,6 +528,11 @@ private:
             // A JSON line that reports a gap has no record.
             if (!*decoded) continue;
             const DecodedRecord& record = **decoded;
+
+            if (atomic_) {
+                if (const Result<void> added = atomic_->add(record); !added) return on_invalid_record(added.error());
+                continue;
+            }
 
             // With --resume, the first records are already in the log and are only compared.
             if (skipper_.remaining() > 0) {
@@ -478,7 +556,9 @@ private:
         const Result<TopicId> topic = find_topic_id(record.topic);
         if (!topic)
             failure_ = topic.error();
-        else if (const auto matched = skipper_.skip(record.data, record.metadata, *topic); !matched)
+        else if (const auto matched =
+                     skipper_.skip(record.data, record.metadata, named_scope(std::string(record.topic), *topic));
+                 !matched)
             on_input_mismatch(matched.error());
     }
 
@@ -487,7 +567,7 @@ private:
     void on_invalid_record(const Error& cause) {
         const Error failure = error(Errc::bad_input, cause.reason,
                                     fmt::format("{} {}: {}", input_unit(), input_records_, cause.message), cause.hint);
-        if (options_.expected() && !failure_)
+        if ((options_.expected() || atomic_) && !failure_)
             failure_ = failure;
         else
             on_input_error(failure);
@@ -538,7 +618,9 @@ private:
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
-            if (observed_ != Position{} && options_.expected()) failure_->hint = command_to_show_conflict();
+            if (observed_ != Position{} && options_.expected() && failure_->hint.empty())
+                failure_->hint =
+                    command_to_show_conflict({condition_scope(), *options_.expected()->number()}, observed_);
             return fail(context_, explain_failure(*failure_, describe_committed() + rest));
         }
 
@@ -593,7 +675,7 @@ private:
             options_.records.empty() && options_.files.size() == 1 && options_.format.framing == Framing::lines;
         if (!options_.producer.empty())
             print_hint(context_, resume_command());
-        else if (is_lines && options_.metadata == MetadataFlags{})
+        else if (is_lines && !atomic_ && options_.metadata == MetadataFlags{})
             print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
                                              shell_quote(options_.files[0]), topic_flag(scope_)));
     }
@@ -601,14 +683,6 @@ private:
     /// Returns the original command line with --resume.
     std::string resume_command() const {
         return options_.resume ? command_line(context_) : command_line_with_flag(context_, "--resume");
-    }
-
-    /// Returns a command that shows the records that made the condition fail. Suggesting the append with the current
-    /// value instead would bypass the condition.
-    std::string command_to_show_conflict() const {
-        const Position expected = *options_.expected()->number();
-        const std::string tail = "raftctl tail" + topic_flag(condition_scope());
-        return observed_ > expected ? fmt::format("{} --from {}", tail, expected) : tail + " -n 1";
     }
 
     void print_summary_json() {
@@ -623,6 +697,7 @@ private:
                 .add("topic_id", null_if_empty(scope_.id()))
                 .add("first_position", null_if_empty(first_position_))
                 .add("last_position", null_if_empty(last_position_));
+        if (atomic_) document.add("topics", topics_to_json(atomic_topics_));
         if (is_interrupted()) document.add("interrupted", true);
         if (producer_ != 0) document.add("producer", producer_);
         output_failed_ |= !print_json(document);
@@ -636,6 +711,10 @@ private:
     RecordSplitter splitter_;
     RecordDecoder decoder_;
     Batcher batcher_;
+    std::optional<AtomicInput> atomic_;  // replaces `batcher_` and `skipper_`
+    std::vector<Scope> atomic_topics_;
+    uint64_t resumed_records_ = 0;  // with --atomic and --resume, what the producer has appended
+    std::vector<client::BatchInfo> resumed_batches_;
     std::string output_;
     bool output_failed_ = false;  // cannot print LSNs; appending continues anyway
     bool output_closed_ = false;  // the reader closed standard output
@@ -687,6 +766,19 @@ void warn_if_tombstone_removes_nothing(Client& client, const std::string& name) 
         print_important_warning(fmt::format("the tombstone removes nothing, because topic {} is not compacted", name));
 }
 
+/// Returns the start of the input of --atomic, which has the conditions of the flags. `expected` are those of --expect.
+Result<std::optional<AtomicInput>> start_atomic_input(const AppendFlags& options,
+                                                      const std::vector<ExpectedPosition>& expected,
+                                                      const client::Limits& limits) {
+    if (!options.atomic) return std::optional<AtomicInput>();
+
+    AtomicInput input(limits, options.expect_lsn);
+    TRY_VOID(input.add_condition(named_scope(options.topic, options.topic_id), options.expect_position));
+    for (const ExpectedPosition& condition : expected)
+        TRY_VOID(input.add_condition(condition.topic, condition.position));
+    return std::optional(std::move(input));
+}
+
 Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     TRY_VOID(check_append_input(given));
 
@@ -713,6 +805,12 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
                      "specify one or the other");
     if (options.in_flight == 0) return error(Errc::bad_input, "--in-flight must be at least 1");
 
+    std::vector<ExpectedPosition> expected;
+    for (const std::string& text : options.expect) {
+        TRY(condition, parse_expected_position(text));
+        expected.push_back(std::move(condition));
+    }
+
     // This also checks that all files are readable, before any of them is appended.
     TRY(bytes, total_input_bytes(options.files));
 
@@ -723,10 +821,11 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     session.exactly_once = !options.no_producer;
     session.producer = options.producer;
     TRY(connection, connect(context, session));
+    TRY(atomic, start_atomic_input(options, expected, connection.admin.cluster().limits));
 
     if (options.records.empty() && options.files.empty() && ::isatty(STDIN_FILENO) == 1)
         print_note(context, "enter one record per line; press Ctrl-D to finish");
-    TRY(exit, AppendCommand(context, options, connection, bytes).run());
+    TRY(exit, AppendCommand(context, options, connection, bytes, std::move(atomic)).run());
     if (exit != ExitCode::success) return exit;
 
     warn_if_record_is_filename(context, options.records);
@@ -753,6 +852,26 @@ void add_format_flags(Command& command, AppendFlags& options) {
         .needs(key);
 }
 
+/// Declares the flags that determine how the records become appends. Returns --atomic.
+Flag add_batching_flags(Command& command, AppendFlags& options) {
+    const Flag atomic = command.add_flag(
+        "--atomic", options.atomic,
+        "append the entire input or nothing; with --format jsonl, the lines may have different topics, and a line "
+        "with only topic and expect_position or topic_id is a condition");
+
+    command
+        .add_number("--batch N", options.batch,
+                    "maximum number of records per batch; default: all records from a single read")
+        .excludes(atomic);
+    command.add_duration("--linger DUR", options.linger, "how long a batch waits for more records; default 0")
+        .excludes(atomic);
+    command
+        .add_number("--in-flight N", options.in_flight, "maximum number of unacknowledged batches; default 1024",
+                    {1, 65536})
+        .excludes(atomic);
+    return atomic;
+}
+
 }  // namespace
 
 void add_append(Command& raftctl) {
@@ -771,12 +890,7 @@ void add_append(Command& raftctl) {
                                 "append to this topic and print positions instead of LSNs; creates a missing topic");
     command.add_string("--file F", options.files, "read records from this file");
     add_format_flags(command, options);
-
-    command.add_number("--batch N", options.batch,
-                       "maximum number of records per batch; default: all records from a single read");
-    command.add_duration("--linger DUR", options.linger, "how long a batch waits for more records; default 0");
-    command.add_number("--in-flight N", options.in_flight, "maximum number of unacknowledged batches; default 1024",
-                       {1, 65536});
+    const Flag atomic = add_batching_flags(command, options);
 
     command.add_string("--producer NAME", options.producer,
                        "producer name; a newer process with the same name fences this one");
@@ -792,6 +906,12 @@ void add_append(Command& raftctl) {
         .add_number("--expect-position N", options.expect_position,
                     "append only if the first record gets this position in the topic (otherwise exit code 7)", {1})
         .needs(topic)
+        .excludes(expect_lsn);
+    command
+        .add_string(
+            "--expect TOPIC=POSITION", options.expect,
+            "with --atomic, append only if this is the topic's next position (otherwise exit code 7); may be repeated")
+        .needs(atomic)
         .excludes(expect_lsn);
     add_topic_id_flag(command, options.topic_id, topic);
 

@@ -21,6 +21,13 @@ Result<std::optional<DecodedRecord>> RecordDecoder::decode(ByteView input) {
     if (flags_.is_json) {
         TRY(parsed, view::parse_record_json(as_text(input)));
         if (!parsed) return std::optional<DecodedRecord>();
+
+        // A condition may concern a topic that the append does not write.
+        if (parsed->is_condition()) {
+            record_ = std::move(*parsed);
+            return std::optional(DecodedRecord{{}, {}, record_.topic, record_.topic_id, record_.expected_position});
+        }
+
         TRY(topic, router_.route(parsed->topic));
         topic_ = std::move(topic);
         record_ = std::move(*parsed);

@@ -21,10 +21,15 @@ struct MetadataFlags {
     bool operator==(const MetadataFlags&) const = default;
 };
 
-/// A record to append. `metadata` is the result of RecordMetadata::encode_if_needed().
+/// A record to append, or a condition (view::InputRecord). `metadata` is the result of
+/// RecordMetadata::encode_if_needed().
 struct DecodedRecord {
     ByteView data, metadata = {};
     std::string_view topic = {};  // where the record goes; empty for no topic
+    TopicId topic_id = kNoTopic;
+    Position expected_position{};
+
+    bool is_condition() const { return topic_id != kNoTopic || expected_position != Position{}; }
 };
 
 class RecordDecoder {

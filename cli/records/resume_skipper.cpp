@@ -1,10 +1,27 @@
 #include "cli/records/resume_skipper.h"
 
 #include "base/format.h"
-#include "client/batch.h"
+#include "client/part_encoder.h"
 #include "view/text.h"
 
 namespace raftd::cli {
+namespace {
+
+/// Returns the checksum that `records` have as one append, or std::nullopt if they cannot be one.
+std::optional<uint64_t> compute_checksum(const std::vector<view::InputRecord>& records) {
+    client::PartEncoder encoder;
+    for (const view::InputRecord& record : records) {
+        const Scope topic = record.topic.empty() ? Scope() : Scope(record.topic, record.topic_id);
+        encoder.add(topic, as_bytes(record.data), as_bytes(record.metadata));
+    }
+
+    std::vector<client::EncodedBatch> parts = encoder.finish();
+    for (client::EncodedBatch& part : parts) part.topic_id = part.expected_topic_id;
+    const Result<client::EncodedBatch> batch = client::EncodedBatch::join(std::move(parts));
+    return batch ? std::optional(batch->body_checksum()) : std::nullopt;
+}
+
+}  // namespace
 
 ResumeSkipper::ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches)
     : records_(records), compared_(records), batches_(std::move(batches)) {
@@ -16,30 +33,21 @@ std::string ResumeSkipper::describe_shortfall(const std::string& producer) const
                        records_);
 }
 
-Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata, TopicId topic) {
+Result<void> ResumeSkipper::skip(ByteView record, ByteView metadata, const Scope& topic) {
     ++skipped_;
     // Only the most recent batches have a checksum. The records before them are skipped unchecked.
     if (skipped_ <= compared_ || batches_.empty()) return {};
 
-    if (partial_batch_.empty()) topic_ = topic;
-    has_mixed_topics_ |= topic != topic_;
-    partial_batch_.push_back({std::string(as_text(record)), std::string(as_text(metadata))});
+    partial_batch_.push_back({std::string(as_text(record)), std::string(as_text(metadata)), topic.name(), topic.id()});
     const client::BatchInfo& expected = batches_.back();
     if (partial_batch_.size() < expected.count) return {};
 
-    // The batch is complete, so encode it as the client would have, and compare the checksums.
-    std::vector<ByteView> values, items;
-    for (const view::InputRecord& seen : partial_batch_) {
-        values.push_back(as_bytes(seen.data));
-        items.push_back(as_bytes(seen.metadata));
-    }
-    client::EncodedBatch batch = client::EncodedBatch::encode(values, items);
-    batch.topic_id = topic_;
-    if (has_mixed_topics_ || batch.body_checksum() != expected.body_checksum) {
-        // The checksum covers the topic's ID, so it does not show which of the two differs.
-        const char* or_topic = has_mixed_topics_ || topic_ != kNoTopic || expected.first_position != Position{}
-                                   ? ", or the topic is not the same"
-                                   : "";
+    if (compute_checksum(partial_batch_) != expected.body_checksum) {
+        // The checksum covers the topics' IDs, so it does not show which of the two differs.
+        const auto has_topic = [](const view::InputRecord& seen) { return !seen.topic.empty(); };
+        const bool involves_topic =
+            std::ranges::any_of(partial_batch_, has_topic) || expected.first_position != Position{};
+        const char* or_topic = involves_topic ? ", or the topic is not the same" : "";
         if (expected.count == 1)
             return error(Errc::bad_input,
                          fmt::format("record {} of the input differs from the record previously appended at LSN {}{}",

@@ -24,17 +24,16 @@ public:
     /// Returns the end of the error message for an input that is too short, such as "3 records, but job has
     /// already appended 10".
     std::string describe_shortfall(const std::string& producer) const;
-    /// Skips the next input record, which belongs to `topic`. Requires remaining() > 0. Returns a `bad_input` error if
-    /// the record completes a batch that differs from the appended batch.
-    Result<void> skip(ByteView record, ByteView metadata = {}, TopicId topic = kNoTopic);
+    /// Skips the next input record, which belongs to `topic`. Requires remaining() > 0, and that a topic has its
+    /// ID. Returns a `bad_input` error if the record completes a batch that differs from the appended batch. An atomic
+    /// append counts as one batch.
+    Result<void> skip(ByteView record, ByteView metadata = {}, const Scope& topic = {});
 
 private:
     uint64_t records_ = 0, skipped_ = 0;
     uint64_t compared_ = 0;                         // the number of records before the next batch to verify
     std::vector<client::BatchInfo> batches_;        // the batches still to verify, newest first
-    std::vector<view::InputRecord> partial_batch_;  // the records seen so far of the next batch
-    TopicId topic_ = kNoTopic;                      // of the first record in `partial_batch_`
-    bool has_mixed_topics_ = false;                 // another record in `partial_batch_` has a different topic
+    std::vector<view::InputRecord> partial_batch_;  // the records seen so far of the next batch, with topic IDs
 };
 
 }  // namespace raftd::cli

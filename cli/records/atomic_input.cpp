@@ -1,0 +1,134 @@
+#include "cli/records/atomic_input.h"
+
+#include <charconv>
+
+#include "base/atomic_append.h"
+#include "base/format.h"
+#include "cli/records/topic_scope.h"
+#include "client/part_encoder.h"
+
+namespace raftd::cli {
+
+Result<ExpectedPosition> parse_expected_position(const std::string& text) {
+    const Error invalid =
+        error(Errc::bad_input, fmt::format("--expect {}: expected TOPIC=POSITION, with a position of at least 1", text),
+              "give the topic's next position, which is 1 for a new topic");
+    const size_t equals = text.rfind('=');
+    if (equals == std::string::npos) return invalid;
+
+    uint64_t position = 0;
+    const char* end = text.data() + text.size();
+    const auto [parsed_end, parse_error] = std::from_chars(text.data() + equals + 1, end, position);
+    if (parse_error != std::errc() || parsed_end != end || position == 0) return invalid;
+
+    const std::string name = text.substr(0, equals);
+    if (const Result<void> valid = check_topic_name(name); !valid)
+        return with_prefix(fmt::format("--expect {}: ", text), valid.error());
+    return ExpectedPosition{name, Position{position}};
+}
+
+Result<void> AtomicInput::add(const DecodedRecord& line) {
+    if (line.is_condition()) return add_condition({line.topic, line.topic_id}, line.expected_position);
+
+    // The exact limit depends on the number of topics, so prepare() checks it. This check bounds the memory.
+    bytes_ += body_bytes_for(1, line.data.size()) + line.metadata.size();
+    if (!records_.empty() && bytes_ > limits_.batch_bytes_max)
+        return error(
+            Errc::bad_input, Reason::too_large,
+            fmt::format("the atomic append is too large: it has at least {} bytes, but the limit for a batch is {}",
+                        bytes_, limits_.batch_bytes_max));
+
+    records_.push_back({std::string(as_text(line.data)), std::string(as_text(line.metadata)), std::string(line.topic)});
+    if (!line.topic.empty()) topics_[records_.back().topic].is_written = true;
+    return {};
+}
+
+Result<void> AtomicInput::add_condition(const Scope& topic, Position position) {
+    if (topic.id() == kNoTopic && position == Position{}) return {};
+
+    // An endless series of conditions must not exhaust the memory.
+    Topic& known = topics_[topic.name()];
+    if (topics_.size() > kAtomicBatchesMax + kAtomicConditionsMax)
+        return error(Errc::bad_input, Reason::too_large,
+                     fmt::format("an atomic append can have only {} batches and {} conditions", kAtomicBatchesMax,
+                                 kAtomicConditionsMax));
+
+    if (topic.id() != kNoTopic && known.id != kNoTopic && topic.id() != known.id)
+        return error(Errc::bad_input,
+                     fmt::format("topic {} has two IDs: {} and {}", topic.name(), known.id, topic.id()));
+    if (position != Position{} && known.expected != Position{} && position != known.expected)
+        return error(Errc::bad_input, fmt::format("topic {} has two expected positions: {} and {}", topic.name(),
+                                                  known.expected, position));
+
+    known.id = std::max(known.id, topic.id());
+    known.expected = std::max(known.expected, position);
+    return {};
+}
+
+Position AtomicInput::expected_position(const std::string& name) const {
+    const auto found = topics_.find(name);
+    return found == topics_.end() ? Position{} : found->second.expected;
+}
+
+/// Returns the request with the IDs that are known so far.
+Result<client::EncodedBatch> AtomicInput::encode() const {
+    client::PartEncoder encoder;
+    for (const view::InputRecord& record : records_)
+        encoder.add(named_scope(record.topic), as_bytes(record.data), as_bytes(record.metadata));
+    std::vector<client::EncodedBatch> parts = encoder.finish();
+
+    for (const auto& [name, topic] : topics_) {
+        client::EncodedBatch& condition = parts.emplace_back();
+        condition.topic = name;
+        condition.topic_id = topic.id;
+        condition.expected_topic_id = topic.id;
+        condition.expected_position = topic.expected;
+    }
+
+    TRY(batch, client::EncodedBatch::join(std::move(parts), expected_lsn_));
+    if (batch.is_atomic) TRY_VOID(client::check_atomic_size(batch, limits_.record_bytes_max, limits_.batch_bytes_max));
+    return batch;
+}
+
+Result<client::EncodedBatch> AtomicInput::prepare(const Context& context, Client& client) {
+    // Invalid input and a missing topic are found before anything is created.
+    if (const Result<client::EncodedBatch> valid = encode(); !valid) return valid.error();
+    std::vector<std::string> creatable;
+    for (auto& [name, topic] : topics_) {
+        // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.
+        if (topic.is_written && topic.id == kNoTopic && topic.expected <= Position{1}) {
+            creatable.push_back(name);
+            continue;
+        }
+
+        TRY(found, client::find_topic(client, {name, topic.id}));
+        topic.id = found.id;
+    }
+
+    // One request has room for only a few of the longest names.
+    for (const std::string& name : creatable) {
+        TRY(created, client.create_topics({name}));
+        topics_.at(name).id = created.front().id;
+        if (created.front().is_new) print_note(context, "created topic " + name);
+    }
+    return encode();
+}
+
+Result<bool> AtomicInput::was_appended(Client& client, uint64_t record_count,
+                                       const std::vector<client::BatchInfo>& batches) {
+    if (record_count != records_.size()) return false;
+
+    // The fingerprint covers the IDs of the written topics. An ID from the input is not looked up, so that the append
+    // is recognized even after its topic was deleted.
+    for (auto& [name, topic] : topics_) {
+        if (!topic.is_written || topic.id != kNoTopic) continue;
+        TRY(found, client.topic(name));
+        topic.id = found.id;
+    }
+
+    // The cluster keeps only the record count of an evicted producer.
+    TRY(batch, encode());
+    return batches.empty() || batches.front().body_checksum == batch.body_checksum();
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,60 @@
+// Collects the input of `raftctl append --atomic`, which becomes one append.
+//
+// Nothing is sent or created before the input is complete and valid. Like the rest of the command, the append uses the
+// IDs that its topics have when it looks them up, so it never continues in a newer topic of the same name.
+#pragma once
+
+#include <map>
+#include <string>
+#include <vector>
+
+#include "cli/framework/command.h"
+#include "cli/records/record_decoder.h"
+#include "client/batch.h"
+#include "client/types.h"
+#include "raftd/client.h"
+
+namespace raftd::cli {
+
+/// Parses the value of --expect. Fails with `bad_input` unless `text` has the form TOPIC=POSITION.
+Result<ExpectedPosition> parse_expected_position(const std::string& text);
+
+/// The records and conditions of one atomic append.
+class AtomicInput {
+public:
+    /// `expected_lsn` is the LSN that the first record must get, or 0 for any.
+    AtomicInput(const client::Limits& limits, Lsn expected_lsn) : limits_(limits), expected_lsn_(expected_lsn) {}
+
+    /// Adds a copy of a record or a condition. Fails with `bad_input` if the input cannot fit into one append anymore,
+    /// or if it contradicts an earlier condition.
+    Result<void> add(const DecodedRecord& line);
+    /// Adds the ID of `topic` and its expected `position`, each unless it is 0. Fails like add().
+    Result<void> add_condition(const Scope& topic, Position position);
+    /// Returns true if there is neither a record nor a condition.
+    bool empty() const { return records_.empty() && topics_.empty() && expected_lsn_ == Lsn{}; }
+    /// Returns the expected position of the topic `name`, or 0 if it has none.
+    Position expected_position(const std::string& name) const;
+
+    /// Validates the input, looks up or creates its topics, and returns the request.
+    Result<client::EncodedBatch> prepare(const Context& context, Client& client);
+    /// Returns true if the input is what a producer has appended. The producer has appended `record_count` records, and
+    /// `batches` are the latest appends that the cluster remembers, newest first. Creates no topic.
+    Result<bool> was_appended(Client& client, uint64_t record_count, const std::vector<client::BatchInfo>& batches);
+
+private:
+    struct Topic {
+        TopicId id = kNoTopic;  // from a condition or a lookup
+        Position expected{};
+        bool is_written = false;
+    };
+
+    Result<client::EncodedBatch> encode() const;
+
+    client::Limits limits_;
+    Lsn expected_lsn_;
+    std::vector<view::InputRecord> records_;
+    std::map<std::string, Topic, std::less<>> topics_;
+    uint64_t bytes_ = 0;  // a lower bound for the size of the request's body
+};
+
+}  // namespace raftd::cli

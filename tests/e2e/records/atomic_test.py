@@ -1,0 +1,114 @@
+"""Tests `raftctl append --atomic`. Without these tests, the command could commit a part of its input, ignore a
+condition, or repeat an append with --resume."""
+
+import json
+import unittest
+
+from tests.harness.cluster import Cluster, main
+from tests.harness.helpers import last_hint
+from tests.harness.tiers import fast_tier
+
+
+def record(topic, data="x", **fields):
+    return {"topic": topic, "data": data, **fields}
+
+
+def append_lines(cluster, lines, flags="", check=0):
+    text = "".join(json.dumps(line) + "\n" for line in lines)
+    return cluster.run("append", "--format", "jsonl", *flags.split(), stdin=text, check=check)
+
+
+def read(cluster):
+    """Returns the topic and the data of each record in the log."""
+    records = map(json.loads, cluster.run("tail", "-n", "all", "-o", "jsonl").stdout.splitlines())
+    return [(found.get("topic"), found["data"]) for found in records]
+
+
+class AtomicAppend(unittest.TestCase):
+    @fast_tier
+    def test_all_records_are_committed_or_none(self):
+        with Cluster(1, gateways=0) as cluster:
+            transfer = [record("ann", "-5"), record("bob", "+5"), record("ann", "fee")]
+            self.assertEqual(append_lines(cluster, transfer, "--atomic --expect ann=1").stdout, "1\n2\n3\n")
+
+            done = append_lines(cluster, transfer, "--atomic --expect ann=3 --expect bob=1", check=7)
+            self.assertIn("nothing was appended: the next position of topic bob is 2, not 1", done.stderr)
+            self.assertRegex(last_hint(done), "tail --topic bob --from 1$")
+            self.assertEqual(read(cluster), [("ann", "-5"), ("bob", "+5"), ("ann", "fee")])
+
+    def test_conditions_and_output(self):
+        with Cluster(1, gateways=0) as cluster:
+            lines = [record("a"), record("b"), record(None)]
+            summary = json.loads(append_lines(cluster, lines, "--atomic -o json").stdout)
+            self.assertEqual([summary[key] for key in ("records", "first_lsn", "last_lsn")], [3, 1, 3])
+            ids = {topic["name"]: topic["id"] for topic in summary["topics"]}
+
+            # A condition may be anywhere in the input, and may concern a topic that is not written.
+            lines = [record("a"), {"topic": "b", "topic_id": ids["b"], "expect_position": 2}, record("a")]
+            result = json.loads(append_lines(cluster, lines, "--atomic --topic a --expect-position 2 -o jsonl").stdout)
+            self.assertEqual((result["lsn"], result["count"], result["position"]), (4, 2, 2))
+            self.assertEqual(result["topics"], summary["topics"])
+            self.assertEqual(cluster.run("append", "--atomic", "--topic", "b", "--expect", "a=4", "y").stdout, "2\n")
+
+            done = append_lines(cluster, lines, "--atomic --topic a --expect-position 4", check=7)
+            self.assertIn("topic b is 3, not 2", done.stderr)
+            self.assertRegex(last_hint(done), "tail --topic b --from 2$")
+            done = append_lines(cluster, [record("a")], "--atomic --expect a=9", check=7)
+            self.assertIn("topic a is 4, not 9", done.stderr)
+            append_lines(cluster, [record("a"), record("b")], "--atomic --expect-lsn 1", check=7)
+            wrong_id = {"topic": "a", "topic_id": ids["b"]}
+            append_lines(cluster, [record("a"), record("new"), wrong_id], "--atomic", check=6)
+            append_lines(cluster, [record("new")], "--atomic --expect missing=1", check=6)
+            self.assertEqual(len(read(cluster)), 6)
+            self.assertNotIn("new", cluster.run("topic", "list").stdout)
+
+    def test_bad_input_appends_and_creates_nothing(self):
+        two = [record("a"), record("b")]
+        condition = {"topic": "a", "expect_position": 1}
+        with Cluster(1, gateways=0) as cluster:
+            for lines, flags, words in (
+                    ([condition, *two], "", "line 1: a condition requires --atomic"),
+                    ([*two, {"topic": "c"}], "--atomic", "line 3: "),
+                    ([*two, condition], "--atomic --expect a=2", "line 3: topic a has two expected positions"),
+                    ([*two, condition], "--atomic --expect-lsn 1", "topic a cannot be combined"),
+                    ([*two, condition], "--atomic --ignore-topics", "line 3: a condition names a topic"),
+                    ([*two, {"topic": "c", "topic_id": 5}], "--atomic", "topic c has neither"),
+                    ([condition], "--atomic", "at least one record"),
+                    (two * 33, "--atomic", "batch 65 starts with a record for topic a"),
+                    ([record("a"), record("b", "x" * 1_000_000)], "--atomic", "batch 2 (topic b)"),
+                    ([record("a", "x" * 1_000_000)] * 5, "--atomic", "line 5: the atomic append is too large"),
+                    (two, "--atomic --topic a", "line 2: "),
+                    (two, "--expect a=1", "--atomic"),
+                    (two, "--atomic --expect a=0", "TOPIC=POSITION"),
+                    (two, "--atomic --expect a*=1", "invalid topic name"),
+                    (two, "--atomic --batch 1", "cannot be used together")):
+                with self.subTest(words):
+                    self.assertIn(words, append_lines(cluster, lines, flags, check=2).stderr)
+            self.assertEqual(append_lines(cluster, [], "--atomic").stdout, "")
+            self.assertEqual((read(cluster), cluster.run("topic", "list", "-o", "jsonl").stdout), ([], ""))
+
+    def test_resume_compares_the_whole_append(self):
+        lines = [record("a", "1", key="k"), record("b", "2"), record("a", "3")]
+        resume = "--atomic --producer job --resume --expect a=1"
+        with Cluster(1, gateways=0) as cluster:
+            ids = {topic["name"]: topic["id"]
+                   for topic in json.loads(append_lines(cluster, lines, resume + " -o json").stdout)["topics"]}
+            self.assertEqual(append_lines(cluster, lines, resume).stdout, "")
+            for changed in (lines[:2], [*lines, record("b")], [*lines[:2], record("a", "4")],
+                            [*lines[:2], record("b", "3")]):
+                self.assertIn("has already appended 3 records", append_lines(cluster, changed, resume, check=2).stderr)
+
+            # Without --atomic, the append is a prefix of the input like any other batch.
+            append_lines(cluster, [lines[0], record("b", "other"), lines[2]], "--producer job --resume", check=2)
+            append_lines(cluster, lines, "--producer job --resume")
+
+            # Only its ID identifies a topic that was recreated since.
+            cluster.run("topic", "delete", "b", "--yes")
+            cluster.run("topic", "create", "b")
+            append_lines(cluster, lines, resume, check=2)
+            append_lines(cluster, [*lines, {"topic": "b", "topic_id": ids["b"]}], resume)
+            self.assertEqual([data for _, data in read(cluster)], ["1", "2", "3"])
+
+
+if __name__ == "__main__":
+    main()
