@@ -13,6 +13,7 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         backend/tail_fanout.cpp
         gateway.cpp
         http/append_handler.cpp
+        http/atomic_append.cpp
         http/auth.cpp
         http/checkpoint_handler.cpp
         http/control_handler.cpp

@@ -17,6 +17,10 @@ constexpr std::string_view kExampleTime = "1795168800000";
 
 // Records and producers
 
+const ObjectSchema kAppendedTopicSchema{
+    "AppendedTopic",
+    {{"name", kString, R"("orders")", "The topic's name."}, {"id", kInteger, "5120", "The topic's ID."}}};
+
 const ObjectSchema kAppendResultSchema{
     "AppendResult",
     {{"first_lsn", kInteger, "1", "The first record's LSN; null if there is none or it was forgotten.", kNullable},
@@ -24,11 +28,13 @@ const ObjectSchema kAppendResultSchema{
      {"count", kInteger, "1", "The number of committed records."},
      {"term", kInteger, "1", "The Raft term of the last batch.", kNullable},
      {"timestamp_ms", kInteger, kExampleTime, "The time of the last batch, in Unix milliseconds.", kNullable},
-     {"topic", kString, "", "The topic's name. This and the next three fields require `topic`.", kOptional},
+     {"topic", kString, "", "The topic's name. This and the next three fields require a single topic.", kOptional},
      {"topic_id", kInteger, "", "The topic's ID; null if the body had no records.", kOptionalNullable},
      {"first_position", kInteger, "", "The first record's position; null if it is unknown or the body was empty.",
       kOptionalNullable},
      {"last_position", kInteger, "", "The last record's position.", kOptionalNullable},
+     {"topics", kObjects, "", "The topics of an atomic append that involves several. A retry lists only written ones.",
+      kOptional, &kAppendedTopicSchema},
      {"repeated", kBoolean, "", "True if an earlier request committed this sequence number.", kOptional},
      {"batches", kInteger, "", "The number of batches, if the body was split.", kOptional},
      {"interleaved", kBoolean, "", "True if other records were committed between the batches.", kOptional}}};
@@ -484,6 +490,7 @@ const ObjectSchema kErrorDetailsSchema{
      {"first_position", kInteger, "", "The topic's oldest available position.", kOptional},
      {"last_position", kInteger, "", "The topic's newest position.", kOptional},
      {"next_position", kInteger, "", "The position that the topic's next record will be assigned.", kOptional},
+     {"topic", kString, "", "The topic because of which an append has failed.", kOptional},
      {"accepted_loss", kInteger, "", "The value with which the read of a pattern can continue.", kOptional},
      {"epoch", kInteger, "", "The producer's current epoch.", kOptional},
      {"last_sequence", kInteger, "", "The producer's last committed sequence number.", kOptional},

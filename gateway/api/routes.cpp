@@ -61,7 +61,7 @@ const std::vector<Route> kRoutes{
        "with `format=jsonl`, disregard the `topic` of each line, to copy records elsewhere"},
       {"expect_position", ParamType::number,
        "append only if the first record would be assigned this position in the topic"},
-      {"atomic", ParamType::flag, "commit all records or none; respond with 413 if they do not fit in one batch"},
+      {"atomic", ParamType::flag, "commit all records or none, even in [several topics](#atomic-appends)"},
       kProducer,
       kKey,
       kEpoch,

@@ -21,6 +21,15 @@ client::SessionOptions without_byte_limit(client::SessionOptions options) {
     return options;
 }
 
+/// Returns the topic whose position `batch` expects, kNoTopic if it expects an LSN, or std::nullopt if it has no
+/// condition. For an atomic append, returns the topic of the first condition.
+std::optional<TopicId> find_subject(const client::EncodedBatch& batch) {
+    for (const client::AtomicTopic& topic : batch.topics)
+        if (topic.expected_position != Position{}) return topic.id;
+    if (!batch.is_conditional()) return std::nullopt;
+    return batch.condition_scope().id();
+}
+
 }  // namespace
 
 AppendQueue::AppendQueue(io::Network& network, io::Clock& clock, const client::SessionOptions& options)
@@ -113,7 +122,7 @@ uint64_t AppendQueue::submit(client::EncodedBatch batch,
 
     if (batch_id)
         sequenced_.queue.push_back(std::move(queued));
-    else if (queued.batch.is_conditional())
+    else if (find_subject(queued.batch))
         insert_fairly(conditional_.queue, std::move(queued));
     else
         insert_fairly(traffic == Traffic::small ? small_.queue : bulk_.queue, std::move(queued));
@@ -180,12 +189,13 @@ void AppendQueue::send_plain(Lane& lane, uint64_t window_bytes) {
 }
 
 /// Sends one conditional batch at a time for each topic, and one with an expected LSN. The outcome of such a batch
-/// reveals the next position or LSN, which decides most of the batches that wait for it.
+/// reveals the next position or LSN, which decides most of the batches that wait for it. An atomic append
+/// takes turns in the same way, because every failed condition stalls all other batches of the session.
 void AppendQueue::send_conditional() {
     if (conditional_.retired) return;
     for (auto next = conditional_.queue.begin(); next != conditional_.queue.end();) {
         const auto queued = next++;
-        const TopicId subject = queued->batch.condition_scope().id();
+        const TopicId subject = *find_subject(queued->batch);
         const uint64_t ticket = queued->ticket;
         if (conditions_.contains(subject)) continue;
         if (!send(conditional_, queued, std::min(kConditionalBytesMax, window_bytes_))) return;
@@ -252,6 +262,13 @@ void AppendQueue::expire(Queue& queue, Instant now) {
 /// Refuses the queued batches whose conditions were false at the moment when the leader decided the conditional batch
 /// with `ticket`. This is linearizable for batches that were already queued when the decided batch was sent.
 void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::AppendReceipt& result) {
+    // An atomic append neither decides nor is decided. Its outcome may concern any of its topics, and a deleted topic
+    // or a low feature level takes precedence over its conditions.
+    if (!result.topics.empty()) {
+        std::erase_if(conditions_, [&](const auto& entry) { return entry.second.ticket == ticket; });
+        return;
+    }
+
     const auto by_position = conditions_.find(result.topic);
     const TopicId subject =
         by_position != conditions_.end() && by_position->second.ticket == ticket ? result.topic : kNoTopic;
@@ -268,6 +285,7 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
     Queue& queue = conditional_.queue;
     for (auto next = queue.begin(); next != queue.end();) {
         const auto queued = next++;
+        if (queued->batch.is_atomic) continue;
         if (queued->ticket > last_ticket || queued->batch.condition_scope().id() != subject) continue;
         const Position expected = queued->batch.expected();
         // After a commit, later numbers are left to the leader, because a caller may have pipelined its appends.

@@ -183,7 +183,7 @@ private:
     RecentWriters written_;
     uint64_t last_writer_ = UINT64_MAX;  // counts down, because producer IDs count up
     /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is
-    /// kNoTopic.
+    /// kNoTopic. An atomic append has only the key of its first condition.
     std::map<TopicId, ConditionInFlight> conditions_;
     SequencedLane sequenced_;
     std::string signing_secret_;

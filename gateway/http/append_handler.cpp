@@ -3,6 +3,7 @@
 // prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
 // retry. Consecutive batches for one topic go to the same topic ID, which is looked up before they are queued. If JSON
 // lines name several topics, the batches of the next topic wait until those of the previous one are committed.
+// With `atomic` or `sequence`, the entire body is instead submitted like one batch (atomic_append.h).
 #include <deque>
 
 #include "base/check.h"
@@ -10,6 +11,7 @@
 #include "base/record_metadata.h"
 #include "client/client_impl.h"
 #include "gateway/backend/append_queue.h"
+#include "gateway/http/atomic_append.h"
 #include "gateway/http/request_handler.h"
 #include "gateway/http/topic_selector.h"
 #include "view/errors.h"
@@ -84,20 +86,11 @@ HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
         case Refusal::out_of_order: add_observed(Reason::out_of_order, "last_sequence"); break;
         case Refusal::expired: http_error.error.reason = Reason::producer_expired; break;
         case Refusal::sequence_reused: http_error.error.reason = Reason::sequence_reused; break;
+        case Refusal::needs_feature: http_error.status = 409; break;
         case Refusal::no_topic:
-        case Refusal::needs_feature:
         case Refusal::other: break;
     }
     return http_error;
-}
-
-/// Returns true if a batch with the ID of a deleted topic may have had `result` only because of that ID. The ID is part
-/// of the checksum that identifies a retry, and the leader recognizes a retry before it checks that the topic exists.
-/// It commits a new batch or checks a condition only if the topic exists.
-bool may_depend_on_topic_id(const AppendReceipt& result) {
-    if (result.outcome == Outcome::committed) return result.is_duplicate;
-    const Errc code = result.error->code;
-    return (code == Errc::not_found || code == Errc::conflict) && result.refusal != Refusal::condition;
 }
 
 /// Splits the body of one request into batches, submits them in order, and reports what was committed.
@@ -107,6 +100,7 @@ bool may_depend_on_topic_id(const AppendReceipt& result) {
 /// - A failure is pending only while batches are in flight.
 /// - A batch with an unknown outcome is never submitted again, so it fails the request.
 /// - The committed records include those of earlier topics, and each committed batch adds at most one range of LSNs.
+/// - Nothing is sealed while the parts of an atomic append are collected, and they become exactly one batch.
 class AppendHandler final : public RequestHandler {
 public:
     AppendHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
@@ -118,6 +112,7 @@ public:
           is_single_record_(!parsed.has("format")),
           is_json_(parsed.text("format") == "jsonl"),
           is_tombstone_(parsed.flag("tombstone")),
+          ignores_topics_(parsed.flag("ignore_topics")),
           metadata_(parse_metadata(parsed)),
           body_bytes_(request.body_bytes),
           topic_(context.session, parsed, caller_),
@@ -125,8 +120,7 @@ public:
           expected_position_{parsed.number("expect_position")},
           key_(parsed.text("key")),
           is_atomic_(parsed.flag("atomic") || parsed.has("producer")),
-          router_(
-              {parsed.text("topic"), parsed.flag("ignore_topics"), is_atomic_ || is_conditional_, "`ignore_topics`"}),
+          router_({parsed.text("topic"), ignores_topics_, is_conditional_ && !is_atomic_, "`ignore_topics`"}),
           start_deadline_(context.clock.now() + context.session.options().timeout),
           progress_at_(context.clock.now()) {
         const int producer_params =
@@ -172,6 +166,7 @@ public:
         is_body_complete_ = chunk.is_last;
         if (is_body_complete_) {
             if (!error_) error_ = check_empty_body();
+            if (parts_ && !error_) join_parts();
             seal_batch();
             splitter_.emplace(framing_, record_bytes_max_);  // frees the copy of the last record
             return;
@@ -195,7 +190,7 @@ public:
         if (!error_ && !unsubmitted_.empty()) resolve_topic(now);
         if (error_) unsubmitted_.clear();
         if (!error_ && !failure_) {
-            if (topic_.is_resolved()) submit_batches();
+            if (atomic_ ? atomic_->is_resolved() : topic_.is_resolved()) submit_batches();
             read_more();
         }
 
@@ -207,11 +202,12 @@ public:
 
     Instant deadline() const override {
         if (error_) return kNever;
-        if (is_body_complete_) return topic_.deadline();
+        if (is_body_complete_) return atomic_ ? atomic_->deadline() : topic_.deadline();
         return splitter_ ? std::min(context_.append_queue.read_deadline(), topic_.deadline()) : start_deadline_;
     }
     uint64_t buffered_bytes() const override {
-        uint64_t bytes = client::Internals::memory_bytes(builder_);
+        uint64_t bytes = client::Internals::memory_bytes(builder_) + (parts_ ? parts_->buffered_bytes() : 0);
+        if (atomic_) bytes += atomic_->buffered_bytes();
         for (const Sealed& sealed : unsubmitted_)
             bytes += sizeof sealed + sealed.topic.size() + sealed.batch.frame.size();
         for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
@@ -221,7 +217,9 @@ public:
     bool check_invariants() const override {
         CHECK_IMPLIES(has_sealed_, splitter_.has_value());
         CHECK_IMPLIES(!has_sealed_, unsubmitted_.empty() && in_flight_.empty());
+        CHECK_IMPLIES(parts_.has_value(), !has_sealed_);
         CHECK_LE(in_flight_.size(), kRequestBatchesMax);
+        CHECK_IMPLIES(atomic_.has_value(), unsubmitted_.size() + in_flight_.size() <= 1);
         CHECK_IMPLIES(failure_.has_value(), !in_flight_.empty());
         CHECK_IMPLIES(!receipt_.unknown.empty(), failure_ || error_);
         CHECK_LE(count_before_topic_, record_count_);
@@ -265,9 +263,7 @@ private:
             if (!result) return;
 
             // The caller may have repeated a batch that was committed to an earlier topic with the same name.
-            const bool is_doubtful = batch_id_ && topic_.is_unconfirmed() && may_depend_on_topic_id(*result);
-            if (result->outcome == Outcome::committed && is_doubtful) {
-                topic_.invalidate();
+            if (result->outcome == Outcome::committed && batch_id_ && discard_stale_ids(*result)) {
                 unsubmitted_.push_front({topic_.name(), std::move(in_flight_.front().batch)});
                 continue;
             }
@@ -290,10 +286,19 @@ private:
         }
     }
 
+    /// Discards the cached IDs on which the commit `result` may depend. Returns true if there were any.
+    bool discard_stale_ids(const AppendReceipt& result) {
+        if (atomic_) return atomic_->discard_stale_ids(result);
+        if (!topic_.is_unconfirmed() || !may_depend_on_topic_id(result)) return false;
+        topic_.invalidate();
+        return true;
+    }
+
     /// Queues the batches again if a series was refused only because of load, if the topic's ID may be stale, or if
     /// the request may use a new topic in place of a deleted one. Otherwise fails the request.
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
+        if (atomic_) return retry_or_fail_atomic(failure, now);
 
         // A batch without a topic was not kept, so a faulty member must not cause it to be submitted again.
         const bool is_deleted = (failure.first.refusal == Refusal::no_topic && topic_.id() != kNoTopic) ||
@@ -319,8 +324,21 @@ private:
         }
     }
 
+    void retry_or_fail_atomic(const Failure& failure, Instant now) {
+        const bool may_be_stale = receipt_.unknown.empty() && atomic_->discard_stale_ids(failure.first);
+        if (may_be_stale && now < progress_at_ + kBusyTimeout)
+            unsubmitted_.push_front({topic_.name(), failure.batches.front()});
+        else
+            error_ = atomic_->explain(failure.first).value_or(to_append_error(failure.first, Scope()));
+    }
+
     /// Looks up the topic of the next batch, unless batches of another topic are still in flight.
     void resolve_topic(Instant now) {
+        if (atomic_) {
+            error_ = atomic_->resolve(now);
+            return;
+        }
+
         if (unsubmitted_.front().topic != topic_.name()) {
             if (!in_flight_.empty()) return;
             topic_.select(unsubmitted_.front().topic);
@@ -345,6 +363,7 @@ private:
             unsubmitted_.pop_front();
             batch.series = series_;
             batch.topic_id = topic_.id();
+            if (atomic_) atomic_->address(batch);
 
             // The ID does not belong to the topic that was authorized, so the batch gets a condition that always fails.
             // It can then succeed only as a retry, because the leader detects duplicates before it checks conditions.
@@ -353,8 +372,8 @@ private:
                 batch.expected_position = Position{UINT64_MAX};
             }
 
-            in_flight_.push_back(
-                {0, batch.frame.size(), series_ || batch.topic_id != kNoTopic ? batch : client::EncodedBatch()});
+            const bool may_be_repeated = series_ || batch.topic_id != kNoTopic || atomic_;
+            in_flight_.push_back({0, batch.frame.size(), may_be_repeated ? batch : client::EncodedBatch()});
             const AppendQueue::Origin origin{caller_, batch_id_ ? batch_id_->producer : writer_,
                                              body_bytes_.value_or(0)};
             in_flight_.back().ticket = context_.append_queue.submit(std::move(batch), batch_id_, origin);
@@ -433,12 +452,29 @@ private:
         const Result<std::optional<view::InputRecord>> record = view::parse_record_json(line);
         if (!record)
             error_ = bad_request(record.error().message);
+        else if (*record && (*record)->is_condition())
+            error_ = add_condition(**record);
         else if (*record)
             add_parsed_record(**record);
 
         if (!error_) return;
         error_->error.message = fmt::format("line {}: {}", line_count_, error_->error.message);
         error_->number_fields.emplace_back("record", line_count_);
+    }
+
+    std::optional<HttpError> add_condition(const view::InputRecord& line) {
+        if (!is_atomic_) return bad_request("a condition requires `atomic` or `sequence`");
+        if (ignores_topics_) return bad_request("cannot combine a condition and `ignore_topics`");
+
+        // The members authorize only the gateway. A condition reveals the next position, which both permissions do too.
+        const Permissions& granted = principal_->permissions;
+        if (!has_permission(granted, Permission::append, line.topic) &&
+            !has_permission(granted, Permission::read, line.topic))
+            return to_http_error(permission_error(*principal_, Permission::read,
+                                                  "a condition needs the permission read or append", line.topic));
+
+        if (!parts_) parts_.emplace();
+        return parts_->add_condition(line);
     }
 
     void add_parsed_record(const view::InputRecord& record) {
@@ -458,9 +494,49 @@ private:
             error_ = to_http_error(
                 permission_error(*principal_, Permission::append, "use a credential with this permission", *topic));
         } else if (*topic != builder_topic_) {
-            seal_batch();
+            if (is_atomic_)
+                add_part();
+            else
+                seal_batch();
             builder_topic_ = *topic;
         }
+    }
+
+    /// Moves the current batch to the parts of an atomic append, because a record of another topic follows.
+    void add_part() {
+        if (builder_.size() == 0) return;
+        if (!parts_) parts_.emplace();
+        error_ = parts_->add_batch(builder_topic_, client::Internals::encode(builder_));
+        builder_.clear();
+    }
+
+    /// Seals the parts of a complete body and the current batch as one batch, or sets `error_`.
+    void join_parts() {
+        // If the query has a topic, all records belong to it, so its conditions can go with the last batch.
+        client::EncodedBatch last = client::Internals::encode(std::exchange(builder_, Batch()));
+        last.topic = builder_topic_;
+        last.expected_topic_id = topic_.required_id();
+        last.expected_position = expected_position_;
+
+        const bool has_single_batch = parts_->has_single_batch();
+        Result<client::EncodedBatch> batch =
+            std::move(*parts_).finish(std::move(last), expected_lsn_, context_.session.pool().limits());
+        parts_.reset();
+        if (!batch) {
+            error_ = HttpError{batch.error().reason == Reason::too_large ? 413 : 400, batch.error()};
+            return;
+        }
+
+        // A batch that has only conditions on its own topic continues as if the query had given them.
+        if (batch->is_atomic) {
+            atomic_.emplace(topic_, *batch, batch_id_.has_value(), has_single_batch);
+        } else {
+            topic_.select(std::exchange(batch->topic, {}), std::exchange(batch->expected_topic_id, kNoTopic));
+            expected_position_ = batch->expected_position;
+        }
+
+        has_sealed_ = true;
+        unsubmitted_.push_back({topic_.name(), std::move(*batch)});
     }
 
     /// Adds a record with its metadata `item` to the current batch, or to a new one if that is full.
@@ -530,12 +606,14 @@ private:
             .add("term", view::null_if_empty(raw(term_)))
             .add("timestamp_ms", view::null_if_empty(timestamp_ms_));
 
-        if (!topic_.name().empty() && count_before_topic_ == 0)
-            json.add("topic", topic_.name())
-                .add("topic_id", view::null_if_empty(topic_.id()))
+        const TopicSelector* const topic = atomic_ ? atomic_->find_only_written() : &topic_;
+        if (topic != nullptr && !topic->name().empty() && count_before_topic_ == 0)
+            json.add("topic", topic->name())
+                .add("topic_id", view::null_if_empty(topic->id()))
                 .add("first_position", view::null_if_empty(first_position_))
                 .add("last_position", view::null_if_empty(last_position_));
 
+        if (atomic_) json.add("topics", atomic_->confirmed_json(is_duplicate_));
         if (is_duplicate_) json.add("repeated", true);
         if (batch_count_ > 1) json.add("batches", batch_count_);
         if (lsn_ranges_ > 1) json.add("interleaved", true);
@@ -571,6 +649,12 @@ private:
     bool finish_with_error() {
         HttpError http_error = receipt_.unknown.empty() ? *error_ : unknown_outcome_error(error_->error);
 
+        // A client that chooses its topics in the body need not know whether they have made the append an ordinary one.
+        const Reason reason = http_error.error.reason;
+        const bool has_wrong_position = reason == Reason::condition_failed && expected_position_ != Position{};
+        if (!atomic_ && (reason == Reason::no_topic || has_wrong_position))
+            http_error.string_fields.emplace_back("topic", topic_.name());
+
         if (record_count_ > 0) {
             http_error.error.message += fmt::format("; the first {} records were committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
@@ -596,15 +680,15 @@ private:
     const std::shared_ptr<const Principal> principal_;
     const Framing framing_;
     const bool is_single_record_;  // the body is one record
-    const bool is_json_, is_tombstone_;
+    const bool is_json_, is_tombstone_, ignores_topics_;
     const std::string metadata_;                // the item of a single record
     const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
     TopicSelector topic_;
-    const Lsn expected_lsn_;            // of the first record; 0 for any
-    const Position expected_position_;  // of the first record in its topic; 0 for any
+    const Lsn expected_lsn_;      // of the first record; 0 for any
+    Position expected_position_;  // of the first record in its topic; 0 for any
     const bool is_conditional_ = expected_lsn_ != Lsn{} || expected_position_ != Position{};
     const std::string key_;
-    const bool is_atomic_;  // the body must not be split into several batches
+    const bool is_atomic_;  // the body must be committed entirely or not at all
     view::LineRouter router_;
     const Instant start_deadline_;  // for learning the cluster's limits
     Instant progress_at_;           // the start of the request or its latest commit
@@ -614,7 +698,9 @@ private:
     const uint64_t writer_ = context_.append_queue.create_writer();
     Batch builder_;  // copies of the records, because the splitter reuses its buffer
     std::string builder_topic_ = topic_.name();
-    uint64_t line_count_ = 0;  // the JSON lines that have been parsed
+    uint64_t line_count_ = 0;           // the JSON lines that have been parsed
+    std::optional<AtomicParts> parts_;  // set from the first condition or change of topic in an atomic body to its end
+    std::optional<AtomicTopics> atomic_;  // replaces `topic_` if that body involves several topics
     std::deque<Sealed> unsubmitted_;
     std::deque<Submitted> in_flight_;
     std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch

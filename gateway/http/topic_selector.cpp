@@ -32,9 +32,10 @@ TopicSelector::TopicSelector(client::Session& session, const ParsedRequest& pars
       required_id_{parsed.number("topic_id")},
       may_use_cache_(may_use_cached_id(parsed.route->operation)) {}
 
-void TopicSelector::select(std::string name) {
-    CHECK(required_id_ == kNoTopic && !lookup_);
+void TopicSelector::select(std::string name, TopicId required_id) {
+    CHECK(!lookup_ && !is_unauthorized_);
     name_ = std::move(name);
+    required_id_ = required_id;
     id_ = kNoTopic;
     is_unconfirmed_ = false;
     may_use_cache_ = true;

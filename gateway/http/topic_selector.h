@@ -31,8 +31,8 @@ public:
     /// Makes resolve() select required_id() even if it does not belong to the name, and report that mismatch through
     /// is_unauthorized().
     void trust_required_id() { trusts_required_id_ = true; }
-    /// Replaces the topic of a request that requires no ID. The caller must have authorized `name`.
-    void select(std::string name);
+    /// Replaces the topic and required_id(). The caller must have authorized `name`.
+    void select(std::string name, TopicId required_id = kNoTopic);
     /// Returns true if id() is not that of the authorized name. The request must then have no effect, and its response
     /// must not depend on the topic with that ID.
     bool is_unauthorized() const { return is_unauthorized_; }

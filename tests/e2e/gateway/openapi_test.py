@@ -206,6 +206,9 @@ class OpenApi(unittest.TestCase):
         client.call("GET", records + "&from=9", status=416)
         client.call("GET", "/v1/topics/shop%2Forders")
         self.assertEqual(client.call("GET", "/v1/topics?prefix=shop&after=&limit=5")[1]["total"], 1)
+        condition = b'{"topic":"shop/orders","expect_position":4}\n{"data":"d"}'
+        self.assertEqual(len(client.call("POST", "/v1/records?format=jsonl&atomic", condition)[1]["topics"]), 1)
+        client.call("POST", records, b"e")
         client.call("PUT", cursor + "&position=2&expect_position=0", status=204)
         self.assertEqual(client.call("GET", cursor)[1]["position"], 2)
         client.call("DELETE", "/v1/topics/shop%2Forders", status=204)

@@ -63,7 +63,7 @@ class IgnoredInput(unittest.TestCase):
     def test_http_refuses_what_it_cannot_honor(self):
         producer = self.request("/v1/producers", method="POST")[1]
         numbered = f"producer={producer['id']}&key={producer['key']}&epoch=1&sequence=1"
-        for query in ("atomic", numbered, f"expect_lsn={self.next_lsn}", "topic=r/a"):
+        for query in ("atomic&topic=r/a", f"expect_lsn={self.next_lsn}", "topic=r/a"):
             status, result = self.post(query, "r/a", "r/b")
             self.assertEqual((status, result["error"]["record"]), (400, 2), query)
         other = self.request("/v1/topics/r/other", method="PUT")[1]["id"]

@@ -45,5 +45,6 @@ raftd_add_unit_tests(atomic_client ci SOURCES atomic_client_test.cpp LINK raftd_
 raftd_add_unit_tests(eraser ci SOURCES eraser_test.cpp LINK raftd_sim)
 raftd_add_unit_tests(topic_retention ci SOURCES erasure_ticket_test.cpp topic_retention_test.cpp
     LINK raftd_sim)
-raftd_add_unit_tests(grants ci SOURCES attribution_test.cpp grants_matrix_test.cpp grants_test.cpp table_shares_test.cpp
+raftd_add_unit_tests(grants ci
+    SOURCES attribution_test.cpp gateway_atomic_test.cpp grants_matrix_test.cpp grants_test.cpp table_shares_test.cpp
     LINK raftd_sim raftd_gateway raftd_view)
