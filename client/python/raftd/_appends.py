@@ -7,6 +7,7 @@ import collections
 import copy
 
 from ._arguments import condition_query
+from ._atomic import collect_uses, encode_conditions, has_own_topic, single_topic_query
 from ._calls import ALONE, Call, attempt, is_progress, make_timeout_error
 from ._http import PAUSE_MIN_S, TEMPORARY_CODES
 from ._producer import encode_records, select_records, to_bytes
@@ -15,14 +16,16 @@ from ._types import Committed, NewRecord, Record, Refused, Unknown
 COMBINED_BYTES_MAX = 64 << 10  # as in the C++ client
 # These refusals are not caused by any of the records, and would go unreported if a second attempt succeeded.
 _PRODUCER_CODES = ("expired", "not_found", "out_of_order", "sequence_reused")
+_PLAIN_TYPES = frozenset((bytes, str))
 
 
 class Append(Call):
     """One call of Log.append(), whose arguments the constructor checks."""
 
     offset = 0  # the number of records that precede this append in its batch
+    uses = None  # the result of collect_uses(), if the append involves several topics
 
-    def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, key=None, headers=(),
+    def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, expect=None, key=None, headers=(),
                  is_tombstone=False):
         if len(records) == 1 and isinstance(records[0], list | tuple):
             records = records[0]
@@ -34,7 +37,8 @@ class Append(Call):
 
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
-        if topic is None and any(isinstance(item, Record) and item.topic for item in records):
+        may_name_topics = not _PLAIN_TYPES.issuperset(map(type, records))
+        if may_name_topics and topic is None and any(isinstance(item, Record) and item.topic for item in records):
             raise ValueError("a Record belongs to a topic, but the append has none; pass topic=, or pass a NewRecord")
 
         self.options = condition_query(topic, expect_lsn, expect_position)
@@ -44,23 +48,54 @@ class Append(Call):
         if expect_position == 0:
             raise ValueError("expect_position is 0, but positions start at 1: pass 1 to append only to an empty topic, "
                              "or None to append without a condition")
+        if expect and expect_lsn:
+            raise ValueError("expect_lsn and expect cannot be combined; pass only one of them")
+
+        # One topic without a condition on another is an ordinary append, which needs no particular feature level.
+        if expect is not None or (may_name_topics and any(map(has_own_topic, records))):
+            uses = collect_uses(records, topic, expect_position, expect)
+            if len(uses) == 1:
+                self.options |= single_topic_query(uses)
+            else:
+                self.uses = uses
+                self.options.pop("topic_id", None)  # The body states the IDs and positions.
+                self.options.pop("expect_position", None)
 
         # Every append changes the next LSN, so a condition on it needs a place in the order of all topics.
         self.key = ALONE if expect_lsn else self.options.get("topic")
-        self.is_conditional = bool(expect_lsn or expect_position)
-        self.format, self.body = encode_records(records)
+        if self.uses and not expect_lsn:
+            self.key, *self.other_keys = self.uses
+
+        self.is_conditional = bool(expect_lsn or "expect_position" in self.options)
+        self.format, self.body = encode_records(records, has_topics=self.uses is not None)
         self.count = len(records)
 
     def can_absorb(self, other, size):
         """Returns True if `other` can join the batch that starts with this append and has `size` bytes so far."""
         is_alike = self.options == other.options and self.format == other.format and self.starts == other.starts
-        return is_alike and not self.is_conditional and size + len(other.body) <= COMBINED_BYTES_MAX
+        is_separate = self.is_conditional or self.uses or other.uses
+        return is_alike and not is_separate and size + len(other.body) <= COMBINED_BYTES_MAX
 
     def is_abandoned(self):
         """Returns True if the caller has moved on although the append may still be committed."""
         if self.outcome is None:
             return self.waiter.cancelled()
         return not isinstance(self.outcome, Committed | Refused)
+
+
+def encode_comparison(records, topic, options):
+    """Returns the body and the query parameters with which Log.resume() compares `records` with a committed append.
+    `options` are those for `topic`."""
+    uses = collect_uses(records, topic, None, None) if any(map(has_own_topic, records)) else {}
+    if topic is not None or not uses:
+        return encode_records(records), options
+
+    # The cluster ignores the conditions of a repeated append. They only keep the gateway from creating a topic.
+    for name, use in uses.items():
+        use.position = name and 2
+    if len(uses) == 1:
+        return encode_records(records), single_topic_query(uses)
+    return ("jsonl", encode_records(records, has_topics=True)[1] + encode_conditions(uses, {})), {}
 
 
 class BatchSender:
@@ -136,6 +171,8 @@ class BatchSender:
             with other.lock:
                 other.fence_unresolved(first.deadline)
 
+        if first.uses:
+            return self._producer.append_atomic(first.body, first.uses, first.options, first.deadline)
         body = first.format, b"".join([append.body for append in batch])
         return self._producer.append(body, first.options, first.deadline)
 

@@ -4,6 +4,7 @@ The timeout starts with the call. It starts again when a call that it waits for 
 can drain over a slow link, but all of its calls end after about one timeout if the cluster is down (decision 0064)."""
 
 import concurrent.futures
+from collections.abc import Sequence
 from typing import Any
 
 from ._http import TEMPORARY_CODES
@@ -36,6 +37,8 @@ class Call:
     """The state that a caller shares with the thread that makes its requests."""
 
     key: object = ALONE  # Calls with the same key run in order.
+    other_keys: Sequence[object] = ()  # The call also keeps its order with the calls that have one of these keys.
+    backlogs_reached = 0  # the number of its keys for which all earlier calls have ended
     deadline: Any = None
     waiter: Any = None  # what the caller waits for; its cancelled() is True once the caller has given up
     starts: frozenset[concurrent.futures.Future[Any]] = frozenset()  # the tails that must find their start first

@@ -43,8 +43,8 @@ class _Job:
     """One Action, or the appends of one batch. They are sent by the first of the `producers`, after the unresolved
     batches of all of them have been resolved."""
 
-    def __init__(self, backlog, calls, producers):
-        self.backlog, self.calls, self.producers = backlog, calls, producers
+    def __init__(self, backlogs, calls, producers):
+        self.backlogs, self.calls, self.producers = backlogs, calls, producers
         self._is_resolving = any(producer.is_unresolved for producer in producers)
         self.size = sum(len(call.body) for call in calls) if producers else 0
 
@@ -67,7 +67,9 @@ class CallQueue:
         self._is_scheduled = False  # A worker has yet to collect `_arrived`.
 
         self._lock = threading.Lock()
-        self._backlogs = {}  # by key. Invariant: each of them is in `_ready` or has one of the `_jobs`.
+        # Invariant: each backlog is in `_ready`, has one of the `_jobs`, or starts with a call of several keys that
+        # waits in another backlog. All backlogs are in order of arrival, so they cannot wait for each other in a cycle.
+        self._backlogs = {}  # by key
         self._ready = []  # a heap of the backlogs that wait for a lane, by the deadline of their first call
         self._numbers = itertools.count()  # breaks ties in `_ready`
         self._jobs = []
@@ -93,7 +95,7 @@ class CallQueue:
         """Queues `call`, which must have a waiter, and returns immediately."""
         call.deadline = Deadline(self._timeout, self._clock)
         if self._lanes_max == 1 and call.key is not ALONE:
-            call.key = None  # The records of a named producer keep their order across topics.
+            call.key, call.other_keys = None, ()  # The records of a named producer keep their order across topics.
 
         try:
             self._arrived.append(call)
@@ -137,19 +139,24 @@ class CallQueue:
     def _collect(self):
         """Moves the new calls to their backlogs, except for those behind a call that runs alone."""
         while self._arrived and ALONE not in self._backlogs:
-            key = self._arrived[0].key
-            if key is ALONE and self._backlogs:
+            if self._arrived[0].key is ALONE and self._backlogs:
                 return
 
-            is_new = key not in self._backlogs
-            if is_new:
-                self._backlogs[key] = _Backlog(key)
-            self._backlogs[key].calls.append(self._arrived.popleft())
-            if is_new:
-                self._push_ready(self._backlogs[key])
+            call = self._arrived.popleft()
+            for key in (call.key, *call.other_keys):
+                if backlog := self._backlogs.get(key):
+                    backlog.calls.append(call)
+                else:
+                    backlog = self._backlogs[key] = _Backlog(key)
+                    backlog.calls.append(call)
+                    self._push_ready(backlog)
 
     def _push_ready(self, backlog):
-        heapq.heappush(self._ready, (backlog.calls[0].deadline.end, next(self._numbers), backlog))
+        """Lets the first call of `backlog` wait for a lane, unless it still waits for a call in another backlog."""
+        call = backlog.calls[0]
+        call.backlogs_reached += 1
+        if call.backlogs_reached > len(call.other_keys):
+            heapq.heappush(self._ready, (call.deadline.end, next(self._numbers), backlog))
 
     def _can_start_job(self):
         if not self._ready or len(self._jobs) >= self._lanes_max:
@@ -160,7 +167,14 @@ class CallQueue:
     def _start_job(self):
         """Returns a job for the call that has waited longest."""
         backlog = heapq.heappop(self._ready)[-1]
-        calls = backlog.pop_calls()
+        calls, backlogs = backlog.pop_calls(), [backlog]
+
+        # An atomic append is the first call of all its backlogs, and keeps them waiting until it has ended.
+        if calls[0].other_keys:
+            backlogs = [self._backlogs[key] for key in (calls[0].key, *calls[0].other_keys)]
+            for other in backlogs:
+                if other is not backlog:
+                    other.calls.popleft()
 
         # Progress of any lane counts for calls that have waited for a lane. It must not count for calls that have only
         # waited for a failed job of their own topic, or each of them would take another timeout.
@@ -169,7 +183,7 @@ class CallQueue:
         for call in calls:
             call.deadline.end = max(call.deadline.end, backlog.end_min)
 
-        self._jobs.append(_Job(backlog, calls, self._choose_producers() if isinstance(calls[0], Append) else []))
+        self._jobs.append(_Job(backlogs, calls, self._choose_producers() if isinstance(calls[0], Append) else []))
         return self._jobs[-1]
 
     def _choose_producers(self):
@@ -198,13 +212,14 @@ class CallQueue:
         self._jobs.remove(job)
         if has_progress:
             self._progress.restart()
-        job.backlog.ignored_end = None if has_progress else self._progress.end
 
         # add() relies on a later _collect() if it has found the backlog.
-        if job.backlog.calls:
-            self._push_ready(job.backlog)
-        else:
-            del self._backlogs[job.backlog.key]
+        for backlog in job.backlogs:
+            backlog.ignored_end = None if has_progress else self._progress.end
+            if backlog.calls:
+                self._push_ready(backlog)
+            else:
+                del self._backlogs[backlog.key]
 
 
 class _ThreadWaiter:

@@ -12,11 +12,11 @@ import os
 import time
 import urllib.parse
 import warnings
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from types import EllipsisType
 from typing import Any, Self, TypeVar
 
-from ._appends import Append
+from ._appends import Append, encode_comparison
 from ._arguments import (check_location, check_number, check_seconds, check_text, check_topic_name, choose_location,
                          condition_query, gap_query)
 from ._calls import make_timeout_error
@@ -26,13 +26,13 @@ from ._deadline import Deadline
 from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, parse_record, parse_url,
                     read_bytes, refusal_from, settle, stream)
 from ._lanes import BlockingCallQueue
-from ._producer import Producer, close_producers, encode_records, keep_unknown
+from ._producer import Producer, close_producers, keep_unknown
 from ._retention import RetentionMethods
 from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
 from ._types import Committed, Cursor, Data, Error, Headers, NewRecord, ReadTimeout, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
-_RESUME_HINT = "for an input that goes to several topics, skip as many records as take_over() returns"
+_RESUME_HINT = "for several topics, give each NewRecord its topic, or skip as many records as take_over() returns"
 
 _Path = str | os.PathLike[str]
 _DataT = TypeVar("_DataT", bound=Data | Record | NewRecord)
@@ -214,8 +214,12 @@ class Log(CheckpointMethods, RetentionMethods):
 
     def append(self, *records: Data | Record | NewRecord | Sequence[Data | Record | NewRecord],
                expect_lsn: int | None = None, topic: str | Topic | None = None, expect_position: int | None = None,
+               expect: Mapping[str, int] | Mapping[Topic, int] | Mapping[str | Topic, int] | None = None,
                key: Data | None = None, headers: Headers = (), is_tombstone: bool = False) -> Committed:
         """Appends records atomically and exactly once, and returns their position in the log.
+
+        Each NewRecord can name its own topic. An append that involves several topics needs feature level 5. It can
+        change the topic 63 times, have 64 conditions and take 1,000,000 bytes.
 
         Args:
             *records: The records, or a single list or tuple of records. Text is encoded as UTF-8. A NewRecord or a
@@ -227,14 +231,16 @@ class Log(CheckpointMethods, RetentionMethods):
             expect_position: If set, the append succeeds only if the first record gets this position in the topic. If
                 the value is above 1, the append also fails with `no_topic` if the topic was deleted after this Log last
                 appended to it, read it or returned its Topic, even if the name was reused.
+            expect: Like `expect_position` for any topics: the next position of each one before the append. A topic
+                that gets no record must exist, and is not locked, so two appends can pass the same condition on it.
 
         Raises:
-            Refused: Nothing was appended. The code is `condition_failed` if `expect_lsn` or `expect_position` did not
-                match.
+            Refused: Nothing was appended. The code is `condition_failed` if a condition did not match. `details` then
+                has `next_lsn`, or `topic` and `next_position`.
             Unknown: The records may have been committed. Call resolve() to find out.
         """
-        append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, key=key,
-                        headers=headers, is_tombstone=is_tombstone)
+        append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, expect=expect,
+                        key=key, headers=headers, is_tombstone=is_tombstone)
         return self._get_queue(self._get_own_producer(), BlockingCallQueue).run(append)
 
     def resolve(self, unknown: Unknown) -> Committed:
@@ -273,7 +279,7 @@ class Log(CheckpointMethods, RetentionMethods):
 
         Like take_over(), this method fences all other writers that use the name. It compares the latest batches with
         the input, so pass the records with the keys and headers that append() receives, and pass their topic. If they
-        go to several topics, skip as many records as take_over() returns instead.
+        go to several topics, each must be a NewRecord that names its topic.
 
         Raises:
             Refused: With the code `different_input` if `records` is too short or differs from the latest committed
@@ -303,7 +309,7 @@ class Log(CheckpointMethods, RetentionMethods):
             if len(part) < batch["count"]:
                 break
 
-            status, document = producer.compare(state, batch["sequence"], encode_records(part), options,
+            status, document = producer.compare(state, batch["sequence"], *encode_comparison(part, topic, options),
                                                 Deadline(self._timeout))
 
             if status == 200 and topic_id not in (None, document.get("topic_id")):

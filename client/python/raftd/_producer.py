@@ -6,11 +6,14 @@ import json
 import threading
 from collections.abc import Mapping
 
+from ._atomic import encode_conditions, has_own_topic
 from ._deadline import Clock, Deadline
 from ._http import is_temporary, refusal_from
+from ._topics import topic_query
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
 _CLOSE_S = 1  # the time that close() waits for the cluster
+_BYTES_TYPE = frozenset((bytes,))
 
 
 def to_bytes(data):
@@ -36,13 +39,15 @@ def _encode_header(name, value):
             **({"value": None} if value is None else {"value_base64": _to_base64(value)})}
 
 
-def _encode_line(record):
+def _encode_line(record, has_topics):
     """Returns a Record or a NewRecord as a line of the format `jsonl`."""
     data = _to_base64(record.data)
     if record.is_tombstone and (data or (record.key is None and not isinstance(record, Record))):
         raise ValueError("a tombstone must have a key and no data")
 
     fields = {"tombstone": True} if record.is_tombstone else {"data_base64": data}
+    if has_topics and has_own_topic(record):
+        fields["topic"] = topic_query(record.topic)["topic"]
     if record.key is not None:
         fields["key_base64"] = _to_base64(record.key)
     if record.headers:
@@ -51,17 +56,18 @@ def _encode_line(record):
     return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
 
 
-def encode_records(records):
-    """Returns the format and the body of an append."""
-    if all(type(record) is bytes for record in records):  # Creating a NewRecord would take most of the time.
+def encode_records(records, has_topics=False):
+    """Returns the format and the body of an append. With `has_topics`, each line names the topic of its NewRecord."""
+    # Creating a NewRecord would take most of the time.
+    if not has_topics and _BYTES_TYPE.issuperset(map(type, records)):
         return "length", b"".join([len(data).to_bytes(4, "big") + data for data in records])
 
     records = [record if isinstance(record, Record | NewRecord) else NewRecord(record) for record in records]
     if any(isinstance(record, Record) and record.headers is None for record in records):
         raise ValueError("cannot append a Record whose headers were omitted when it was read")
 
-    if any(record.key is not None or record.headers or record.is_tombstone for record in records):
-        return "jsonl", b"".join(map(_encode_line, records))
+    if has_topics or any(record.key is not None or record.headers or record.is_tombstone for record in records):
+        return "jsonl", b"".join([_encode_line(record, has_topics) for record in records])
     return "length", b"".join(len(data).to_bytes(4, "big") + data for data in (to_bytes(r.data) for r in records))
 
 
@@ -161,13 +167,28 @@ class Producer:
         # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
         pinned = self._topic_ids.pin(options)
         try:
-            return self._append(body, pinned, deadline)
+            return self._append(body, pinned, deadline, is_by_name="topic" in pinned and "topic_id" not in pinned)
         except Refused as refusal:
             if refusal.code != "no_topic" or pinned == options or options.get("expect_position", 1) > 1:
                 raise
-        return self._append(body, options, deadline)
+        return self._append(body, options, deadline, is_by_name=True)
 
-    def _append(self, body, options, deadline):
+    def append_atomic(self, lines, uses, options, deadline):
+        """Like append(), for `lines` of records that involve the several topics in `uses`."""
+        pins = self._topic_ids.find(name for name, use in uses.items() if not use.id)
+        while True:
+            is_by_name = any(name and use.is_written and not use.id and name not in pins for name, use in uses.items())
+            try:
+                return self._append(("jsonl", lines + encode_conditions(uses, pins)), options, deadline, is_by_name)
+            except Refused as refusal:
+                # The other pins must stay, or their conditions could match topics that were recreated too.
+                name = refusal.details.get("topic")
+                if refusal.code != "no_topic" or name not in pins or (uses[name].position or 1) > 1:
+                    raise
+                del pins[name]
+
+    def _append(self, body, options, deadline, is_by_name):
+        """`is_by_name` is True if the request writes to a topic whose ID it does not state."""
         while True:
             if not self._is_open:
                 self._open(deadline)
@@ -188,11 +209,12 @@ class Producer:
                 self._state, self._unresolved, self._is_open = {**state, "last_sequence": sequence}, None, True
                 if "topic" in options:
                     self._topic_ids.remember(options["topic"], document["topic_id"])
+                for topic in document.get("topics", ()):
+                    self._topic_ids.remember(topic["name"], topic["id"])
                 return _committed(document)
 
             refusal = refusal_from(document)
             # If the topic was recreated after a lost attempt, a retry by name counts as a different batch.
-            is_by_name = "topic" in options and "topic_id" not in options
             if lost and (refusal.code != "sequence_reused" or is_by_name):
                 unknown = self._unresolved = Unknown(str(refusal), state["id"], sequence)
                 if is_temporary(status):

@@ -94,6 +94,10 @@ class TopicIds:
                      *map(document.get, ("bytes", "last_write_ms", "first_position")), policy,
                      document.get("has_gaps", False))
 
+    def find(self, names):
+        """Returns the remembered IDs of those `names` that have one."""
+        return {name: topic_id for name in names if (topic_id := self._ids.get(name))}
+
     def pin(self, query):
         """Returns `query` with the remembered ID of its topic, unless the query has an ID or none is known."""
         topic_id = self._ids.get(query.get("topic"))

@@ -11,19 +11,21 @@ Headers = Mapping[str, Data | None] | Sequence[tuple[str, Data | None]]
 
 @dataclasses.dataclass(frozen=True)
 class NewRecord:
-    """A record to append that has a key or headers. Text is encoded as UTF-8.
+    """A record to append that has a key, headers or its own topic. Text is encoded as UTF-8.
 
     Attributes:
         data: The payload, which must be empty in a tombstone.
         key: The key by which a topic is compacted, or None.
         headers: A mapping, or pairs of name and value if names repeat. A value may be None.
         is_tombstone: Whether the record marks its key as deleted.
+        topic: The record's topic, or None for the topic of the append, if that has one.
     """
 
     data: Data = b""
     key: Data | None = None
     headers: Headers = ()
     is_tombstone: bool = False
+    topic: "str | Topic | None" = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -49,7 +51,7 @@ class Record:
 class Committed:
     """The records are on the disks of a majority.
 
-    The LSNs and positions are None if the cluster no longer remembers them. Only an append to a topic has positions.
+    The LSNs and positions are None if the cluster no longer remembers them. Only an append to one topic has positions.
     """
 
     first_lsn: int | None

@@ -4,7 +4,9 @@ these tests, a canceled append could be committed after a later one, or an outag
 The cluster is a fake in this process. Its clock replaces that of the client's deadlines, and moves only on request."""
 
 import asyncio
+import base64
 import concurrent.futures
+import json
 import threading
 import unittest
 import unittest.mock
@@ -18,7 +20,7 @@ UNAVAILABLE = {"error": {"code": "unavailable", "message": "injected"}}
 
 
 class FakeCluster:
-    """Takes the place of Gateways.call(). Each append has one record of text."""
+    """Takes the place of Gateways.call(). The records are texts."""
 
     def __init__(self):
         self.now, self.lock = 0.0, threading.Lock()
@@ -47,6 +49,9 @@ class FakeCluster:
 
     def call(self, method, path, query, deadline, body=None, **_):
         texts = []
+        if query and query.get("format") == "jsonl":
+            lines = [json.loads(line) for line in body.splitlines() if b"data_base64" in line]
+            texts, body = [base64.b64decode(line["data_base64"]).decode() for line in lines], b""
         while body:
             end = 4 + int.from_bytes(body[:4], "big")
             texts, body = [*texts, body[4:end].decode().strip()], body[end:]
@@ -107,8 +112,8 @@ class Lanes(unittest.IsolatedAsyncioTestCase):
         queue, = self.log._log._queues.values()
         until(lambda: not queue._is_scheduled, "a worker has seen the calls")
         with queue._lock:
-            waiting = len(queue._arrived) + sum(len(backlog.calls) for backlog in queue._backlogs.values())
-        self.assertEqual(waiting, len(tasks))
+            waiting = set(queue._arrived).union(*(backlog.calls for backlog in queue._backlogs.values()))
+        self.assertEqual(len(waiting), len(tasks))
 
     def wait_for_jobs(self, count):
         """Waits until only `count` lanes are busy. A lane becomes idle shortly after it has woken its callers."""
@@ -136,6 +141,29 @@ class Order(Lanes):
         await self.log.close()
         closed = [name for name in self.cluster.requests if name.startswith("DELETE")]
         self.assertEqual((len(self.cluster.producers), len(set(closed))), (LANES, LANES))
+
+    async def test_an_atomic_append_keeps_its_order_in_each_of_its_topics_only(self):
+        def start_atomic(*texts, **options):
+            records = [raftd.NewRecord(text, topic=text.split()[0]) for text in texts]
+            return asyncio.ensure_future(self.log.append(records, **options))
+
+        tasks = await self.start_held("a 1", "b 1", "c 1")
+        self.cluster.hold("a 2+b 2")
+        later = [start_atomic("a 2", "b 2", expect={"c": 2}), start_atomic("a 3", "b 3"), start_atomic("a 4", "b 4"),
+                 self.start("b 5", key="k"), start_atomic("b 6", "d 1"), self.start("c 2"), self.start("d 2")]
+        await self.assert_waiting(*later)
+        await start_atomic("x 1", "y 1")
+
+        self.cluster.release("a 1", "b 1")
+        self.wait_for_jobs(1)
+        await self.assert_waiting(*later)
+        self.cluster.release("c 1")
+        until(lambda: "a 2+b 2" in self.cluster.requests, "the atomic append is in flight")
+        await self.assert_waiting(*later[1:])
+
+        self.assertEqual(set(await self.gather(tasks + later)), {None})
+        self.assertEqual(sorted(self.cluster.records, key=lambda text: text.split()[0]), sorted(self.cluster.records))
+        self.assertLessEqual({"a 3+b 3", "a 4+b 4", "b 6+d 1"}, set(self.cluster.requests))  # none was combined
 
     def test_threads_use_lanes_but_one_thread_needs_one_producer(self):
         with raftd.Log(URL) as log, concurrent.futures.ThreadPoolExecutor(4) as threads:
@@ -258,6 +286,7 @@ class Timeouts(Lanes):
         """Returns each kind of call that can wait, and how many of them may be in flight."""
         return {"many topics": (lambda number: self.log.append("x", topic=f"t{number}"), LANES),
                 "one topic": (lambda number: self.log.append("x", topic="t", expect_position=number + 1), 1),
+                "atomic": (lambda number: self.log.append("x", topic=f"t{number}", expect={"t": 1}), 1),
                 "ordered": (lambda _: self.log.set_cursor("c", 1), 1),
                 "unordered": (lambda _: self.log.status(), 32)}
 

@@ -13,6 +13,7 @@ import threading
 import unittest
 import unittest.mock
 
+from client.python import raftd
 from tests.e2e.storage.erasure_test import search
 from tests.harness import release
 from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, main, until
@@ -107,6 +108,26 @@ class RollingUpgrade(unittest.TestCase):
         self.upgrade("n2")
         delete_and_erase(self.new)
         delete_and_erase(self.old)
+
+    def test_atomic_appends_are_refused_as_a_whole_until_the_raise(self):
+        def append(expect=None):
+            with raftd.Log(cluster.url()) as log:
+                return log.append(raftd.NewRecord("1", topic="a"), raftd.NewRecord("2", topic="a" if expect else "b"),
+                                  expect=expect)
+
+        def assert_refused(message):
+            for expect in None, {"other": 1}:
+                self.assertRaisesRegex(raftd.Refused, message, append, expect)
+
+        with using(OLD):
+            self.cluster = cluster = self.enterContext(Cluster(1))
+        self.old("topic", "create", "other")
+        assert_refused("line [23]: ")
+        self.upgrade("n1")
+        assert_refused("raftctl feature raise")
+
+        self.new("feature", "raise")
+        self.assertEqual(append(), raftd.Committed(1, 2, 2))
 
     def test_both_versions_expire_and_compact_alike(self):
         """Level 5 adds position marks to the state and keeps a topic's last tombstone. Neither may begin earlier."""
