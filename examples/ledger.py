@@ -1,4 +1,4 @@
-"""Transfers money between accounts, with one record for each transfer (docs/recipes/transfers.md).
+"""Transfers money between accounts that each have a topic, with one atomic append (docs/recipes/transfers.md).
 
 Money enters through the account `bank`, which is the only one that may be overdrawn.
 
@@ -13,40 +13,36 @@ import sys
 import raftd
 
 
-def read_transfers(log):
-    return [json.loads(record.data) for record in log.tail(topic=log.create_topic("ledger"))]
-
-
-def sum_balances(transfers):
-    balances = collections.Counter()
-    for _, source, target, amount in transfers:
-        balances[source] -= amount
-        balances[target] += amount
-    return balances
-
-
 def transfer(log, transfer_id, source, target, amount):
-    entry = [transfer_id, source, target, amount]
+    debit = raftd.NewRecord(str(-amount), key=transfer_id, topic=source)
+    credit = raftd.NewRecord(str(amount), key=transfer_id, topic=target)
     while True:
-        transfers = read_transfers(log)
-        if entry in transfers:  # An earlier attempt succeeded.
-            return
-        if source != "bank" and sum_balances(transfers)[source] < amount:
+        records = list(log.tail(topic=log.create_topic(source)))
+        if any(record.key == transfer_id.encode() for record in records):
+            return  # An earlier attempt succeeded.
+        if source != "account/bank" and sum(int(record.data) for record in records) < amount:
             sys.exit(f"{source} has insufficient funds")
         try:
-            log.append(json.dumps(entry), topic="ledger", expect_position=len(transfers) + 1)
+            log.append(debit, credit, expect={source: len(records) + 1})
             return
         except raftd.Refused as refusal:
             if refusal.code != "condition_failed":
                 raise
 
 
+def read_balances(log):
+    balances = collections.Counter()
+    for record in log.tail(topic="account/*"):  # Separate reads of the topics could see half of a transfer.
+        balances[record.topic.removeprefix("account/")] += int(record.data)
+    return balances
+
+
 match sys.argv[1:]:
     case [url, "transfer", transfer_id, source, target, amount] if amount.isdecimal():
         with raftd.Log(url) as log:
-            transfer(log, transfer_id, source, target, int(amount))
+            transfer(log, transfer_id, f"account/{source}", f"account/{target}", int(amount))
     case [url, "balances"]:
         with raftd.Log(url) as log:
-            print(json.dumps(sum_balances(read_transfers(log)), sort_keys=True))
+            print(json.dumps(read_balances(log), sort_keys=True))
     case _:
         sys.exit(__doc__)

@@ -41,6 +41,18 @@ def mount_image(image, at):
     subprocess.run(["mount", "-o", "loop,noauto_da_alloc", image, at], check=True, capture_output=True)
 
 
+def unmount_without_writeback(image, at):
+    """Unmounts `image` as a power loss would, so that it keeps only what has reached the device."""
+    # The kernel may write back at any time, and a copy that overlaps a write could mix two states. If two
+    # consecutive copies are equal, the device had exactly that content at the moment between them.
+    copy = image.read_bytes()
+    while copy != (next_copy := image.read_bytes()):
+        copy = next_copy
+    subprocess.run(["umount", at], check=True)
+    image.unlink()  # the old loop device may still have the file open
+    image.write_bytes(copy)
+
+
 def mount(kind, at, size_mib, work, mkfs_options=()):
     """Mounts a new tmpfs or ext4 file system at `at`. Returns False if this machine cannot mount that kind.
 

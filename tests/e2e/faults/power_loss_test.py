@@ -19,7 +19,7 @@ import time
 import unittest
 
 from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
-from tests.harness.small_disk import enter_own_mounts, mount, mount_image, mount_skip_reason
+from tests.harness.small_disk import enter_own_mounts, mount, mount_image, mount_skip_reason, unmount_without_writeback
 
 IMAGE_MIB = 192  # a member with less than 132 MiB free does not recycle segments
 INODES, INODES_PER_BLOCK = 256, 16
@@ -160,14 +160,7 @@ class Machine(Cluster):
     def cut_power(self):
         """Kills the member, discards everything that has not reached the device, and mounts the disk again."""
         self.expect_killed()
-        # The kernel may write back at any time, and a copy that overlaps a write could mix two states. If two
-        # consecutive copies are equal, the device had exactly that content at the moment between them.
-        copy = self.image.read_bytes()
-        while copy != (next_copy := self.image.read_bytes()):
-            copy = next_copy
-        subprocess.run(["umount", self.disk], check=True)
-        self.image.unlink()  # the old loop device may still have the file open
-        self.image.write_bytes(copy)
+        unmount_without_writeback(self.image, self.disk)
         if not self.has_journal:
             # Repair the file system, as a boot would. Exit code 1 means that errors were corrected.
             fsck = subprocess.run(["e2fsck", "-f", "-y", self.image], capture_output=True, text=True, check=False)

@@ -6,6 +6,7 @@ A proxy holds back one append of the program, so each fault happens at the worst
 import ast
 import contextlib
 import http.client
+import itertools
 import json
 import queue
 import re
@@ -47,6 +48,8 @@ runpy.run_path(sys.argv[0])
 
 class AppendHolder(Forwarder):
     """Until `resume` is set, hands each append to the test instead of forwarding it, and never responds to it."""
+
+    forwarded_headers = (*Forwarder.forwarded_headers, "Raftd-")
 
     def do_POST(self):
         if not self.path.startswith("/v1/records") or self.server.resume.is_set():
@@ -244,24 +247,37 @@ class Recipes(unittest.TestCase):
         self.trim_log()
         self.run_example(f"{transfer} t2 ann bob 30")
         self.race(f"{transfer} t3 ann bob 40", f"{transfer} t4 ann eve 40", "insufficient funds")
+        self.finish(self.start(f"{transfer} t5 ann no//topic 1"), "no//topic")
         self.assertEqual(json.loads(self.run_example("ledger.py balances")),
                          {"ann": 30, "bank": -100, "bob": 30, "eve": 40})
 
-    def test_outbox(self):
-        transfer, relay = "outbox.py transfer", "outbox.py relay"
-        self.crash(f"{transfer} t1 bank ann 100")
-        self.run_example(f"{transfer} t1 bank ann 100")
-        self.crash(relay)
-        self.run_example(f"{transfer} t2 ann bob 30")
+    def test_processor(self):
+        def add_input():
+            self.log.append([f"word{next(numbers)}" for _ in range(3)], topic="quiet")
+
+        command, numbers = "processor.py quiet loud", itertools.count()
+        self.log.set_retention_rule("quiet", "1d")
+        self.log.set_retention_rule("loud", "1d")
+        add_input()
+        self.crash(command)
+        self.run_through_leader_kill(command)
+
+        # The append of a killed processor arrives after its successor has done the same work.
+        add_input()
+        with self.held_append(command) as (process, delayed):
+            process.kill()
+            process.wait()
+            self.run_example(command)
+            self.assertEqual(delayed.deliver(), 412)
+
+        # Only the newest progress remains.
+        add_input()
         self.trim_log()
-        self.run_through_leader_kill(relay)
-        self.race(f"{transfer} t3 ann bob 40", f"{transfer} t4 ann eve 40", "insufficient funds")
-        self.finish(self.start(f"{transfer} t5 ann no//topic 1"), "cannot create topic")
-        with self.held_append(relay) as (process, _):
-            self.run_example(relay)
-        process.wait(TIMEOUT)  # The slower relay may fail, because the other one has moved the cursor.
-        self.assertEqual(json.loads(self.run_example("outbox.py balances")),
-                         {"ann": 30, "bank": -100, "bob": 30, "eve": 40})
+        self.log.erase(wait=True)
+        self.assertEqual(self.read("loud.progress"), ["7"])
+        self.race(command, command, "another processor")
+        self.run_example(command)
+        self.assertEqual(self.read("loud"), [f"WORD{number}" for number in range(9)])
 
     def test_newest_values(self):
         def look_up(*keys):
