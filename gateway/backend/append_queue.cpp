@@ -196,10 +196,10 @@ void AppendQueue::send_conditional() {
     for (auto next = conditional_.queue.begin(); next != conditional_.queue.end();) {
         const auto queued = next++;
         const TopicId subject = *find_subject(queued->batch);
-        const uint64_t ticket = queued->ticket;
+        const ConditionInFlight in_flight{queued->ticket, last_ticket_, queued->batch.is_atomic};
         if (conditions_.contains(subject)) continue;
         if (!send(conditional_, queued, std::min(kConditionalBytesMax, window_bytes_))) return;
-        conditions_.emplace(subject, ConditionInFlight{ticket, last_ticket_});
+        conditions_.emplace(subject, in_flight);
     }
 }
 
@@ -262,17 +262,17 @@ void AppendQueue::expire(Queue& queue, Instant now) {
 /// Refuses the queued batches whose conditions were false at the moment when the leader decided the conditional batch
 /// with `ticket`. This is linearizable for batches that were already queued when the decided batch was sent.
 void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::AppendReceipt& result) {
+    // The receipt names the subject only if that is the topic of an ordinary batch.
+    const auto has_ticket = [&](const auto& entry) { return entry.second.ticket == ticket; };
+    auto in_flight = conditions_.find(result.topic);
+    if (in_flight == conditions_.end() || !has_ticket(*in_flight))
+        in_flight = std::ranges::find_if(conditions_, has_ticket);
+    const auto [subject, decided] = *in_flight;
+    conditions_.erase(in_flight);
+
     // An atomic append neither decides nor is decided. Its outcome may concern any of its topics, and a deleted topic
     // or a low feature level takes precedence over its conditions.
-    if (!result.topics.empty()) {
-        std::erase_if(conditions_, [&](const auto& entry) { return entry.second.ticket == ticket; });
-        return;
-    }
-
-    const auto by_position = conditions_.find(result.topic);
-    const TopicId subject =
-        by_position != conditions_.end() && by_position->second.ticket == ticket ? result.topic : kNoTopic;
-    const uint64_t last_ticket = conditions_.extract(subject).mapped().last_ticket;
+    if (decided.is_atomic) return;
 
     // A commit or a failed condition reveals the next position or LSN. Any other outcome reveals nothing.
     const Scope scope(subject);
@@ -286,7 +286,7 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
     for (auto next = queue.begin(); next != queue.end();) {
         const auto queued = next++;
         if (queued->batch.is_atomic) continue;
-        if (queued->ticket > last_ticket || queued->batch.condition_scope().id() != subject) continue;
+        if (queued->ticket > decided.last_ticket || queued->batch.condition_scope().id() != subject) continue;
         const Position expected = queued->batch.expected();
         // After a commit, later numbers are left to the leader, because a caller may have pipelined its appends.
         if (expected == actual || (is_committed && expected > actual)) continue;

@@ -126,6 +126,7 @@ private:
     struct ConditionInFlight {
         uint64_t ticket;
         uint64_t last_ticket;  // the last ticket that was issued before the batch was sent
+        bool is_atomic;
     };
     using Queue = std::list<QueuedBatch>;
     using TicketMap = std::map<uint64_t, uint64_t>;  // maps a sender's ticket to the ticket from submit()

@@ -97,6 +97,20 @@ TEST_F(SimGatewayTopics, ReadsCountInPositions) {
     EXPECT_EQ(gate.get("/v1/topics?after=mail").value("next_position"), "4");
 }
 
+// One refusal reveals the topic's next position, so the other stale writers need no round trips of their own.
+TEST_F(SimGatewayTopics, OneFailedPositionRefusesTheWaitingOnes) {
+    gate.append("topic=t", "first");
+    const auto measure_refusals = [&](int count) {
+        const Instant start = kernel.now();
+        std::vector<const FakeResponse*> stale;
+        for (int i = 0; i < count; ++i) stale.push_back(&gate.send("POST", "/v1/records?topic=t&expect_position=1"));
+        for (const FakeResponse* response : stale) EXPECT_EQ(gate.wait(*response).status, 412);
+        return kernel.now() - start;
+    };
+    measure_refusals(1);  // opens the session for conditions
+    EXPECT_LT(measure_refusals(100), measure_refusals(1) * 10);
+}
+
 // Each step finds the ID of a deleted topic in the gateway's cache.
 TEST_F(SimGatewayTopics, AStaleIdIsReplacedOnlyIfTheRequestAllowsIt) {
     gate.append("topic=t", "old");
