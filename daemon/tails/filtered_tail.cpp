@@ -1,9 +1,9 @@
 #include "daemon/tails/filtered_tail.h"
 
-#include "base/atomic_append.h"
-
 #include <algorithm>
 #include <cstring>
+
+#include "base/atomic_append.h"
 
 namespace raftd::daemon {
 

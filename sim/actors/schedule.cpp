@@ -53,8 +53,10 @@ void Schedule::apply_to(Knobs& knobs) const {
     if (disabled.contains("drift")) knobs.rate_spread = 0;
     if (disabled.contains("strikes")) knobs.change_crash_chance = 0;
     if (disabled.contains("restore")) knobs.source_members = 0;
-    if (disabled.contains("topics")) knobs.load.topics = 0;
-    if (disabled.contains("topics")) knobs.load.atomic = {};
+    if (disabled.contains("topics")) {
+        knobs.load.topics = 0;
+        knobs.load.atomic = {};
+    }
     if (knobs.load.topics == 0) knobs.rules = knobs.loses_kept_files = knobs.strands_members = false;
 }
 

@@ -1,6 +1,6 @@
 """Tests feature levels with two versions. build/newer has the programs built from the same sources for the next
 level. A mixed cluster runs at the older level, which can be raised after all members are upgraded. The older raftd then
-exits with code 24 and a hint, or is refused by the other members. If its own files lack the raise, the other members refuse it."""
+exits with code 24 and a hint. If its own files lack the raise, the other members refuse it."""
 
 import json
 import os
@@ -120,6 +120,8 @@ class Upgrade(unittest.TestCase):
         (cluster.work / "snapshot before the raise").rename(cluster.dir / "n3/data/snapshot")
         self.assertIn(f"raises the feature level to {NEXT}", cluster.old("fsck", "n3", check=1).stderr)
         self.check_old_member_is_refused(cluster)
+        cluster.new("append", "at the next level")
+        cluster.old("stop", "n3")
         cluster.new("start", "n3")
         cluster.new("wait", "healthy", "--timeout", "30s")
         until(lambda: cluster.new("tail", "--stale", "--member", "n3", "-n", "1").stdout == "at the next level\n",
@@ -128,10 +130,8 @@ class Upgrade(unittest.TestCase):
     def check_old_member_is_refused(self, cluster):
         hint = "upgrade n3 to the version that the other members run"
         self.assertIn(hint, cluster.old("start", "n3", check=7).stderr)
-        until(lambda: hint in cluster.new("why", check=None).stdout, "why names the outdated member")
+        until(lambda: hint in cluster.new("why", check=None).stderr, "why names the outdated member")
         self.assertIn(f"only the feature levels up to {NEXT - 1}", cluster.new("status", check=None).stdout)
-        cluster.new("append", "at the next level")
-        cluster.old("stop", "n3")
 
     def stops_as_too_old(self, cluster, name):
         done = subprocess.run([BUILD / "raftd", "--config", cluster.dir / name / "raftd.toml"], capture_output=True,
@@ -149,10 +149,7 @@ class Upgrade(unittest.TestCase):
             cluster.new("feature", "raise")
             cluster.kill("n3")
 
-            hint = "upgrade n3 to the version that the other members run"
-            self.assertIn(hint, cluster.old("start", "n3", check=7).stderr)
-            until(lambda: hint in cluster.new("why", check=None).stderr, "why names the outdated member")
-            self.assertIn(f"only the feature levels up to {NEXT - 1}", cluster.new("status", check=None).stdout)
+            self.check_old_member_is_refused(cluster)
             self.assertEqual(cluster.new("append", "without n3").stdout, "1\n")
             cluster.upgrade("n3")
 

@@ -25,7 +25,7 @@ std::string outcome(const FakeResponse& response) {
     return text;
 }
 
-struct AtomicWorld : GrantsWorld {
+struct AtomicHttpWorld : GrantsWorld {
     using GrantsWorld::GrantsWorld;
 
     const FakeResponse& post(const std::string& body, const std::string& query = "&atomic") {
@@ -52,7 +52,7 @@ struct AtomicWorld : GrantsWorld {
 
     Principal caller = identity("app", "append+read");
 };
-struct SimGatewayAtomic : testing::Test, AtomicWorld {};
+struct SimGatewayAtomic : testing::Test, AtomicHttpWorld {};
 
 TEST_F(SimGatewayAtomic, KafkaReadsTheRecordsAsUsual) {
     const FakeResponse& first = post(record("a", "1") + record("b", "2") + record("a", "3") + condition("a", 1));
@@ -244,7 +244,7 @@ TEST_F(SimGatewayAtomic, ConcurrentConditionsAreDecidedByTheLeader) {
 TEST(SimGatewayAtomicLevel, SeveralTopicsNeedTheRaise) {
     sim::ClusterOptions options;
     options.feature_level = kAtomicAppendLevel - 1;
-    AtomicWorld world(options);
+    AtomicHttpWorld world(options);
     const std::string both = record("a") + record("b"), numbered = world.open_producer() + "1";
     for (const std::string& query : {std::string("&atomic"), numbered}) {
         const FakeResponse& refused = world.post(both, query);

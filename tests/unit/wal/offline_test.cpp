@@ -2,6 +2,7 @@
 #include "wal/offline.h"
 
 #include "sim/world/files.h"
+#include "tests/support/group_locations.h"
 #include "tests/support/wal_rig.h"
 #include "tests/unit/wal/segment_editing.h"
 
@@ -123,22 +124,6 @@ TEST(WalOffline, WrittenLogIsRecoverable) {
     EXPECT_EQ(cursor.next()->index, 101u);
 }
 
-/// Returns the last entry of each group with entries in the log at `dir`.
-std::set<Index> read_group_ends(const sim::SimStorage& storage, const std::string& dir) {
-    std::set<Index> ends;
-    for (const std::string& path : storage.paths()) {
-        if (!path.starts_with(dir + "/")) continue;
-        const auto bytes = storage.visible_bytes(path);
-        GroupHeader group{};
-        for (uint64_t offset = kFirstGroupOffset; offset < bytes.size(); offset += group.group_bytes) {
-            std::memcpy(&group, bytes.data() + offset, sizeof group);
-            if (group.magic_version != kGroupMagic) break;
-            if (group.entry_count != 0) ends.insert(group.before.index + group.entry_count);
-        }
-    }
-    return ends;
-}
-
 // If a group ended inside an atomic append, the loss of the next group would leave a part of that append (H31).
 TEST(WalOffline, GroupsEndOnlyAtTheEndsOfAppends) {
     for (const uint64_t entries_per_call : {1, 2, 7, 1000}) {
@@ -175,7 +160,8 @@ TEST(WalOffline, GroupsEndOnlyAtTheEndsOfAppends) {
         }
         ASSERT_TRUE(writer.finish());
 
-        const std::set<Index> group_ends = read_group_ends(rig.storage, rig.options.dir);
+        std::set<Index> group_ends;
+        for (const GroupLocation& group : group_locations(rig.storage, rig.options.dir)) group_ends.insert(group.last);
         EXPECT_GE(group_ends.size(), 9u);
         EXPECT_TRUE(std::ranges::includes(ends, group_ends));
         auto walk = OfflineReader::open(world.machine().files(), rig.options);
