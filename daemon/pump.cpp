@@ -278,8 +278,9 @@ bool Pump::fetch(const raft::Output::FetchRequest& fetch) {
     }
 
     // The read stops where the buffer begins, because the later entries may not be on disk yet. It includes the first
-    // buffered entry if possible: if the log on disk ends with a torn append, followers accept it only with that entry.
-    const Index last = std::min(buffer.first(), reader_.durable());
+    // buffered append if possible: if the earlier entries end with a torn append, followers accept that only together
+    // with its remaining batches or with the entry that has taken their place.
+    const Index last = std::min(reader_.end_of_append(buffer.first()), reader_.durable());
     reader_.read_whole_appends({wal::ReadRequest::By::index, raw(fetch.first), fetch.bytes_max, last},
                                ReadFrom::segments, [this, fetch, term = replica_.core().term()](const auto& result) {
                                    on_fetch_done(fetch.id, fetch.to, term, result);

@@ -75,6 +75,31 @@ struct AtomicLogTest : testing::Test {
         lead();
         EXPECT_TRUE(harness.run_until([&] { return follower_last == harness.node().core().last(); }));
     }
+    /// Gives n1 the leader's log up to `last`. Only version 0.4.0 stores a log that stops inside an append.
+    void restart_with_torn_log(Index last) {
+        harness.stop();
+        ASSERT_TRUE(harness.run_until([&] { return harness.node().is_stopped(); }));
+        {
+            SimWorld world(harness.storage);
+            const LogPoint base = snapshot::genesis_point(harness.genesis);
+            const auto log = wal::open(world.io(), {.dir = "/data/wal",
+                                                    .cluster_id = harness.genesis.cluster_id,
+                                                    .incarnation = harness.genesis.members[0].incarnation,
+                                                    .base = base});
+            world.on_event([&](io::Event& event) {
+                auto* done = std::get_if<io::Completed>(&event.payload);
+                if (done != nullptr && !done->job) log.value().wal->on_completion(*done);
+            });
+            const Slice entries = Slice::copy_of(leader.log.bytes(Index{1}, last));
+            world.machine().run([&] {
+                log.value().wal->write({WriteId{1}, {leader.term, {}}, base, last, {&entries, 1}});
+            });
+            world.run_for(milliseconds(100));
+        }
+
+        harness.start();
+        ASSERT_EQ(harness.node().core().last(), last);
+    }
     /// Gives n1 a log in which each append is a little more than a third of a message.
     void store_many_appends() {
         settings.raft.batch_bytes_max = 16u << 10;
@@ -246,33 +271,22 @@ TEST_F(AtomicLogTest, LogThatEndsInATornAppendIsReplicatedFromDisk) {
     harness.start();
     script(2);
     script(3, 10, 1);
-
-    // No member stores such a log, so the test writes it as a restore of version 0.4.0 would.
-    harness.stop();
-    ASSERT_TRUE(harness.run_until([&] { return harness.node().is_stopped(); }));
-    {
-        SimWorld world(harness.storage);
-        const LogPoint base = snapshot::genesis_point(harness.genesis);
-        const auto log = wal::open(world.io(), {.dir = "/data/wal",
-                                                .cluster_id = harness.genesis.cluster_id,
-                                                .incarnation = harness.genesis.members[0].incarnation,
-                                                .base = base});
-        world.on_event([&](io::Event& event) {
-            auto* done = std::get_if<io::Completed>(&event.payload);
-            if (done != nullptr && !done->job) log.value().wal->on_completion(*done);
-        });
-        const Slice entries = Slice::copy_of(leader.log.bytes(Index{1}, Index{4}));
-        world.machine().run([&] {
-            log.value().wal->write({WriteId{1}, {leader.term, {}}, base, Index{4}, {&entries, 1}});
-        });
-        world.run_for(milliseconds(100));
-    }
-
-    harness.start();
-    ASSERT_EQ(harness.node().core().last(), Index{4});
+    restart_with_torn_log(Index{4});
     expect_replicated();
     EXPECT_EQ(harness.count_events("append_torn"), 1);
     harness.append_records(1);
+}
+
+// The first batches of the append are then only on disk, and the log buffer starts with the others.
+TEST_F(AtomicLogTest, TornAppendThatALeaderHasCompletedIsReplicated) {
+    harness.start();
+    script(5);
+    restart_with_torn_log(Index{2});
+    send_new_entries();
+    ASSERT_TRUE(harness.run_until([&] { return leader.has_acked(Index{5}); }));
+
+    expect_replicated();
+    EXPECT_EQ(harness.count_events("append_torn"), 0);
 }
 
 }  // namespace
