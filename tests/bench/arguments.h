@@ -39,6 +39,7 @@ public:
         options.topics = static_cast<uint32_t>(number("--topics", 0));
         options.topic_prefix = text("--topic-prefix", options.topic_prefix);
         options.is_conditional = number("--conditional", 0) != 0;
+        options.is_atomic = number("--atomic", 0) != 0;
         return options;
     }
 

@@ -162,6 +162,9 @@ public:
 
     LoadResult run() {
         const bool is_client = options_.protocol == "client" || options_.protocol == "unbatched";
+        const bool can_be_atomic = is_client && options_.topics >= 2 && !options_.is_conditional;
+        if (options_.is_atomic && !can_be_atomic)
+            return {.error = "--atomic needs the C++ client, at least two topics and no condition"};
         if (!(is_client ? open_client() : open_connections())) return result_;
         start_ = now_ns();
         if (options_.kill > 0 && ::kill(options_.kill, SIGKILL) != 0) result_.error = "cannot kill the process";
@@ -179,7 +182,7 @@ private:
     struct Pending {
         int64_t scheduled_ns = 0;
         uint64_t checksum = 0;
-        Position position{};  // 0 without a topic
+        Position position{};  // 0 unless the append has exactly one topic
     };
 
     bool open_client() {
@@ -291,7 +294,13 @@ private:
         std::memcpy(record_.data(), &stamp, std::min(sizeof stamp, record_.size()));
         const ByteView record(record_);
         Position position{};
-        if (client_) {
+
+        if (options_.is_atomic) {
+            batch_.clear();
+            for (const uint64_t number : {sent_, sent_ + 1})
+                batch_.add_to(topics_[number % topics_.size()].name, record);
+            if (!client_->submit(batch_)) return false;
+        } else if (client_) {
             TopicInfo* topic = topics_.empty() ? nullptr : &topics_[sent_ % topics_.size()];
             if (topic != nullptr) append_options_.topic = topic->name;
             if (topic != nullptr && options_.is_conditional) append_options_.expected = topic->next_position;
@@ -305,7 +314,9 @@ private:
         } else {
             encode_append(connection, record);
         }
-        pending_[sent_++ & (pending_.size() - 1)] = {scheduled, checksum(record), position};
+
+        const uint64_t copies = options_.is_atomic ? 2 : 1;
+        pending_[sent_++ & (pending_.size() - 1)] = {scheduled, copies * checksum(record), position};
         ++in_flight_;
         return true;
     }

@@ -29,6 +29,7 @@ struct LoadOptions {
     uint32_t topics = 0;
     std::string topic_prefix = "bench/orders/";
     bool is_conditional = false;  // each append to a topic has an expected position
+    bool is_atomic = false;       // each append writes its record to two topics, without a condition
 };
 
 struct LoadResult {

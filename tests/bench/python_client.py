@@ -7,16 +7,12 @@ is that of the Python process. The goal for 32 callers is 10 times the rate of o
 The part `topics` compares the client with the one of --previous, for 100 tasks that each have a topic, for 100 tasks
 on one topic, and for one task. Both clients use the same cluster.
 
-The part `atomic` compares appends of two records to two topics with appends of one record to one topic. Each thread has
-its own client and topics and waits for each append, so nothing is batched. The goal is 0.4 times the rate of appends.
-
 The part `reads` measures how quickly tail() and consume() replay stored random records.
 
 Exits with code 1 unless every append has its own LSN, the log contains nothing else, and every read is complete.
 """
 
 import asyncio
-import contextlib
 import importlib.util
 import itertools
 import os
@@ -39,7 +35,6 @@ TOPIC_LOADS = [("100 tasks on 100 topics", 100, 100, False, 5),
                ("100 tasks on 100 topics, with conditions", 100, 100, True, 5),
                ("100 tasks on one topic", 100, 1, False, 1),
                ("One task", 1, 1, False, 1)]
-ATOMIC_THREADS = (1, 8)
 READ_BATCH_RECORDS = 1000
 READ_BATCHES_PER_SECOND = 30
 
@@ -147,34 +142,6 @@ def measure_topics(options, raftd, url):
     check_lsns(raftd, url, lsns)
 
 
-def measure_atomic(options, raftd, url):
-    def load(logs, topic_count):
-        def write(number, log):
-            records = [raftd.NewRecord(RECORD, topic=f"bench/{number}/{topic}") for topic in range(topic_count)]
-            results = [log.append(records)]
-            while time.monotonic() < start + options.seconds:
-                results.append(log.append(records))
-            return results
-
-        start = time.monotonic()
-        with ThreadPoolExecutor(len(logs)) as threads:
-            results = list(itertools.chain(*threads.map(write, itertools.count(), logs)))
-        seconds = time.monotonic() - start
-        lsns.extend(lsn for result in results for lsn in range(result.first_lsn, result.last_lsn + 1))
-        return {"per_second": len(results) / seconds}
-
-    lsns = []
-    for count in ATOMIC_THREADS:
-        with contextlib.ExitStack() as stack:
-            logs = [stack.enter_context(raftd.Log(url)) for _ in range(count)]
-            runs = {"atomic": partial(load, logs, 2), "single": partial(load, logs, 1)}
-            runs["atomic"]()  # creates the topics and opens the producers
-            found = interleave(runs, options.rounds)
-        yield ratio_row(f"Atomic appends to two topics, against single appends, {count} in flight: rate",
-                        found["atomic"], found["single"], "per_second", "appends/s", at_least=0.4)
-    check_lsns(raftd, url, lsns)
-
-
 def measure_reads(options, raftd, url):
     def tail(handle):
         for record in log.tail("first"):
@@ -204,7 +171,7 @@ def measure_reads(options, raftd, url):
             yield make_row(f"{read.__name__}() of {count:,} records", statistics.median(rates), details, "records/s")
 
 
-PARTS = {"appends": measure_appends, "topics": measure_topics, "atomic": measure_atomic, "reads": measure_reads}
+PARTS = {"appends": measure_appends, "topics": measure_topics, "reads": measure_reads}
 
 
 def import_client(source, name="raftd"):

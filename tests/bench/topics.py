@@ -89,6 +89,23 @@ def measure_appends(bench):
             yield ratio_row(f"{title}: p99", found[name], found[other], "p99_us", "us", at_most=1.2)
 
 
+def measure_atomic(bench):
+    """Compares appends of two records to two topics with appends of one record to one topic, without batching."""
+    def load(in_flight, is_atomic):
+        flags = "--topics", 64, "--atomic", int(is_atomic)
+        result = bench.run_raftd(cluster, "unbatched", in_flight, 1, 0, SMALL, *flags)
+        cluster.appended += result["acknowledged"] if is_atomic else 0  # the second record of each append
+        return result
+
+    cluster = bench.start("atomic")
+    for in_flight in 1, 1000:
+        runs = {"atomic": partial(load, in_flight, True), "single": partial(load, in_flight, False)}
+        found = interleave(runs, bench.options.rounds, bench.wait_for_idle)
+        yield ratio_row(f"Atomic appends to two topics, against single appends, {in_flight:,} in flight: rate",
+                        found["atomic"], found["single"], "per_second", "appends/s", at_least=0.4)
+    bench.read_back(cluster)
+
+
 def start_empty(bench, name, nodes, flags=("--no-http",)):
     """Starts a cluster without the initial load of Bench.start()."""
     bench.activate(None)
@@ -210,7 +227,8 @@ def measure_scattered(bench):
                     found["scan"], found["topic"], "ms", "ms", at_least=100)
 
 
-PARTS = {"appends": measure_appends, "limit": measure_limit, "half": measure_half, "scattered": measure_scattered}
+PARTS = {"appends": measure_appends, "atomic": measure_atomic, "limit": measure_limit, "half": measure_half,
+         "scattered": measure_scattered}
 
 
 def measure(options, programs, work):
