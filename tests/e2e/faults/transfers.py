@@ -60,7 +60,8 @@ class Ledger:
             assert self.balances[record.topic] >= 0, f"{transfer_id} overdraws {record.topic} at LSN {record.lsn}"
 
     def check_contains(self, acknowledged):
-        wrong = {name: (lsns, self.lsns.get(name)) for name, lsns in acknowledged.items() if self.lsns.get(name) != lsns}
+        wrong = {name: (lsns, self.lsns.get(name)) for name, lsns in acknowledged.items()
+                 if self.lsns.get(name) != lsns}
         assert not wrong, f"transfers are not where they were acknowledged: {wrong}"
 
 
