@@ -1,6 +1,7 @@
 """Tests atomic appends with real processes (P16). Transfers among 8 accounts (transfers.py) must keep their sum and
 overdraw no account through kills, power losses, the replacement of a member, slow links, a restore and a recovery.
-A saver, kcat and raftctl of the previous release follow the log meanwhile.
+A saver, kcat and raftctl of the previous release follow the log meanwhile. The processor of the recipe must write each
+output once through kills of itself and of the leader.
 
 RAFTD_TRANSFER_KILLS sets the number of kills. Every tenth one is followed by a power loss of all members."""
 
@@ -20,7 +21,7 @@ from client.python import raftd
 from tests.e2e.faults.net_test import REQUIRED, SKIP_REASON
 from tests.e2e.faults.transfers import ACCOUNTS, BATCHES_MAX, Ledger, Tellers, TornTransfer
 from tests.harness import namespaces, release, small_disk
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
+from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl, running, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver
@@ -29,6 +30,7 @@ from tests.harness.tiers import long_tier
 KILLS = int(os.environ.get("RAFTD_TRANSFER_KILLS", "10"))
 IMAGE_MIB = 64 + KILLS // 2
 SLOW_BITS_PER_SECOND, LARGEST_APPENDS = 10_000_000, 3
+PROCESSOR_BACKLOG = 1000  # unprocessed records at each start, so that the processor is still busy when it is killed
 
 
 class Bank(KafkaCluster):
@@ -281,6 +283,51 @@ class Transfers(unittest.TestCase):
             cluster.run("topic", "create", *ACCOUNTS)
             with SplittingTellers([cluster.url()] * 3, "split") as tellers:
                 tellers.progress(500)
+
+
+@long_tier
+class Processor(unittest.TestCase):
+    def start(self):
+        """Starts examples/processor.py from the topic `quiet` to the topic `loud`."""
+        command = [sys.executable, "-B", ROOT / "examples/processor.py", self.cluster.url(), "quiet", "loud"]
+        process = subprocess.Popen(command, env=ENVIRONMENT | {"PYTHONPATH": str(ROOT / "client/python")})
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return process
+
+    def count(self, topic):
+        return self.log.create_topic(topic).next_position - 1
+
+    def wait_for_output(self, process):
+        """A processor may exit instead, because the last append of its predecessor can arrive late."""
+        target = self.count("loud") + 3
+        until(lambda: process.poll() is not None or self.count("loud") >= target, "more output")
+
+    def test_each_output_is_stored_once_through_kills(self):
+        self.cluster = cluster = self.enterContext(Cluster(3))
+        self.log = log = self.enterContext(raftd.Log(cluster.url(), timeout=TIMEOUT))
+        kills = 0
+        for _ in range(KILLS):
+            numbers = range(self.count("quiet"), self.count("loud") + PROCESSOR_BACKLOG + 1)
+            if numbers:
+                log.append([f"word{number}" for number in numbers], topic="quiet")
+            leader, process = cluster.wait_leader(), self.start()
+            self.wait_for_output(process)
+
+            # The processor dies either during the election, or after it has retried its append with the next leader.
+            cluster.kill(leader)
+            if random.random() < 0.5:
+                self.wait_for_output(process)
+            process.kill()
+            kills += process.wait() == -signal.SIGKILL
+            cluster.run("start", leader)
+
+        until(lambda: self.start().wait(TIMEOUT) == 0, "the processor finishes")
+        outputs = [record.data for record in log.tail(topic="loud")]
+        self.assertTrue(outputs == [b"WORD%d" % number for number in range(self.count("quiet"))],
+                        f"{len(outputs)} outputs differ from the {self.count('quiet')} inputs")
+        self.assertTrue(kills, "the processor was never killed")
+        print(f"{KILLS} kills of the leader, {kills} of the processor, {len(outputs)} outputs", file=sys.stderr)
 
 
 if __name__ == "__main__":
