@@ -7,6 +7,7 @@ Each account is a topic. A transfer has one debit and one or more credits, each 
 import base64
 import collections
 import concurrent.futures
+import functools
 import itertools
 import json
 import random
@@ -21,6 +22,7 @@ OPENING_BALANCE = 1000
 BATCHES_MAX = 64
 LARGEST_PADDING = 988_000  # With 64 batches and their headers, an append is then within 1% of its limit.
 PAUSE_S = 0.03  # between the transfers of a teller, to save CPU time
+IMPATIENT_TELLER, IMPATIENT_TIMEOUT_S = 2, 0.2  # Power losses and slow links then cause unknown outcomes.
 NOT_APPENDED = {"condition_failed", "aborted", "unavailable", "busy"}
 
 
@@ -80,6 +82,14 @@ def make_transfer(transfer_id, source, amount, count, padding):
     return [raftd.NewRecord(encode(part), topic=topic) for topic, part in zip(topics, amounts)]
 
 
+def try_resolve(log, unknown):
+    """Like log.resolve(), but returns None if the outcome is still unknown."""
+    try:
+        return log.resolve(unknown)
+    except raftd.Unknown:
+        return None
+
+
 class Tellers:
     """A context manager that runs a teller for each of the `urls`. Each one reads the pattern before every transfer.
 
@@ -118,12 +128,13 @@ class Tellers:
 
     def _run(self, number):
         ledger, urls = Ledger(), self.urls[number:] + self.urls[:number]
-        with raftd.Log(*urls, timeout=TIMEOUT) as log:
+        timeout = IMPATIENT_TIMEOUT_S if number == IMPATIENT_TELLER else TIMEOUT
+        with raftd.Log(*urls, timeout=TIMEOUT) as reader, raftd.Log(*urls, timeout=timeout) as log:
             for attempt in itertools.count():
                 if self._stopping.wait(PAUSE_S):
                     return
                 acknowledged = self.acknowledged.copy()
-                ledger.refresh(log).check_contains(acknowledged)
+                ledger.refresh(reader).check_contains(acknowledged)
                 self.counts["reads"] += 1
                 self._transfer(log, ledger, f"{self.name}-{number}-{attempt}", number == 0 and self.largest_left > 0)
 
@@ -157,4 +168,6 @@ class Tellers:
             return log.append(records, expect=expect)
         except raftd.Unknown as unknown:
             self.counts["unknown"] += 1
-            return log.resolve(unknown)
+            committed = until(functools.partial(try_resolve, log, unknown), "the outcome of a transfer")
+            self.counts["unknown but committed"] += 1
+            return committed

@@ -281,7 +281,7 @@ class Transfers(unittest.TestCase):
     def test_separate_appends_are_detected(self):
         with Cluster(1) as cluster, self.assertRaises(TornTransfer):
             cluster.run("topic", "create", *ACCOUNTS)
-            with SplittingTellers([cluster.url()] * 3, "split") as tellers:
+            with SplittingTellers([cluster.url()] * 2, "split") as tellers:
                 tellers.progress(500)
 
 
