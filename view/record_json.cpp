@@ -16,6 +16,9 @@ class RecordParser {
 public:
     Result<std::optional<InputRecord>> parse(std::string_view line) {
         if (!nlohmann::json::sax_parse(line, this)) return error(Errc::bad_input, std::move(problem_));
+        // The parser treats a NUL byte as the end of its input, and would drop whatever follows.
+        if (const size_t at = line.find('\0'); at != line.npos)
+            return error(Errc::bad_input, fmt::format("invalid JSON at byte {}", at + 1));
 
         // An HTTP read reports a gap in a line of its own. Such a line is skipped, so that the output of a read can be
         // appended again.

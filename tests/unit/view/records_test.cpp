@@ -171,6 +171,10 @@ TEST(RecordJson, ConditionHasOnlyItsTopic) {
         EXPECT_FALSE(parse_record_json(json)) << json;
 }
 
+TEST(RecordJson, NulDoesNotEndALine) {
+    EXPECT_FALSE(parse_record_json(std::string(R"({"data":"a"})") + '\0' + R"({"data":"b"})"));
+}
+
 TEST(RecordJson, ErrorNamesTheExpectedType) {
     EXPECT_EQ(parse_record_json(R"({"data":{"plan":1}})").error().message, R"(field "data" must be a string)");
     EXPECT_TRUE(parse_record_json(R"({"data":"","headers":{"a":"b"}})").error().message.find("must be an array") !=
