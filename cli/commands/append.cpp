@@ -149,18 +149,8 @@ private:
 
     /// Sends the complete input of --atomic, unless --resume finds that an earlier run has appended it.
     void submit_atomic() {
-        if (resumed_records_ != 0) {
-            const Result<bool> is_same = atomic_->was_appended(client_, resumed_records_, resumed_batches_);
-            if (!is_same) failure_ = is_same.error();
-            if (!is_same) return;
-
-            // Appending only the rest of a longer input would not be atomic.
-            if (*is_same) return print_note(context_, options_.producer + " has already appended this input");
-            return on_input_mismatch(
-                error(Errc::bad_input,
-                      fmt::format("{} has already appended {}, but not as one append with this input and these topics",
-                                  options_.producer, format_count(resumed_records_, "record"))));
-        }
+        atomic_->pin(scope_);
+        if (resumed_records_ != 0) return compare_atomic();
         if (atomic_->empty()) return;
 
         Result<client::EncodedBatch> batch = atomic_->prepare(context_, client_);
@@ -173,6 +163,24 @@ private:
         for (const Scope& topic : atomic_topics_)
             if (topic.name() == scope_.name()) scope_ = topic;
         admin_.submit(std::move(*batch));  // An empty window has room for any batch.
+    }
+
+    /// Fails the command unless the producer has appended exactly the input of --atomic. Appending only the rest of a
+    /// longer input would not be atomic.
+    void compare_atomic() {
+        const Result<bool> is_same = atomic_->was_appended(client_, resumed_records_, resumed_batches_);
+        if (!is_same) failure_ = is_same.error();
+        if (!is_same) return;
+        if (*is_same) return print_note(context_, options_.producer + " has already appended this input");
+
+        // The append may be committed nevertheless, so the hint must not repeat it under another name.
+        failure_ = error(Errc::bad_input,
+                         fmt::format("{} has already appended {}, which are not exactly this input, or whose topic was "
+                                     "recreated since; a new input needs a new producer",
+                                     options_.producer, format_count(resumed_records_, "record")));
+        if (resumed_batches_.empty() || resumed_batches_.front().first_lsn == Lsn{}) return;
+        const client::BatchInfo& latest = resumed_batches_.front();
+        failure_->hint = fmt::format("raftctl tail --from {} --count {} -o jsonl", latest.first_lsn, latest.count);
     }
 
     /// Returns the scope in which the expected position counts.
@@ -232,7 +240,10 @@ private:
         const auto info = client_.open_producer();
         if (!info) return explain_failure(info.error(), fmt::format("cannot open producer {}: ", options_.producer));
 
+        // --resume compares the input with all records of the producer, so it cannot continue a second input.
+        can_resume_ = options_.resume || info->records == 0;
         if (options_.resume) return resume(*info);
+
         // Reusing a producer without --resume is allowed, but appends duplicates if the input is the same.
         if (info->records > 0)
             print_note(context_, fmt::format("producer {} has already appended {}; appending the entire input "
@@ -662,7 +673,7 @@ private:
         // else reading the log.
         std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_number() + 1));
         failure.hint = fmt::format("raftctl tail{} {}", topic_flag(scope_), from);
-        if (!options_.producer.empty())
+        if (can_resume_)
             failure.hint = resume_command();  // resumes after the committed records
         else if (in_doubt_.first != 0)
             failure.hint = fmt::format("raftctl append --resolve {}:{}{}", in_doubt_.producer, in_doubt_.first,
@@ -673,7 +684,7 @@ private:
     void print_resume_hint() {
         bool is_lines =
             options_.records.empty() && options_.files.size() == 1 && options_.format.framing == Framing::lines;
-        if (!options_.producer.empty())
+        if (can_resume_)
             print_hint(context_, resume_command());
         else if (is_lines && !atomic_ && options_.metadata == MetadataFlags{})
             print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
@@ -716,6 +727,7 @@ private:
     uint64_t resumed_records_ = 0;  // with --atomic and --resume, what the producer has appended
     std::vector<client::BatchInfo> resumed_batches_;
     std::string output_;
+    bool can_resume_ = false;     // --resume would continue this run
     bool output_failed_ = false;  // cannot print LSNs; appending continues anyway
     bool output_closed_ = false;  // the reader closed standard output
     uint64_t input_bytes_, bytes_read_ = 0, input_records_ = 0;

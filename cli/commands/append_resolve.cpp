@@ -102,7 +102,7 @@ Report report_resolutions(const SequenceRange& range, const std::vector<Resolved
     if (const SequenceStatus& last = batches.back().status; last.status == ResolutionStatus::pending)
         report.hint(
             fmt::format("to find out whether the batch was committed, run raftctl append "
-                        "--producer {} --resume with the same input",
+                        "--producer {} --resume with the same input and flags",
                         shell_quote(last.producer.name)));
     return report.set_outcome(combined_outcome(batches));
 }

@@ -65,6 +65,11 @@ Result<void> AtomicInput::add_condition(const Scope& topic, Position position) {
     return {};
 }
 
+void AtomicInput::pin(const Scope& topic) {
+    const auto found = topics_.find(topic.name());
+    if (found != topics_.end() && found->second.id == kNoTopic) found->second.id = topic.id();
+}
+
 Position AtomicInput::expected_position(const std::string& name) const {
     const auto found = topics_.find(name);
     return found == topics_.end() ? Position{} : found->second.expected;

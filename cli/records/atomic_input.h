@@ -30,6 +30,8 @@ public:
     Result<void> add(const DecodedRecord& line);
     /// Adds the ID of `topic` and its expected `position`, each unless it is 0. Fails like add().
     Result<void> add_condition(const Scope& topic, Position position);
+    /// Keeps the append from using a newer topic than `topic`, unless the input has given that name an ID.
+    void pin(const Scope& topic);
     /// Returns true if there is neither a record nor a condition.
     bool empty() const { return records_.empty() && topics_.empty() && expected_lsn_ == Lsn{}; }
     /// Returns the expected position of the topic `name`, or 0 if it has none.

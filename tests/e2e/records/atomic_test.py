@@ -2,11 +2,13 @@
 condition, or repeat an append with --resume."""
 
 import json
+import signal
+import subprocess
 import unittest
 
-from tests.harness.cluster import Cluster, main
-from tests.harness.helpers import last_hint
-from tests.harness.tiers import fast_tier
+from tests.harness.cluster import ENVIRONMENT, EXPIRING, TIMEOUT, Cluster, main
+from tests.harness.helpers import follow, last_hint
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def record(topic, data="x", **fields):
@@ -16,6 +18,17 @@ def record(topic, data="x", **fields):
 def append_lines(cluster, lines, flags="", check=0):
     text = "".join(json.dumps(line) + "\n" for line in lines)
     return cluster.run("append", "--format", "jsonl", *flags.split(), stdin=text, check=check)
+
+
+def append_after(action, cluster, *flags):
+    """Appends a record under a used producer. Calls `action` once the command has started and waits for its input."""
+    cluster.run("append", "--producer", "used", "earlier")
+    with subprocess.Popen(["raftctl", "append", "--atomic", "--producer", "used", *flags], cwd=cluster.dir, text=True,
+                          env=ENVIRONMENT, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        process.stderr.readline()  # the note about the earlier record
+        action()
+        _, errors = process.communicate("late\n", timeout=TIMEOUT)
+    return subprocess.CompletedProcess(process.args, process.returncode, stderr=errors)
 
 
 def read(cluster):
@@ -105,9 +118,30 @@ class AtomicAppend(unittest.TestCase):
             # Only its ID identifies a topic that was recreated since.
             cluster.run("topic", "delete", "b", "--yes")
             cluster.run("topic", "create", "b")
-            append_lines(cluster, lines, resume, check=2)
+            hint = last_hint(append_lines(cluster, lines, resume, check=2))
+            self.assertRegex(hint, "^raftctl tail")  # A new producer would repeat the committed append.
+            self.assertEqual(len(follow(hint, cluster.dir).stdout.splitlines()), 3)
             append_lines(cluster, [*lines, {"topic": "b", "topic_id": ids["b"]}], resume)
             self.assertEqual([data for _, data in read(cluster)], ["1", "2", "3"])
+
+    @long_tier
+    def test_a_condition_does_not_pass_to_a_recreated_topic(self):
+        def recreate():
+            cluster.run("topic", "delete", "a", "--yes")
+            cluster.run("topic", "create", "a")
+
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("topic", "create", "a")
+            done = append_after(recreate, cluster, "--topic", "a", "--expect-position", "1")
+            self.assertEqual((done.returncode, read(cluster)), (6, [(None, "earlier")]))
+
+    @long_tier
+    def test_a_producer_with_an_earlier_input_is_not_told_to_resume(self):
+        with Cluster(1, gateways=0) as cluster:
+            done = append_after(lambda: cluster.signal("n1", signal.SIGSTOP), cluster, *EXPIRING)
+            cluster.signal("n1", signal.SIGCONT)
+            self.assertEqual(done.returncode, 5, done.stderr)
+            self.assertRegex(last_hint(done), r"append --resolve \d+:2$")
 
 
 if __name__ == "__main__":
