@@ -208,6 +208,43 @@ TEST_F(SimAtomicClient, LostRequestGoesToTheRecreatedTopicOnce) {
     EXPECT_EQ(log(), "a1 -1 a2 b1");
 }
 
+TEST_F(SimAtomicClient, UnknownOutcomeIsResolved) {
+    for (const bool is_request_lost : {false, true}) {
+        ASSERT_TRUE(writer.append(records_for("ab")));
+        const uint32_t member = leader();
+        const auto block = [&](bool is_blocked) {
+            for (const uint32_t each : {1u, 2u, 3u}) network.block_link(each, kWriterHost, is_blocked);
+            if (is_request_lost) network.block_link(kWriterHost, member, is_blocked);
+        };
+        block(true);
+        const AppendResult unknown = writer.append(records_for("aba"));
+        ASSERT_EQ(unknown.outcome, Outcome::unknown);
+
+        recreate("b");
+        block(false);
+        const Resolution found = writer.resolve(unknown).value();
+        EXPECT_EQ(found.status, is_request_lost ? ResolutionStatus::aborted : ResolutionStatus::committed);
+        EXPECT_EQ(found.first_lsn.value_or(Lsn{}), Lsn{is_request_lost ? 0u : 3u});
+        EXPECT_FALSE(found.first_position);
+    }
+    EXPECT_EQ(log(), "a1 -1 a2 -2 a3 a4 -1");
+}
+
+TEST_F(SimAtomicClient, EachTopicNeedsAGrant) {
+    ASSERT_TRUE(other.append(records_for("abc")));
+    network.certificates[kWriterHost] = {cluster.id(), {}, parse_permissions("append:a+read:b").value(), "app"};
+    ASSERT_TRUE(writer.append(records_for("a"), {.expected_positions = {{"b", Position{2}}}}));
+
+    // The leader refuses b, whose ID the writer knows by now. The lookups refuse c and the missing d alike.
+    for (const char* topics : {"ab", "ac", "ad"}) {
+        const auto result = expect_refusal(records_for(topics), {}, Errc::denied, "permission for");
+        EXPECT_EQ(result->refused_topic, std::string(1, topics[1]));
+    }
+    for (const char* topic : {"c", "d"})
+        expect_refusal(records_for("a"), {.expected_positions = {{topic, Position{9}}}}, Errc::denied, "no grant");
+    EXPECT_EQ(log(), "a1 b1 c1 a2");
+}
+
 TEST(SimAtomicClientBelowLevel, OnlyOneTopicWorks) {
     AtomicWorld world(kAtomicAppendLevel - 1);
     const AppendResult result = world.writer.append(records_for("ab"));
