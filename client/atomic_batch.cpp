@@ -98,7 +98,7 @@ Result<std::vector<AtomicTopic>> collect_topics(std::span<const EncodedBatch> pa
                          "an atomic append can have " + std::to_string(kAtomicBatchesMax) + " batches, but batch " +
                              std::to_string(batch_count) + " starts with a record for " +
                              describe_topic(part.topic, part.topic_id),
-                         "put the records of each topic next to each other, so that they form one batch");
+                         "write to fewer topics, or put the records of each topic next to each other");
 
         // With this many topics, one of the checks below fails. Searching a longer list would take quadratic time.
         if (topics.size() > kAtomicBatchesMax + kAtomicConditionsMax) break;

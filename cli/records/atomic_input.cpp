@@ -1,5 +1,6 @@
 #include "cli/records/atomic_input.h"
 
+#include <algorithm>
 #include <charconv>
 
 #include "base/atomic_append.h"
@@ -98,6 +99,12 @@ Result<client::EncodedBatch> AtomicInput::encode() const {
 Result<client::EncodedBatch> AtomicInput::prepare(const Context& context, Client& client) {
     // Invalid input and a missing topic are found before anything is created.
     if (const Result<client::EncodedBatch> valid = encode(); !valid) return valid.error();
+
+    // Records without a topic may have conditions, but more often the user has forgotten the format.
+    const auto is_written = [](const auto& topic) { return topic.second.is_written; };
+    if (!topics_.empty() && std::ranges::none_of(topics_, is_written))
+        print_warning(context, "no record has a topic; if the lines name their topics, they need --format jsonl");
+
     std::vector<std::string> creatable;
     for (auto& [name, topic] : topics_) {
         // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.

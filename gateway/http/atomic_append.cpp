@@ -32,7 +32,7 @@ std::optional<HttpError> AtomicParts::add_batch(const std::string& topic, Encode
     ++batch_count_;
     if (batch_count_ == kAtomicBatchesMax)
         return too_large_error(fmt::format("an atomic append can have at most {} batches", kAtomicBatchesMax),
-                               "put the records of each topic next to each other, so that they form one batch");
+                               "write to fewer topics, or put the records of each topic next to each other");
 
     bytes_ += kEntryHeaderBytes + batch.body_bytes();
     if (bytes_ > kAtomicBytesMax)
