@@ -757,7 +757,7 @@ void add_tail(Command& raftctl) {
 
     command.add_string(
         "-n,--lines N", options.lines,
-        "number of records to show, or `all`; default 10. With --stale or --node and no --topic, gaps count too");
+        "number of records to show, or `all`; default 10. With --stale or --member and no --topic, gaps count too");
     command.add_flag("-f,--follow", options.follow,
                      "print new records as they arrive; waits for a --topic that does not exist yet");
     Flag topic =
