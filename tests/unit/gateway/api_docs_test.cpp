@@ -180,7 +180,8 @@ END
 
 The response lists the names and IDs in `topics`, and a 404 or 412 names its `topic`. A topic that has only a condition
 must exist, needs `read` or `append`, and is not locked. Several topics need feature level 5, and are limited to 64
-batches, 64 conditions and 1,000,000 bytes. A refused append can leave new, empty topics.
+batches, 64 conditions and 1,000,000 bytes. A refused append can leave new, empty topics. To retry safely, add a
+[sequence number](#appending-exactly-once), which a 412 does not use up.
 
 ## Compaction
 
