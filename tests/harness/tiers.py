@@ -38,7 +38,8 @@ def tiers_of_cases(source):
         if not isinstance(definition, ast.ClassDef):
             continue
         inherited = [method for base in definition.bases for method in methods.get(ast.unparse(base), [])]
-        own = [node for node in definition.body if isinstance(node, ast.FunctionDef) and node.name.startswith("test")]
+        functions = [node for node in definition.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+        own = [function for function in functions if function.name.startswith("test")]
         methods[definition.name] = inherited + own
 
         # A class without a base is a mixin, whose cases run only in its subclasses.
