@@ -199,17 +199,25 @@ class Why(unittest.TestCase):
 
     def test_diagnoses_leadership_transfer(self):
         cluster = self.cluster(election_timeout="4s", heartbeat_interval="100ms")
-        leader, others = self.followers(cluster)
-        cluster.run("fault", "delay", others[0], "1500ms", "--from", leader, "--for", "10m")
-        cluster.run("append", "so that it is behind")
-        over = subprocess.Popen(["raftctl", "transfer-leader", others[0], "--timeout", "30s"], cwd=cluster.dir,
-                                env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        self.addCleanup(over.communicate)
-        code, one = self.finding(cluster, "transfer", member=others[0])
-        self.assertEqual((code, one["blocks"]), (4, True))
-        self.follow(cluster, one["hint"])
-        over.wait(TIMEOUT)
-        cluster.run("fault", "clear", others[0])
+
+        def watch_transfer():
+            """Returns False if the transfer has ended before `why` could see it, as happens on a busy machine."""
+            leader, (target, _) = self.followers(cluster)
+            cluster.run("fault", "delay", target, "1500ms", "--from", leader, "--for", "10m")
+            cluster.run("append", "so that it is behind", "--timeout", "30s")
+            with subprocess.Popen(["raftctl", "transfer-leader", target, "--timeout", "30s"], cwd=cluster.dir,
+                                  env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as transfer:
+                one = None
+                while one is None and transfer.poll() is None:
+                    code, findings = self.why(cluster)
+                    one = next((each for each in findings if each["cause"] == "transfer"), None)
+                if one:
+                    self.assertEqual((code, one["blocks"], one["member"]), (4, True, target))
+                    self.follow(cluster, one["hint"])
+            cluster.run("fault", "clear", target)
+            return one is not None
+
+        until(watch_transfer, "why reports transfer")
         self.wait_healthy(cluster)
 
     def test_diagnoses_full_disk(self):

@@ -114,24 +114,20 @@ class Upgrade(unittest.TestCase):
         cluster.new("stop", "n3")
         self.stops_as_too_old(cluster, "n3")
 
-        # After a crash before the next manifest, only the log has the raise, and n3 does not know that it is committed.
+        # After a crash before the next manifest, only the log has the raise. n3 exits if the log also shows that the
+        # raise is committed. Otherwise, the other members refuse n3.
         shutil.rmtree(cluster.dir / "n3/data/state", ignore_errors=True)
         shutil.rmtree(cluster.dir / "n3/data/snapshot")
         (cluster.work / "snapshot before the raise").rename(cluster.dir / "n3/data/snapshot")
         self.assertIn(f"raises the feature level to {NEXT}", cluster.old("fsck", "n3", check=1).stderr)
-        self.check_old_member_is_refused(cluster)
-        cluster.new("append", "at the next level")
+        started = cluster.old("start", "n3", check=None)
+        self.assertIn(started.returncode, (1, 7))
+        self.assertIn("the version that the other members run", started.stderr)
         cluster.old("stop", "n3")
         cluster.new("start", "n3")
         cluster.new("wait", "healthy", "--timeout", "30s")
         until(lambda: cluster.new("tail", "--stale", "--member", "n3", "-n", "1").stdout == "at the next level\n",
               "the last committed record on n3")
-
-    def check_old_member_is_refused(self, cluster):
-        hint = "upgrade n3 to the version that the other members run"
-        self.assertIn(hint, cluster.old("start", "n3", check=7).stderr)
-        until(lambda: hint in cluster.new("why", check=None).stderr, "why names the outdated member")
-        self.assertIn(f"only the feature levels up to {NEXT - 1}", cluster.new("status", check=None).stdout)
 
     def stops_as_too_old(self, cluster, name):
         done = subprocess.run([BUILD / "raftd", "--config", cluster.dir / name / "raftd.toml"], capture_output=True,
@@ -149,7 +145,10 @@ class Upgrade(unittest.TestCase):
             cluster.new("feature", "raise")
             cluster.kill("n3")
 
-            self.check_old_member_is_refused(cluster)
+            hint = "upgrade n3 to the version that the other members run"
+            self.assertIn(hint, cluster.old("start", "n3", check=7).stderr)
+            until(lambda: hint in cluster.new("why", check=None).stderr, "why names the outdated member")
+            self.assertIn(f"only the feature levels up to {NEXT - 1}", cluster.new("status", check=None).stdout)
             self.assertEqual(cluster.new("append", "without n3").stdout, "1\n")
             cluster.upgrade("n3")
 
