@@ -35,6 +35,7 @@ STAND_INS = ["the rows `one request to` and the part `attacks` send handwritten 
 NATIVE_BATCHES_IN_FLIGHT = 8
 IDLE_CONSUMERS = 100
 INTERLEAVED_PARTITIONS = 100
+GROUP_CONSUMERS = 24
 
 
 def add_arguments(add):
@@ -181,20 +182,24 @@ def measure_catching_up(cluster, options):
         texts = (Path(f"/proc/{member}/io").read_text() for member in members)
         return [cpu_seconds(processes), *(int(re.search(r"rchar: (\d+)", text)[1]) for text in texts)]
 
-    def consume(topic):
+    def consume(mode, topic, number):
         before = read_counters()
-        command = [cluster.generator, "consume", cluster.brokers, topic, str(count), str(topics[topic])]
+        command = [cluster.generator, mode, cluster.brokers, topic, str(count), str(number)]
         if subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode != 0:
             fail(f"kafka_load failed to read {topic}")
         cpu_s, *read = (new - old for new, old in zip(read_counters(), before))
-        return {"us": cpu_s / count * 1e6, "MiB": max(read) / 2**20}
+        return {"us": cpu_s / count * 1e6, "MiB": max(read) / 2**20, "total": sum(read) / 2**20}
 
-    found = interleave({topic: partial(consume, topic) for topic in topics}, options.rounds)
+    runs = {topic: partial(consume, "consume", topic, partitions) for topic, partitions in topics.items()}
+    found = interleave(runs | {"group": partial(consume, "group", "many", GROUP_CONSUMERS)}, options.rounds)
     title = f"Catching up on {INTERLEAVED_PARTITIONS} interleaved partitions from archives"
     yield ratio_row(f"{title}: bytes read by the busiest member, against the records", found["many"],
                     [{"MiB": count * SMALL / 2**20}] * options.rounds, "MiB", "MiB", at_most=2)
     yield ratio_row(f"{title}: CPU time of members and gateways, against one partition", found["many"], found["one"],
                     "us", "us/record", at_most=2)
+    title = f"The same with a group of {GROUP_CONSUMERS} consumers, against one consumer"
+    yield ratio_row(f"{title}: bytes read by all members", found["group"], found["many"], "total", "MiB", at_most=3)
+    yield ratio_row(f"{title}: CPU time of members and gateways", found["group"], found["many"], "us", "us/record")
 
 
 def measure_stalls(cluster, options):

@@ -8,6 +8,7 @@
 //        kafka_load first BROKERS TOPIC COUNT OTHER    time an idempotent producer's first writes to COUNT partitions
 //        kafka_load spread BROKERS TOPIC COUNT N       produce COUNT records in small batches, to N partitions in turn
 //        kafka_load consume BROKERS TOPIC COUNT [N]    write COUNT records of N partitions to standard output
+//        kafka_load group BROKERS TOPIC COUNT N        read COUNT records with a new group of N consumers
 //        kafka_load idle BROKERS TOPIC COUNT           run COUNT groups of one consumer until standard input ends
 #include <librdkafka/rdkafka.h>
 #include <poll.h>
@@ -18,7 +19,7 @@
 #include <string.h>
 #include <time.h>
 
-enum { kRandomBytes = 16 << 20, kSamplesMax = 1 << 20, kTimeoutMs = 60000 };
+enum { kRandomBytes = 16 << 20, kSamplesMax = 1 << 20, kPartitionsMax = 1024, kTimeoutMs = 60000 };
 
 static const char *brokers, *topic_name;
 static size_t record_bytes = 256;
@@ -48,13 +49,18 @@ static void on_delivery(rd_kafka_t* producer, const rd_kafka_message_t* message,
     ++counted;
 }
 
-/// Creates a client. Sets the property `name` unless it is NULL.
+/// Creates a client. Sets the property `name` unless it is NULL. A consumer starts at the first record.
 static rd_kafka_t* open_client(rd_kafka_type_t type, const char* name, const char* value) {
     char cause[256];
     rd_kafka_conf_t* conf = rd_kafka_conf_new();
     if (rd_kafka_conf_set(conf, "bootstrap.servers", brokers, cause, sizeof cause) ||
         (name && rd_kafka_conf_set(conf, name, value, cause, sizeof cause)))
         fail("configure the client", cause);
+    if (type == RD_KAFKA_CONSUMER) {
+        // librdkafka 2.0 stops fetching for up to a second whenever its queue reaches queued.min.messages.
+        rd_kafka_conf_set(conf, "queued.min.messages", "10000000", NULL, 0);
+        rd_kafka_conf_set(conf, "auto.offset.reset", "earliest", NULL, 0);
+    }
     if (type == RD_KAFKA_PRODUCER) rd_kafka_conf_set_dr_msg_cb(conf, on_delivery);
     rd_kafka_t* client = rd_kafka_new(type, conf, cause, sizeof cause);
     if (!client) fail("create the client", cause);
@@ -151,8 +157,7 @@ static void spread(long count, int partitions) {
 }
 
 static void consume(long count, int partitions) {
-    // librdkafka 2.0 stops fetching for up to a second whenever its queue reaches queued.min.messages.
-    rd_kafka_t* consumer = open_client(RD_KAFKA_CONSUMER, "queued.min.messages", "10000000");
+    rd_kafka_t* consumer = open_client(RD_KAFKA_CONSUMER, NULL, NULL);
     rd_kafka_topic_t* topic = rd_kafka_topic_new(consumer, topic_name, NULL);
     rd_kafka_queue_t* queue = rd_kafka_queue_new(consumer);
     long* offsets = calloc(partitions, sizeof *offsets);
@@ -166,6 +171,34 @@ static void consume(long count, int partitions) {
             fail("consume", "received the wrong record");
         fwrite(message->payload, record_bytes, 1, stdout);
         rd_kafka_message_destroy(message);
+    }
+}
+
+/// A rebalance can repeat records, which are not counted again.
+static void consume_in_group(long count, int size) {
+    static long offsets[kPartitionsMax];
+    char group[32];
+    snprintf(group, sizeof group, "group%.6f", now());
+    rd_kafka_topic_partition_list_t* topics = rd_kafka_topic_partition_list_new(1);
+    rd_kafka_topic_partition_list_add(topics, topic_name, RD_KAFKA_PARTITION_UA);
+    rd_kafka_t** consumers = calloc(size, sizeof *consumers);
+    for (int i = 0; i < size; ++i) {
+        consumers[i] = open_client(RD_KAFKA_CONSUMER, "group.id", group);
+        rd_kafka_poll_set_consumer(consumers[i]);
+    }
+    for (int i = 0; i < size; ++i) rd_kafka_subscribe(consumers[i], topics);
+
+    for (double received_at = now(); count > 0; poll(NULL, 0, 1)) {
+        if (now() > received_at + kTimeoutMs / 1000) fail("consume", "timed out");
+        for (int i = 0; i < size; ++i)
+            for (rd_kafka_message_t* message; (message = rd_kafka_consumer_poll(consumers[i], 0));) {
+                if (message->err) fail("consume", rd_kafka_message_errstr(message));
+                long* next = &offsets[message->partition];
+                if (message->offset > *next || message->len != record_bytes) fail("consume", "received the wrong record");
+                if (message->offset == *next) ++*next, --count;
+                received_at = now();
+                rd_kafka_message_destroy(message);
+            }
     }
 }
 
@@ -205,6 +238,8 @@ int main(int argc, char** argv) {
     topic_name = argv[3];
     if (strcmp(argv[1], "consume") == 0)
         consume(atol(argv[4]), argc > 5 ? atoi(argv[5]) : 1);
+    else if (strcmp(argv[1], "group") == 0 && argc > 5)
+        consume_in_group(atol(argv[4]), atoi(argv[5]));
     else if (strcmp(argv[1], "spread") == 0)
         spread(atol(argv[4]), argc > 5 ? atoi(argv[5]) : 1);
     else if (strcmp(argv[1], "idle") == 0)
