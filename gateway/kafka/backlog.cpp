@@ -75,6 +75,7 @@ bool Backlog::add(Partition& partition, const client::StreamRecord& record, uint
 
     if (bytes_ == 0 && size() == 1) partition.batch.reserve(std::min(partition.bytes_max, stream().queued_bytes()));
     if (!partition.batch.try_add(record, to_offset(position), limit)) return false;
+    extent_.add(record.lsn, other_bytes + partition.batch.size() - bytes_);
     bytes_ = other_bytes + partition.batch.size();
     partition.next = position + 1;
     return true;

@@ -7,6 +7,7 @@
 #include <array>
 
 #include "gateway/backend/caller_requests.h"
+#include "gateway/kafka/backlog_pacer.h"
 #include "gateway/kafka/record_batch.h"
 
 namespace raftd::gateway::kafka {
@@ -70,6 +71,7 @@ public:
     /// Discards the further records of a partition whose batch has just been taken.
     void remove(const Partition& partition);
     bool has_records() const { return bytes_ != 0; }
+    const BacklogExtent& extent() const { return extent_; }
     /// Returns true if fill() has encoded everything that the tail will ever deliver.
     bool has_ended() const { return has_ended_; }
     const client::TailStream& stream() const { return tail_.stream(); }
@@ -84,6 +86,7 @@ private:
     std::vector<Partition> partitions_;
     Lookahead tail_;
     uint64_t bytes_ = 0;
+    BacklogExtent extent_;
     bool has_ended_ = false;
 };
 

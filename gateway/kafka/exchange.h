@@ -131,6 +131,7 @@ struct Client {
     /// Reads records that the shared tail does not have. Stays open between fetches in order to read ahead.
     /// A fetch closes it unless each of its partitions continues a reader that needs_backlog().
     std::unique_ptr<Backlog> backlog;
+    BacklogExtent last_extent;  // of the latest backlog in which a fetch has found records
 };
 
 /// The components that all requests share.
@@ -140,6 +141,7 @@ struct Services {
     BatchCompressor compressor{MemoryBudget(backend.settings).compressed_bytes};
     Random random{backend.session.options().seed};
     TopicConfigCache configs{};
+    BacklogPacer pacer{};
 };
 
 /// Where and when a connection was opened.

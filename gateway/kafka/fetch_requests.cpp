@@ -222,6 +222,7 @@ private:
         }
 
         std::ranges::sort(awaited_);
+        place_.reset();
         client_.backlog.reset();  // Its records would become older than the planner allows.
         if (bytes_ == 0) client_.release_download();
 
@@ -313,6 +314,8 @@ private:
     /// Gives the item the batch that the backlog has for it. Returns false if the backlog has to be waited for.
     bool read_backlog(Item& item, Instant now) {
         if (item.awaits_backlog() && !is_backlog_ready_) {
+            if (!place_ && client_.last_extent.records != 0)
+                place_.emplace(exchange_.services.pacer, client_.credential_id, client_.last_extent.last);
             is_backlog_ready_ = client_.reserve_download() && fill_backlog(now);
             if (!is_backlog_ready_) return false;
         }
@@ -339,8 +342,17 @@ private:
             if (!client_.backlog) open_backlog();
             const bool is_complete = client_.backlog->fill(kFetchBytesMax - std::min(bytes_, kFetchBytesMax));
             if (const uint64_t bytes = count_backlog_bytes(); bytes != 0) {
-                // While memory is contended, the backlog is closed after each fetch, so each fetch should be full.
-                const bool has_enough = bytes >= bytes_min_ && !client_.usage.is_contended(Resource::download_bytes);
+                const BacklogExtent& extent = client_.backlog->extent();
+                client_.last_extent = extent;
+
+                // While memory is contended, the backlog is closed after each fetch. Each fetch should then be full,
+                // unless it would get too far ahead of the others.
+                const bool is_contended = client_.usage.is_contended(Resource::download_bytes);
+                const bool has_minimum = bytes >= bytes_min_;
+                if (is_contended && has_minimum && exchange_.services.pacer.is_turn_over(client_.credential_id, extent))
+                    return true;
+
+                const bool has_enough = has_minimum && !is_contended;
                 const Instant until = has_enough ? std::min(started_at_ + kFillTimeMax, deadline_) : deadline_;
                 if (is_complete || now >= until) return true;
                 exchange_.wake_at(until);
@@ -392,9 +404,12 @@ private:
 
     void open_backlog() {
         const bool can_read_ahead = !client_.usage.is_contended(Resource::download_bytes);
+        const uint64_t window_bytes = can_read_ahead
+                                          ? client_.window_bytes
+                                          : BacklogPacer::limit_window(client_.window_bytes, client_.last_extent);
         client_.search.reset();
         client_.backlog = std::make_unique<Backlog>(exchange_.backend.session, client_.usage,
-                                                    planner_.start_turn(can_read_ahead), client_.window_bytes);
+                                                    planner_.start_turn(can_read_ahead), window_bytes);
     }
 
     /// Returns the limit on the size of the item's batch. The first record of a response always fits.
@@ -474,6 +489,7 @@ private:
     std::vector<Item> items_;
     std::vector<Item*> order_;  // least recently served first
     std::vector<TopicId> awaited_;
+    std::optional<BacklogPacer::Place> place_;  // set once the fetch needs the backlog
     const uint64_t bytes_max_, bytes_min_;
     const Instant started_at_, deadline_;
     Instant look_up_at_{};

@@ -3,6 +3,7 @@
 // partition, and no partition may wait for long.
 #include <numeric>
 
+#include "gateway/kafka/backlog_pacer.h"
 #include "gateway/kafka/compression.h"
 #include "tests/simulated/cluster/kafka_fixture.h"
 
@@ -268,6 +269,60 @@ TEST_F(SimKafkaBacklog, NextResponseIsPreparedWithinTheReservedMemory) {
     EXPECT_EQ(fetch(all), all);
     run_for(seconds(2));
     EXPECT_EQ(gateways[0]->used(Resource::download_bytes), 0u);
+}
+
+// If each turn filled a response, the members' caches would have lost its frames before the next turn.
+TEST(SimKafkaPacing, ConsumersThatTakeTurnsStayTogether) {
+    constexpr int32_t kPartitions = 24, kRecords = 36, kRecordBytes = 20'000;
+    constexpr int64_t kStrideRecords = BacklogPacer::kStrideBytes / kPartitions / kRecordBytes;
+    KafkaWorld world(1, only_archives());
+    std::deque<TestClient> clients;
+    for (int32_t index = 0; index < kPartitions / 2; ++index) clients.emplace_back(world, *world.gateways[0]);
+    ASSERT_EQ(clients[0].create({"wide", kPartitions}), none);
+    for (int32_t number = 0; number < kRecords * kPartitions; ++number)
+        clients[0].produce("wide", make_batch({std::string(kRecordBytes, 'x')}), number % kPartitions);
+    world.run_for(seconds(2));
+
+    // Each client reads one partition, and the first is ahead. The gateway learns that from a first, small fetch.
+    std::map<int32_t, int64_t> offsets{{0, 19}};
+    const auto fetch_all = [&](int32_t bytes_max) {
+        for (int32_t index = 0; index < std::ssize(clients); ++index)
+            clients[static_cast<size_t>(index)].send(
+                kFetch,
+                {.max_wait_ms = 10'000, .min_bytes = 1, .topics = {{"wide", {{index, offsets[index], bytes_max}}}}});
+        for (TestClient& client : clients) {
+            const FetchResponse::Partition result = TestClient::only(client.receive(kFetch));
+            offsets[result.index] += std::ssize(values_of(result.records.data, offsets[result.index]));
+        }
+    };
+    fetch_all(1);
+    world.run_for(seconds(2));
+    fetch_all(INT32_MAX);
+    EXPECT_GE(offsets[0], 20 + int64_t{BacklogPacer::kRunsMin});
+    EXPECT_LT(offsets[0], kRecords);
+    EXPECT_GE(offsets[1], kStrideRecords);
+    EXPECT_LE(offsets[1], kStrideRecords + 7);
+}
+
+TEST(BacklogPacer, OnlyNearbyFetchesWithTheSameCredentialShortenATurn) {
+    constexpr uint64_t kRecordBytes = 1024, kFirst = 1'000'000, kReach = BacklogPacer::kReachBytes / kRecordBytes;
+    BacklogPacer pacer;
+    BacklogExtent sparse, dense;
+    for (uint64_t i = 0; i < BacklogPacer::kRunsMin; ++i) {
+        sparse.add(Lsn{kFirst + 100 * i}, kRecordBytes);
+        dense.add(Lsn{kFirst + i}, kRecordBytes);
+    }
+    const auto is_shortened_by = [&](uint64_t credential_id, uint64_t lsn, const BacklogExtent& extent) {
+        const BacklogPacer::Place place(pacer, credential_id, Lsn{lsn});
+        return pacer.is_turn_over(7, extent);
+    };
+    EXPECT_TRUE(is_shortened_by(7, kFirst - kReach, sparse));
+    EXPECT_FALSE(is_shortened_by(7, kFirst - kReach, dense));
+    EXPECT_FALSE(is_shortened_by(7, kFirst - kReach - 1, sparse));
+    EXPECT_FALSE(is_shortened_by(7, kFirst + kReach, sparse));
+    EXPECT_FALSE(is_shortened_by(8, kFirst - kReach, sparse));
+    EXPECT_EQ(BacklogPacer::limit_window(1u << 20, dense), 1u << 20);
+    EXPECT_LT(BacklogPacer::limit_window(1u << 20, sparse), 32u << 10);
 }
 
 TEST(SimKafkaWideFetch, ServesTheEntireLogAndMorePartitionsThanOneTailHas) {
