@@ -31,6 +31,7 @@ public:
         plan_.confirmed = std::clamp(step.confirmed(), previous_.confirmed, previous_.round);
         plan_.swept_round = previous_.swept_round;
         for (const pb::Clean::Lag& lag : step.lags()) lag_ends_[lag.lag_ms()] = Lsn{lag.before()};
+        plan_.rows.reserve(state.topics().size() + 1);
     }
 
     /// Adds a row unless all records before `upto` are dead. Floors must be added in order of ID.
@@ -165,7 +166,9 @@ void CleaningState::set_plan(CleaningPlan next) {
     CHECK(plan_ != nullptr);
     CHECK_EQ(next.round, plan_->round + 1);
     CHECK_LE(plan_->upto.first, next.upto.first);
-    next.rows.shrink_to_fit();
+
+    // Shrinking copies all rows, which is not worthwhile if almost every topic has one.
+    if (next.rows.capacity() > next.rows.size() * 17 / 16) next.rows.shrink_to_fit();
     plan_ = std::make_shared<const CleaningPlan>(std::move(next));
 }
 

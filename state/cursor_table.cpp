@@ -54,6 +54,44 @@ std::shared_ptr<const PatternRead> change_read(const PatternRead& previous, cons
     return std::make_shared<const PatternRead>(std::move(read));
 }
 
+/// Finds what the readers of patterns lose with the topics of one deletion, which must be in order of name.
+class LossFinder {
+public:
+    explicit LossFinder(std::span<const DeletedTopic> topics) : topics_(topics) {}
+
+    /// Returns the LSN after the last record of the topics that the pattern of a cursor covers, or 0 if it covers none.
+    Lsn find_end(std::string_view pattern) {
+        // The pattern is `PREFIX*` or `NAME@*`. Parsing it would cost more than the search, which usually finds
+        // nothing.
+        const bool is_exact = pattern.ends_with("@*");
+        const std::string_view literal = pattern.substr(0, pattern.size() - (is_exact ? 2 : 1));
+        const auto has_literal = [&](const DeletedTopic& topic) { return topic.name.starts_with(literal); };
+        const auto first = std::ranges::lower_bound(topics_, literal, std::less<>(), &DeletedTopic::name);
+        if (first == topics_.end() || !has_literal(*first)) return {};
+
+        // Each distinct pattern visits only the names that start with its literal, and a name has at most 256 prefixes.
+        const auto [known, is_new] = ends_.try_emplace({first - topics_.begin(), literal.size(), is_exact});
+        Lsn& end = known->second;
+        if (!is_new) return end;
+        const std::span candidates(first, std::partition_point(first, topics_.end(), has_literal));
+        matches_ += candidates.size();
+
+        const std::optional<Pattern> exact = is_exact ? std::optional(Pattern::parse(pattern).value()) : std::nullopt;
+        for (const DeletedTopic& topic : candidates)
+            if (!exact || exact->covers(topic.name)) end = std::max(end, topic.end);
+        return end;
+    }
+
+    /// Returns the cost of the searches that found topics, in the unit of ApplyResult::work.
+    uint64_t work() const { return ends_.size() * kPatternCursorWork + matches_ / kMatchesPerWork; }
+
+private:
+    const std::span<const DeletedTopic> topics_;
+    /// The first topic that starts with a literal and the literal's size identify that literal.
+    std::map<std::tuple<ptrdiff_t, size_t, bool>, Lsn> ends_;
+    uint64_t matches_ = 0;
+};
+
 }  // namespace
 
 const PatternRead& Cursor::read() const {
@@ -180,32 +218,21 @@ Rejection CursorTable::apply_commit(const EntryHeader& header, const pb::Command
 uint64_t CursorTable::record_losses(std::span<const DeletedTopic> topics) {
     if (topics.empty() || pattern_cursor_count_ == 0) return 0;
 
-    // Each distinct pattern visits only the names that start with its literal, and a name has at most 256 prefixes.
-    std::map<std::string, Lsn> ends;
-    uint64_t matches = 0;
-    const auto find_end = [&](const Pattern& pattern) {
-        Lsn end{};
-        auto topic = std::ranges::lower_bound(topics, pattern.literal(), std::less<>(), &DeletedTopic::name);
-        for (; topic != topics.end() && topic->name.starts_with(pattern.literal()); ++topic, ++matches)
-            if (pattern.covers(topic->name)) end = std::max(end, topic->end);
-        return end;
-    };
-
+    LossFinder losses(topics);
     for (auto& [name, cursor] : cursors_.at(kNoTopic)) {
         if (!cursor.pattern_read) continue;
-        const auto [known, is_new] = ends.try_emplace(cursor.read().pattern);
-        if (is_new) known->second = find_end(Pattern::parse(cursor.read().pattern).value());
-        if (!cursor.would_lose(known->second)) continue;
+        const Lsn end = losses.find_end(cursor.read().pattern);
+        if (!cursor.would_lose(end)) continue;
 
         // A cursor remembers the first deletion that overtook it, and the end of all records that it has lost. Copies
         // of the cursor share the PatternRead, so it is replaced instead of modified.
         PatternRead read = cursor.read();
         if (!cursor.has_loss()) read.loss.deleted_at = topics.front().deleted_at;
-        read.loss.end = std::max(read.loss.end, known->second);
+        read.loss.end = std::max(read.loss.end, end);
         cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
     }
 
-    return (of_log().size() + ends.size()) * kPatternCursorWork + matches / kMatchesPerWork;
+    return of_log().size() * kPatternCursorWork + losses.work();
 }
 
 /// Checks that the given numbers of new cursors and new committed offsets fit.

@@ -76,6 +76,22 @@ TEST_F(RuleState, CursorKeepsTheLossOfADeletedTopicUntilItIsReadOrAccepted) {
     EXPECT_EQ(change("resets", fmt::format("lsn: 1 as_of: {}", state.applied())), "1 0");
 }
 
+// The cursors share their searches, so one pattern could get the result of a similar one.
+TEST_F(RuleState, DeletionGivesEachPatternTheLossOfItsOwnTopics) {
+    std::string deletion;
+    for (const char* name : {"ab", "ab:1", "ab:x", "abc", "ac", "b"}) {
+        append(name);
+        deletion += fmt::format("topics {{ id: {} }} ", topic(name).record.id);
+    }
+    const std::map<std::string, uint64_t> ends{{"*", 61},    {"a*", 51},   {"a@*", 0},  {"aa*", 0}, {"ab*", 41},
+                                               {"ab:*", 31}, {"ab@*", 21}, {"b@*", 61}, {"c*", 0}};
+    for (const auto& [pattern, end] : ends)
+        apply(fmt::format("change_cursor {{ name: '{0}' pattern: '{0}' lsn: 1 }}", pattern));
+    apply("delete_topics { " + deletion + "}");
+    for (const auto& [pattern, end] : ends)
+        EXPECT_EQ(state.retention().cursors().find(kNoTopic, pattern)->read().loss.end, Lsn{end}) << pattern;
+}
+
 TEST(DeletedTopics, ForgottenDeletionsMatchThePatternsThatOverlapTheirPrefix) {
     state::DeletedTopics original, deleted;
     for (uint64_t n = 1; n <= state::DeletedTopics::kCountMax + 2; ++n)
