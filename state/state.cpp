@@ -193,7 +193,8 @@ void State::apply_topic_retention(const EntryHeader& header, const pb::Command& 
         effects.topic_retention = topic_retention_.trim_topic(request.trim_topic(), trim_point(), topics_);
     } else if (request.keep().has_expire()) {
         const pb::KeepStep::Expire& expire = request.keep().expire();
-        effects.topic_retention = topic_retention_.expire(expire.age_ms(), Lsn{expire.before()}, topics_);
+        const Lsn before = std::min(Lsn{expire.before()}, point_.lsn_next);
+        effects.topic_retention = topic_retention_.expire(expire.age_ms(), before, topics_);
     } else if (request.keep().has_clean()) {
         apply_clean(header, request.keep().clean(), effects);
     } else if (request.keep().has_end_purge()) {

@@ -441,11 +441,8 @@ TopicRetentionResult TopicRetention::expire(uint64_t age_ms, Lsn before, TopicTa
     // Records that are older than `age_ms` have also exceeded every shorter limit. These topics have their own age, so
     // the trim point does not apply to them.
     TopicRetentionResult result{.is_expiry = true};
-    result.work = topics.edit({}, [&](NamedTopic& topic) {
-        const TopicPolicy& policy = topic.details.policy;
-        if (policy.has_age_limit() && policy.age_ms <= age_ms)
-            result.died.extend(raise_floor(topic.details, before, {}));
-    });
+    result.work = topics.expire_aged(
+        age_ms, before, [&](TopicDetails& details) { result.died.extend(raise_floor(details, before, {})); });
     return result;
 }
 

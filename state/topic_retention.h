@@ -144,7 +144,8 @@ public:
     /// Makes the records of a topic before a position dead. Rejects a position beyond the topic's next one, an
     /// impossible LSN, and a trim for a size limit that is no longer in force.
     TopicRetentionResult trim_topic(const pb::TrimTopic& trim, Lsn trim_point, TopicTable& topics) const;
-    /// Makes the records before `before` dead in every topic whose own age limit is at most `age_ms`.
+    /// Makes the records before `before` dead in every topic whose own age limit is at most `age_ms`. Requires that
+    /// `before` does not exceed the end of the log.
     TopicRetentionResult expire(uint64_t age_ms, Lsn before, TopicTable& topics) const;
     /// Chooses the rule and the policy of a topic that is about to be created.
     void on_creation(NamedTopic& topic);

@@ -18,6 +18,8 @@ constexpr size_t kTopicsPerBlock = 512;
 constexpr size_t kRowsPerNamePage = 512;
 /// The number of rows that can be copied in sequence at the cost of one random access.
 constexpr size_t kRowsCopiedPerAccess = 4;
+/// The invariants are checked in every turn, so the age index of a larger table is exempt.
+constexpr size_t kCheckedRowsMax = 256;
 
 bool is_valid_topic(const NamedTopic& topic) {
     if (topic.record.next_position == Position{} || !check_topic_name(topic.name)) return false;
@@ -90,11 +92,38 @@ uint64_t TopicTable::visit(std::string_view prefix, const std::function<void(con
 }
 
 uint64_t TopicTable::edit(std::string_view prefix, const std::function<void(NamedTopic&)>& editor) {
+    by_age_.reset();
     return for_each_row(prefix, [&](size_t row) {
         NamedTopic topic = topic_at(row);
         editor(topic);
         details_[row] = topic.details;
     });
+}
+
+uint64_t TopicTable::expire_aged(uint64_t age_ms, Lsn before, const std::function<void(TopicDetails&)>& expire) {
+    uint64_t cost = 0;
+    if (!by_age_) {
+        by_age_.emplace();
+        cost += for_each_row({}, [this](size_t row) { index_age(row); });
+    }
+
+    // The leader expires each age separately, so most of the shorter ages are already past `before`.
+    for (auto& [limit_ms, group] : *by_age_) {
+        if (limit_ms > age_ms) break;
+        ++cost;
+        if (before <= group.expired_before) continue;
+        group.expired_before = before;
+        for (uint32_t row : group.rows)
+            if (!rows_[row].is_removed()) expire(details_[row]);
+        cost += group.rows.size() / 2;
+    }
+    return cost;
+}
+
+/// Adds a row to the age index, if there is one.
+void TopicTable::index_age(size_t row) {
+    const TopicPolicy& policy = details_[row].policy;
+    if (by_age_ && policy.has_age_limit()) (*by_age_)[policy.age_ms].rows.push_back(static_cast<uint32_t>(row));
 }
 
 std::string_view TopicTable::name_of(TopicId id) const {
@@ -126,6 +155,7 @@ uint64_t TopicTable::add(std::span<const NamedTopic> topics) {
         rows_.push_back({topic.record, static_cast<uint32_t>(topic.name.size()), static_cast<uint32_t>(names_.size())});
         set_owner(rows_.back(), topic.owner);
         details_.push_back(topic.details);
+        index_age(rows_.size() - 1);
         names_.append(topic.name);
         ++size_;
         name_bytes_ += topic.name.size();
@@ -178,6 +208,8 @@ void TopicTable::set_owner(Row& row, uint64_t owner) {
 
 /// Frees the rows and names of removed topics, and repacks the name index.
 void TopicTable::compact() {
+    by_age_.reset();
+
     // Move the remaining rows and names to the front, and record the new number of each row.
     std::vector<uint32_t> new_rows(rows_.size());
     uint32_t kept = 0, name_end = 0;
@@ -321,6 +353,17 @@ bool TopicTable::check_invariants() const {
     CHECK(size_ <= rows_.size() && name_bytes_ <= names_.size());
     CHECK(by_name_.size() <= size_ && size_ <= by_name_.size() * 2 * kRowsPerNamePage);
     CHECK(memory_bytes() <= memory_bytes_max(size_, name_bytes_));
+    if (!by_age_ || rows_.size() > kCheckedRowsMax) return true;
+
+    // A topic that an expiry would miss or skip would make this state differ from that of a restarted member.
+    for (size_t row = 0; row < rows_.size(); ++row) {
+        const TopicDetails& details = details_[row];
+        if (rows_[row].is_removed() || !details.policy.has_age_limit()) continue;
+        const auto group = by_age_->find(details.policy.age_ms);
+        CHECK(group != by_age_->end() && std::ranges::binary_search(group->second.rows, row));
+        CHECK_LE(std::min(group->second.expired_before, details.end_lsn),
+                 std::max(details.begin_lsn, details.first_lsn));
+    }
     return true;
 }
 

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <optional>
 #include <span>
 #include <string>
@@ -79,7 +80,7 @@ struct NamedTopic {
 /// Finds topics by ID or by name. Adding or removing topics invalidates all pointers and views into the table.
 ///
 /// Invariants: each row has its details and its name, the name index has as many pages as the topics need, and removed
-/// topics take no more memory than memory_bytes_max() allows.
+/// topics take no more memory than memory_bytes_max() allows. The age index, if there is one, has each age limit.
 class TopicTable {
 public:
     size_t size() const { return size_; }
@@ -103,13 +104,18 @@ public:
     const TopicRecord* find(std::string_view name) const;
     /// Returns a copy of the topic with this ID, or std::nullopt if the topic does not exist.
     std::optional<NamedTopic> describe(TopicId id) const;
-    /// Returns the details of the topic for modification, or nullptr if the topic does not exist.
+    /// Returns the details of the topic for modification, or nullptr if the topic does not exist. After a change of the
+    /// age limit, the caller must call edit(), which discards the age index.
     TopicDetails* find_details(TopicId id);
     /// Calls `visitor` for each topic whose name starts with `prefix`, in order of name. If `prefix` is empty, the
     /// topics are in order of ID instead. Returns the cost, as add() does.
     uint64_t visit(std::string_view prefix, const std::function<void(const NamedTopic&)>& visitor) const;
     /// Visits topics like visit(), and stores the changes that `editor` makes to their details.
     uint64_t edit(std::string_view prefix, const std::function<void(NamedTopic&)>& editor);
+    /// Calls `expire` for each topic whose age limit is at most `age_ms`, in no particular order. May skip a topic that
+    /// an earlier call has covered with the same or a higher `before`, which must not exceed the end of the log.
+    /// Returns the cost, as add() does.
+    uint64_t expire_aged(uint64_t age_ms, Lsn before, const std::function<void(TopicDetails&)>& expire);
     /// Returns the name of the topic, or an empty view if no topic has this ID.
     std::string_view name_of(TopicId id) const;
     /// Returns the number of topics whose names sort before `name`.
@@ -159,6 +165,11 @@ private:
     struct Slot {
         size_t page, offset;
     };
+    /// The topics that have one age limit.
+    struct AgeGroup {
+        std::vector<uint32_t> rows;  // includes removed topics
+        Lsn expired_before{};        // none of the topics has an earlier live record
+    };
     std::string_view name_at(size_t row) const {
         return {names_.data() + rows_[row].name_offset, rows_[row].name_size};
     }
@@ -169,6 +180,7 @@ private:
     size_t row_of(TopicId id) const;
     Slot slot_of(std::string_view name) const;
     void set_owner(Row& row, uint64_t owner);
+    void index_age(size_t row);
     void compact();
 
     std::vector<Row> rows_;              // in order of ID; a removed topic keeps its row until compact()
@@ -177,6 +189,8 @@ private:
     /// The row numbers of the existing topics in order of name, divided into pages so that a change moves only a few
     /// of them. Invariant: no page is empty.
     std::vector<std::vector<uint32_t>> by_name_;
+    /// The age index is not stored. edit() and compact() discard it, and expire_aged() builds it again.
+    std::optional<std::map<uint64_t, AgeGroup>> by_age_;
     size_t size_ = 0;
     uint64_t name_bytes_ = 0;
     Tally count_tally_, name_tally_;

@@ -217,6 +217,32 @@ TEST_F(RuleState, ExpiryIgnoresTheTrimPointAndSparesLongerRules) {
     EXPECT_FALSE(apply("keep { expire { age_ms: 200 before: 1000 } }"));
 }
 
+// The index of ages is not stored, so a stale one would make a member differ from one that has restarted. The fixture
+// reloads `state` after every entry.
+TEST_F(RuleState, ExpiryHasTheSameEffectWithoutARestart) {
+    state::State running(limits, {}, kFirstFeatureLevel);
+    Random random(1);
+    for (int i = 0; i < 1500 && !HasFailure(); ++i) {
+        const std::string name(1, static_cast<char>('a' + random.below(20)));
+        const state::TopicRecord* found = state.topics().find(name);
+        const uint64_t kind = random.below(20), age_ms = random.below(4), id = found != nullptr ? raw(found->id) : 0;
+        const uint64_t before = raw(log.end.lsn_next) + 20 - random.below(std::min<uint64_t>(i + 1, 20) * 2);
+        std::string text = fmt::format("keep {{ expire {{ age_ms: {} before: {} }} }}", age_ms, before);
+        if (kind == 0) text = fmt::format("change_rule {{ pattern: '*' age_ms: {} }}", age_ms);
+        if (kind == 1)
+            text = fmt::format("change_settings {{ topic: {} settings {{ retention_ms: {} }} }}", id, age_ms);
+        if (kind == 2) text = fmt::format("delete_topics {{ topics {{ id: {} }} }}", id);
+        if (id == 0)
+            text = fmt::format("create_topics {{ names: '{}' settings {{ retention_ms: {} }} }}", name, age_ms);
+
+        pb::Request request;
+        ASSERT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &request));
+        const auto entry = id != 0 && kind >= 10 ? log.topic_records(*found, 3) : log.add_request(request);
+        apply(entry), daemon::apply(running, entry);
+        ASSERT_EQ(running.digest(), state.digest()) << text;
+    }
+}
+
 TEST_F(RuleState, TopicTrimOnlyRisesAndNeedsAPossibleLsn) {
     append("other"), append("t");
     for (const char* fields : {"before: 5", "before: 5 lsn: 16", "before: 5 lsn: 22", "before: 12 lsn: 21"})

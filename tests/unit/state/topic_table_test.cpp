@@ -164,6 +164,23 @@ std::string encode_topic_block(const std::vector<state::NamedTopic>& topics) {
     return std::string(as_text(block.view()));
 }
 
+TEST(TopicTable, ExpiryVisitsOnlyTheAgesThatHaveNotReachedItsLsn) {
+    state::TopicTable table;
+    for (uint64_t i = 1; i <= 100; ++i) {
+        const std::string name = std::to_string(i);
+        const state::NamedTopic topic{{TopicId{i}}, name, {.policy = {.age_ms = i % 10}}};
+        table.add({&topic, 1});
+    }
+    const auto count_visits = [&](uint64_t age_ms, uint64_t before) {
+        int visits = 0;
+        table.expire_aged(age_ms, Lsn{before}, [&](state::TopicDetails&) { ++visits; });
+        return visits;
+    };
+    EXPECT_EQ(count_visits(4, 20), 40);
+    EXPECT_EQ(count_visits(5, 10), 10);
+    EXPECT_EQ(count_visits(9, 20), 50);
+}
+
 TEST(TopicTable, RejectsInvalidBlocks) {
     const state::NamedTopic first{{TopicId{2048}, Position{5}, Index{7}}, "a"};
     const std::string valid = encode_topic_block({first});
