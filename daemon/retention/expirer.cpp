@@ -10,8 +10,19 @@ namespace {
 
 constexpr Duration kSurveyInterval = seconds(1);
 /// A record stays readable for up to this fraction of its age limit after it has reached the limit.
-constexpr uint64_t kSearchesPerMaxAge = 64, kSearchIntervalMaxMs = 3'600'000;
+constexpr uint64_t kSearchesPerMaxAge = 64, kSearchIntervalMinMs = 1000, kSearchIntervalMaxMs = 3'600'000;
 constexpr uint64_t kSizeChecksPerLimit = 8;
+
+/// Returns how long a record may outlast the age limit `age_ms` until a search finds it.
+uint64_t allowed_delay_ms(uint64_t age_ms) {
+    return std::clamp(age_ms / kSearchesPerMaxAge, kSearchIntervalMinMs, kSearchIntervalMaxMs);
+}
+
+/// Returns the time between the searches for `age_ms`. A limit that is shorter by `spread_ms` has used up that much of
+/// its delay before the records even reach `age_ms`.
+Duration search_interval(uint64_t age_ms, uint64_t spread_ms) {
+    return milliseconds(static_cast<int64_t>(allowed_delay_ms(age_ms - spread_ms) - spread_ms));
+}
 
 bool has_grown(const state::TopicDetails& details, uint64_t checked_bytes) {
     const uint64_t limit = details.policy.bytes_max;
@@ -61,7 +72,7 @@ void Expirer::on_applied(const EntryHeader& header, const state::ApplyResult&) {
 
 Instant Expirer::deadline() const {
     if (findings_.term == Term{} || is_waiting_ || proposed_.is_in_flight()) return kNever;
-    return findings_.has_work ? context_.now : findings_.next_survey_at;
+    return findings_.has_work ? context_.now : std::min(findings_.next_survey_at, findings_.next_search_at);
 }
 
 void Expirer::end_turn() {
@@ -71,6 +82,7 @@ void Expirer::end_turn() {
     if (deadline() > context_.now) return;
 
     if (context_.now >= findings_.next_survey_at) survey();
+    findings_.next_search_at = kNever;
     findings_.has_work = replica_.core().accepts_proposals() && start_step();
 }
 
@@ -88,7 +100,8 @@ void Expirer::survey() {
 
     // Keep the results of earlier searches, but determine afresh which limits are still in use.
     std::map<uint64_t, Cutoff, std::greater<>>& cutoffs = findings_.cutoffs;
-    for (auto& [age_ms, cutoff] : cutoffs) cutoff = {.found = cutoff.found, .next_search_at = cutoff.next_search_at};
+    for (auto& [age_ms, cutoff] : cutoffs)
+        cutoff = {.found = cutoff.found, .searched_at = cutoff.searched_at, .next_search_at = cutoff.next_search_at};
     std::map<TopicId, SizeCheck> previous_sizes = std::exchange(findings_.sizes, {});
 
     state_.topics().visit({}, [&](const state::NamedTopic& topic) {
@@ -115,6 +128,25 @@ void Expirer::survey() {
     });
 
     std::erase_if(cutoffs, [](const auto& item) { return !item.second.is_limit && !item.second.is_lag; });
+    merge_similar_ages();
+}
+
+/// Lets each cutoff serve the slightly shorter age limits as well, since a step covers them anyway. A cutoff then needs
+/// up to twice as many searches, so that no record stays longer than it would with a cutoff of its own.
+void Expirer::merge_similar_ages() {
+    auto& cutoffs = findings_.cutoffs;
+    for (auto& [age_ms, cutoff] : cutoffs) {
+        for (auto shorter = cutoffs.upper_bound(age_ms); shorter != cutoffs.end(); shorter = cutoffs.erase(shorter)) {
+            const uint64_t spread_ms = age_ms - shorter->first;
+            if (shorter->second.is_lag || spread_ms > allowed_delay_ms(shorter->first) / 2) break;
+            cutoff.spread_ms = spread_ms;
+            cutoff.oldest = std::min(cutoff.oldest, shorter->second.oldest);
+        }
+
+        // The next search may have been scheduled before the shorter limits had live records.
+        const Instant due_at = cutoff.searched_at + search_interval(age_ms, cutoff.spread_ms);
+        cutoff.next_search_at = std::min(cutoff.next_search_at, due_at);
+    }
 }
 
 /// Proposes an Expire step for what the searches have found, and returns true if it did.
@@ -137,7 +169,9 @@ bool Expirer::propose_expiry() {
 bool Expirer::search_age() {
     const auto due_at = [](const auto& item) { return item.second.next_search_at; };
     const auto next = std::ranges::min_element(findings_.cutoffs, std::less<>(), due_at);
-    if (next == findings_.cutoffs.end() || context_.now < due_at(*next)) return false;
+    if (next == findings_.cutoffs.end()) return false;
+    findings_.next_search_at = due_at(*next);
+    if (context_.now < findings_.next_search_at) return false;
 
     // While the clocks are in doubt, nothing counts as old, and the search is repeated soon.
     auto& [age_ms, cutoff] = *next;
@@ -146,8 +180,8 @@ bool Expirer::search_age() {
     if (time == LogTime{}) return true;
 
     // The ends of the files give a bound for free. A read then finds the exact point.
-    const auto interval_ms = static_cast<int64_t>(std::min(age_ms / kSearchesPerMaxAge, kSearchIntervalMaxMs));
-    cutoff.next_search_at = std::max(cutoff.next_search_at, context_.now + milliseconds(interval_ms));
+    cutoff.searched_at = context_.now;
+    cutoff.next_search_at = context_.now + search_interval(age_ms, cutoff.spread_ms);
     cutoff.found = std::max(cutoff.found, find_older_than(time));
     if (cutoff.found < state_.point().lsn_next) search_by_time(age_ms, time);
     return true;

@@ -18,8 +18,9 @@ bool can_decide_retention(const Context& context, const Replica& replica, const 
 
 /// Proposes one Expire step or one trim of a topic at a time.
 ///
-/// Timestamps never decrease along the log, so an age corresponds to one LSN for all topics. A size limit is checked
-/// when its topic has grown by an eighth of the limit, when the limit changes, and after an election.
+/// Timestamps never decrease along the log, so an age corresponds to one LSN for all topics. Similar ages share their
+/// searches and steps. A size limit is checked when its topic has grown by an eighth of the limit, when the limit
+/// changes, and after an election.
 class Expirer final : public Component, public LogListener {
 public:
     Expirer(Context& context, Replica& replica, const state::State& state, LogReader& reader, const AgeClock& ages,
@@ -38,7 +39,8 @@ private:
         Lsn found{};             // the earlier records are older than the age
         Lsn oldest{UINT64_MAX};  // no topic with this age limit has an earlier live record
         bool is_limit = false, is_lag = false;
-        Instant next_search_at{};
+        uint64_t spread_ms = 0;  // the cutoff also serves the age limits that are shorter by at most this much
+        Instant searched_at{}, next_search_at{};
     };
     /// The last check of a topic's size limit.
     struct SizeCheck {
@@ -53,12 +55,14 @@ private:
         std::set<TopicId> unchecked{};                         // those whose check is due
         TopicId last_checked = kNoTopic;
         Instant next_survey_at{};
+        Instant next_search_at = kNever;  // the earliest of the cutoffs, unless there is work
         bool has_work = false;
         bool is_turn_of_sizes = false;
     };
 
     bool is_enabled() const;
     void survey();
+    void merge_similar_ages();
     bool start_step();
     bool propose_expiry();
     bool search_age();

@@ -102,6 +102,36 @@ TEST_F(Planning, SizeLimitKeepsAtLeastItsBytes) {
     EXPECT_EQ(limit_to(1), 16u);
 }
 
+struct PlanningWithoutRounds : Planning {
+    void SetUp() override { start_as_leader(); }
+};
+
+// Ages that share their searches must expire neither earlier nor later than ages with searches of their own.
+TEST_F(PlanningWithoutRounds, SimilarAgesShareTheirExpiriesWithoutAnExtraDelay) {
+    std::map<int64_t, TopicId> topics;  // by age
+    for (int64_t age_ms = 2000; age_ms <= 2600; age_ms += 40) {
+        ASSERT_TRUE(rpc(fmt::format("change_rule {{ pattern: 'a{0}' age_ms: {0} }}", age_ms)).has_retained());
+        topics[age_ms] = create(fmt::format("a{}", age_ms));
+    }
+    std::map<Lsn, Instant> appended_at;
+    const Index first = last();
+    for (int round = 0; round < 150; ++round) {
+        for (const auto& [age_ms, id] : topics) {
+            appended_at[state().point().lsn_next] = harness.kernel.now();
+            add(id);
+            ASSERT_TRUE(harness.run_until([&] { return state().applied() == last(); }));
+            const state::TopicDetails details = state().topics().describe(id)->details;
+            const auto age_of = [&](Lsn lsn) {
+                return (harness.kernel.now() - appended_at.lower_bound(lsn)->second).ms();
+            };
+            ASSERT_LE(age_of(state::live_range_of(details, {}).begin), age_ms + 1150);
+            ASSERT_TRUE(details.first_lsn <= details.begin_lsn || age_of(details.first_lsn - 1) >= age_ms);
+        }
+        harness.run_for(milliseconds(30));
+    }
+    EXPECT_LT(last() - first - appended_at.size(), 30u);
+}
+
 TEST_F(Planning, HoldAndCheckpointKeepDeadRecordsAndRaiseAnAlarm) {
     add_batches(2);
     ASSERT_TRUE(rpc("change_cursor { name: 'reader' lsn: 1 hold: true }").has_retained());
