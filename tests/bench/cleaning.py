@@ -4,9 +4,11 @@
               That cluster has a `snapshot.clean_delay` of half a second, so it cleans while it appends.
   erasure     Erases a topic that has a record in the middle one of many full archives.
   compaction  Compacts a topic that has two records for each of many keys.
+  ages        Compares the leader's CPU time for 2,000 appends/s to 61,000 topics whose 1,000 rules have different ages,
+              from 2 s on, with that for rules of a single age.
 
 A member's additional memory is its peak while it cleans, minus what it used after a restart just before. A run takes
-about four minutes and needs 15 GiB of disk space.
+about six minutes and needs 15 GiB of disk space.
 
 Exits with code 1 if a live record is missing, or if cleaning does not finish.
 """
@@ -16,12 +18,13 @@ import os
 import re
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 from tests.bench.appends import SMALL, Bench, describe
 from tests.bench.common import fail, positive, show_progress
-from tests.bench.topics import interleave, make_row, ratio_row, read, report, start_empty  # main calls report()
+from tests.bench.topics import append, interleave, make_row, ratio_row, read, report, start_empty  # main uses report()
 
 PROGRAMS = ["raftd", "raftctl", "bench_load"]
 STAND_INS = []
@@ -32,6 +35,8 @@ KEYS_PER_APPEND = 500_000
 EXPIRING, LASTING = "t0", "t1"
 SETTLE_S = 300
 MEMORY_GOAL_MIB = 128
+AGED_TOPICS, RULES, AGED_RATE = 61_000, 1000, 2000
+AGE_MIN_MS = 2000
 
 
 def add_arguments(add):
@@ -39,6 +44,7 @@ def add_arguments(add):
     add("--rounds", type=positive(int), default=3, help="number of rounds (default: %(default)s)")
     add("--archives", type=positive(int), default=100, help="archives of 64 MiB for the erasure (default: %(default)s)")
     add("--keys", type=positive(int), default=2_000_000, help="keys of the compacted topic (default: 2 million)")
+    add("--age-step-ms", type=positive(int), default=10, help="difference between the ages (default: %(default)s)")
     add("--part", action="append", choices=list(PARTS), help="run only this part; may be repeated")
 
 
@@ -172,7 +178,45 @@ def measure_compaction(bench):
     yield memory
 
 
-PARTS = {"appends": measure_appends, "erasure": measure_erasure, "compaction": measure_compaction}
+def measure_ages(bench):
+    def append_for(cluster, seconds):
+        return append(bench, cluster, int(seconds * AGED_RATE), "--topics", AGED_TOPICS, "--topic-prefix", "t",
+                      "--rate", AGED_RATE)
+
+    def count_commands(cluster):
+        status = query(cluster, "status")
+        return status["commit_index"] - status["commit_lsn"]
+
+    def load(cluster):
+        """Measures a part of one long run, after the longest age has begun to expire."""
+        bench.activate(cluster)
+        key = "cpu_s " + cluster.leader()
+        with ThreadPoolExecutor(1) as pool:
+            appending = pool.submit(append_for, cluster, warm_up_s + bench.options.seconds + 1)
+            time.sleep(warm_up_s)
+            commands, start, before = count_commands(cluster), time.monotonic(), cluster.usage()[key]
+            time.sleep(bench.options.seconds)
+            cores = (cluster.usage()[key] - before) / (time.monotonic() - start)
+            expiries = (count_commands(cluster) - commands) / (time.monotonic() - start)
+            appending.result()
+        if expiries == 0:
+            fail("no record has expired")
+        return {"cores": cores, "expiries": expiries}
+
+    warm_up_s, runs = (AGE_MIN_MS + RULES * bench.options.age_step_ms) / 1000 + 2, {}
+    for name, step_ms in ("one", 0), ("many", bench.options.age_step_ms):
+        cluster = start_empty(bench, name, 3)
+        for number in range(RULES):  # Of the topics t0 to t60999, each rule gets between 1 and 111.
+            cluster.ctl("retention", "set", "--topic", f"t{number}*", "--age", f"{AGE_MIN_MS + number * step_ms}ms",
+                        "--yes")
+        runs[name] = partial(load, cluster)
+    found = interleave(runs, bench.options.rounds)
+    yield ratio_row(f"The leader's CPU time with {AGED_TOPICS:,} topics and {RULES:,} ages, against one age",
+                    found["many"], found["one"], "cores", "cores", at_most=2)
+    yield ratio_row("Expiry commands in those runs", found["many"], found["one"], "expiries", "per second")
+
+
+PARTS = {"appends": measure_appends, "erasure": measure_erasure, "compaction": measure_compaction, "ages": measure_ages}
 
 
 def measure(options, programs, work):
