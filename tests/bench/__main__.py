@@ -17,6 +17,7 @@ Subcommands, each with its own --help:
   failover    measure how long appends pause when the leader is killed, hangs or transfers leadership
   state       measure how long applying entries blocks the event loop, with every table at its limit
   scale       compare a member that has a very long log with one that has an empty log, or measure many archives
+  large       compare appends, reads, restarts, backups, a replacement and an erasure at two sizes of a large log
   build       measure full and incremental build times, and the installed size
   readers     measure the delivery of new records to many HTTP readers, and a writer next to many native tails
   topics      compare appends and reads with and without topics
@@ -35,8 +36,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.bench import (appends, build_time, cleaning, failover, kafka_clients, mixed, python_client, readers,
-                         restart, s3, scale, state, topics, transports)
+from tests.bench import (appends, build_time, cleaning, failover, kafka_clients, large, mixed, python_client,
+                         readers, restart, s3, scale, state, topics, transports)
 from tests.bench.common import ROOT, fail
 from tests.harness.cluster import ENVIRONMENT
 
@@ -44,7 +45,7 @@ from tests.harness.cluster import ENVIRONMENT
 # add_arguments(), measure() and report().
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
                "kafka": kafka_clients, "state": state, "cleaning": cleaning, "python": python_client,
-               "s3": s3, "transports": transports, "failover": failover, "mixed": mixed}
+               "s3": s3, "transports": transports, "failover": failover, "mixed": mixed, "large": large}
 
 
 def find_programs(names, directory):
@@ -72,7 +73,8 @@ def main(arguments):
     programs = find_programs(benchmark.PROGRAMS, options.build) if benchmark.PROGRAMS else None
     if programs:  # The clusters of the test harness would otherwise use the development build.
         ENVIRONMENT["PATH"] = f"{programs}:{ENVIRONMENT['PATH']}"
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    for number in signal.SIGTERM, signal.SIGHUP:  # Unwinding stops the clusters and removes their files.
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
     with tempfile.TemporaryDirectory(prefix="raftd-bench.", dir=options.dir, ignore_cleanup_errors=True) as work:
         results = benchmark.measure(options, programs, Path(work).resolve())
     benchmark.report(results)
