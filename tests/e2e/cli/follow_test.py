@@ -5,6 +5,7 @@ import select
 import signal
 import socket
 import subprocess
+import threading
 import unittest
 import unittest.mock
 
@@ -33,6 +34,11 @@ class Outage(unittest.TestCase):
                                    env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.enterContext(process)
         self.addCleanup(process.kill)
+
+        # A case that reads the output up to a certain line would otherwise wait forever if that line is missing.
+        watchdog = threading.Timer(3 * TIMEOUT, process.kill)
+        watchdog.start()
+        self.addCleanup(watchdog.cancel)
         return process
 
     def check_consumed(self, cluster, cursor, consumer):
