@@ -266,6 +266,7 @@ void Simulation::restore_from_source() {
     coverage_.hit(CoveragePoint::restored_to_point, knobs_.has_restore_point);
     cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster, source_->backup(), source_->members(),
                                          source_->later_backup());
+    source_->replay(cluster_->checker().atomic);
     coverage_.hit(CoveragePoint::restored);
 }
 

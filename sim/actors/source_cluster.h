@@ -51,6 +51,7 @@ public:
     /// deleted after the restore point, because they do not come back.
     void replay(TopicChecker& checker) const;
     void replay(RetentionChecker& checker) const { checker.restore(as_bytes(entries_)); }
+    void replay(AtomicChecker& checker) const { checker.on_restored(cluster_->checker().atomic); }
     /// Returns true if no append of this cluster's clients was acknowledged after shut_down(). Such an
     /// acknowledgment could only come from the restored cluster.
     bool has_no_new_acks() const;

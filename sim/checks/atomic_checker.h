@@ -39,6 +39,8 @@ public:
 
     explicit AtomicChecker(Coverage& coverage) : coverage_(coverage) {}
 
+    /// Notes that the log begins with a backup of the cluster that `source` has checked.
+    void on_restored(const AtomicChecker& source) { bytes_max_ = source.bytes_max_; }
     /// Checks an encoded entry that `leader` has created after the entry `previous_chain`.
     void on_created(uint32_t member, const daemon::Node& leader, ByteView entry, uint64_t previous_chain);
     /// Notes that an entry is committed. Entries must be committed in log order.
