@@ -101,11 +101,15 @@ void AppendService::process(ClientConn& conn, const io::Frame& frame, const prot
     auto code = check_format(append, body.size());
     if (!code) code = check_leadership(conn, append);
     if (!code && !sequenced) code = check_capacity(conn, body.size());
-    if (code) return refuse(conn, frame.stream, {unknown_if_pending(*code, append.draft)}, sequenced);
 
     // Verifying the body reads all of it, so this check comes after the cheap ones.
-    if (const auto refusal = read_drafts(append, body)) return refuse(conn, frame.stream, *refusal, sequenced);
-    admit(conn, frame, append);
+    std::optional<AppendRefusal> refusal =
+        code ? AppendRefusal{unknown_if_pending(*code, append.draft)} : read_drafts(append, body);
+    if (!refusal) return admit(conn, frame, append);
+
+    // Clients recognize a member of version 0.4.0 by a `bad_batch` that names no draft.
+    if (is_atomic(append) && refusal->code == AppendCode::bad_batch && refusal->draft == 0) refusal->draft = UINT32_MAX;
+    refuse(conn, frame.stream, *refusal, sequenced);
 }
 
 /// Verifies the body of `append`, and sets drafts_ to its parts. An ordinary request has one.
