@@ -38,8 +38,8 @@ public:
     static constexpr uint64_t kStrideBytes = 8u << 20;
     /// A fetch that is further behind would take too long to catch up, and is ignored.
     static constexpr uint64_t kReachBytes = 256u << 20;
-    /// Each run can cost the member a read. A turn with fewer would not be worth opening a tail.
-    static constexpr uint64_t kRunsMin = 8;
+    /// Each run can cost the member a read. A turn with fewer runs or bytes would not be worth opening a tail.
+    static constexpr uint64_t kRunsMin = 8, kTurnBytesMin = 64u << 10;
     /// A member should read about this much of the log ahead of the gateway, but may always send kWindowBytesMin.
     static constexpr uint64_t kReadAheadBytes = 2u << 20, kWindowBytesMin = 16u << 10;
 
@@ -67,14 +67,18 @@ public:
 
     /// Returns true if a backlog that has read `extent` should make room for another one.
     bool is_turn_over(uint64_t credential_id, const BacklogExtent& extent) const {
-        if (extent.runs < kRunsMin) return false;
+        if (extent.runs < kRunsMin || extent.bytes < kTurnBytesMin) return false;
+
+        // One of the places belongs to this fetch. Without a second one, there is nobody to stay close to.
+        const auto begin = places_.lower_bound({credential_id, Lsn{}});
+        const auto end = places_.upper_bound({credential_id, Lsn{UINT64_MAX}});
+        if (begin == end || std::next(begin) == end) return false;
 
         // The gateway sees only LSNs, so it assumes that the records in between are as large as those of the backlog.
         const uint64_t record_bytes = std::max<uint64_t>(extent.bytes / extent.records, 1);
         const Lsn reach{raw(extent.first) - std::min(raw(extent.first), kReachBytes / record_bytes)};
         const auto other = places_.lower_bound({credential_id, reach});
-        const bool has_other = other != places_.end() && other->first == credential_id;
-        const Lsn hindmost = has_other ? std::min(other->second, extent.first) : extent.first;
+        const Lsn hindmost = other != end ? std::min(other->second, extent.first) : extent.first;
         return extent.last - hindmost >= kStrideBytes / record_bytes;
     }
 

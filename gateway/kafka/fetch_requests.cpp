@@ -343,7 +343,7 @@ private:
             const bool is_complete = client_.backlog->fill(kFetchBytesMax - std::min(bytes_, kFetchBytesMax));
             if (const uint64_t bytes = count_backlog_bytes(); bytes != 0) {
                 const BacklogExtent& extent = client_.backlog->extent();
-                client_.last_extent = extent;
+                if (extent.records != 0) client_.last_extent = extent;
 
                 // While memory is contended, the backlog is closed after each fetch. Each fetch should then be full,
                 // unless it would get too far ahead of the others.

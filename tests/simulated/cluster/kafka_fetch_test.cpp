@@ -305,13 +305,14 @@ TEST(SimKafkaPacing, ConsumersThatTakeTurnsStayTogether) {
 }
 
 TEST(BacklogPacer, OnlyNearbyFetchesWithTheSameCredentialShortenATurn) {
-    constexpr uint64_t kRecordBytes = 1024, kFirst = 1'000'000, kReach = BacklogPacer::kReachBytes / kRecordBytes;
+    constexpr uint64_t kRecordBytes = 8192, kFirst = 1'000'000, kReach = BacklogPacer::kReachBytes / kRecordBytes;
     BacklogPacer pacer;
     BacklogExtent sparse, dense;
     for (uint64_t i = 0; i < BacklogPacer::kRunsMin; ++i) {
         sparse.add(Lsn{kFirst + 100 * i}, kRecordBytes);
         dense.add(Lsn{kFirst + i}, kRecordBytes);
     }
+    const BacklogPacer::Place own(pacer, 7, Lsn{kFirst - 1});
     const auto is_shortened_by = [&](uint64_t credential_id, uint64_t lsn, const BacklogExtent& extent) {
         const BacklogPacer::Place place(pacer, credential_id, Lsn{lsn});
         return pacer.is_turn_over(7, extent);
@@ -323,6 +324,12 @@ TEST(BacklogPacer, OnlyNearbyFetchesWithTheSameCredentialShortenATurn) {
     EXPECT_FALSE(is_shortened_by(8, kFirst - kReach, sparse));
     EXPECT_EQ(BacklogPacer::limit_window(1u << 20, dense), 1u << 20);
     EXPECT_LT(BacklogPacer::limit_window(1u << 20, sparse), 32u << 10);
+
+    // A fetch that is alone gets a full response, and so does one that has read only a few bytes.
+    sparse.add(Lsn{kFirst + kReach}, kRecordBytes);
+    EXPECT_FALSE(pacer.is_turn_over(7, sparse));
+    sparse.bytes = BacklogPacer::kTurnBytesMin - 1;
+    EXPECT_FALSE(is_shortened_by(7, kFirst, sparse));
 }
 
 TEST(SimKafkaWideFetch, ServesTheEntireLogAndMorePartitionsThanOneTailHas) {
