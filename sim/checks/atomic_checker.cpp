@@ -88,6 +88,8 @@ void AtomicChecker::on_stored(uint32_t member, const daemon::Node& node, Chains 
 
 void AtomicChecker::after_turn(uint32_t member, const daemon::Node& node, Chains log, Index applied_before) {
     nodes_[member] = &node;
+    if (node.core().role() == raft::Role::leader && node.state().feature_level() >= kAtomicAppendLevel)
+        is_enabled_ = true;
     if (appends_.empty()) return;
 
     require_end(member, node.log_end().chain, "A2", "the log");

@@ -65,6 +65,9 @@ public:
     const Append* find(Lsn lsn) const;
     /// Returns the encoded size of the largest append so far.
     uint64_t bytes_max() const { return bytes_max_; }
+    /// Returns true once a leader has applied the feature level of atomic appends. A leader with a slow disk applies
+    /// the raise some time after it is committed.
+    bool is_enabled() const { return is_enabled_; }
 
 private:
     const Append* find_batch(uint64_t chain) const;
@@ -77,6 +80,7 @@ private:
     std::map<Lsn, const Append*> committed_;         // by the LSN after the last record
     std::map<uint32_t, const daemon::Node*> nodes_;  // of the running members
     uint64_t bytes_max_ = 0;
+    bool is_enabled_ = false;
 };
 
 }  // namespace raftd::sim

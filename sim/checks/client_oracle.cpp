@@ -157,7 +157,7 @@ void ClientOracle::on_submitted(RecordId first, const client::EncodedBatch& batc
 
 void ClientOracle::on_submitted(RecordId first, const AtomicSubmission& append) {
     Atomic atomic{.first_seq = first.seq, .expected_lsn = append.expected_lsn};
-    atomic.is_allowed = retention() == nullptr || retention()->replayed().feature_level() >= kAtomicAppendLevel;
+    atomic.is_allowed = retention() == nullptr || checker_.atomic.is_enabled();
 
     for (const client::EncodedBatch& part : append.parts) {
         if (part.count == 0) {

@@ -131,7 +131,7 @@ private:
         uint32_t record_count = 0, batch_count = 0;
         std::map<std::string, Position> conditions{};
         Lsn expected_lsn{};
-        bool is_allowed = true;  // by the feature level that was committed when the append was sent
+        bool is_allowed = true;  // by the feature level that a leader had applied when the append was sent
     };
     void check_atomic(RecordId id, Lsn lsn, const Atomic& sent) const;
     void check_atomic_refusal(RecordId first, const Submission& sent, const client::AppendReceipt& result);

@@ -291,6 +291,7 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
     }
 
     // Only a follower truncates its log, and never a committed entry. A leader may step down and truncate in one turn.
+    const uint64_t base = raw(node.core().state().log.base().index);
     if (keep < before) {
         if (member.role == Role::leader && node.core().role() == Role::leader && node.core().term() == member.term)
             fail(number, "truncated its own log to entry {} while it was the leader", keep);
@@ -299,7 +300,8 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         coverage_.hit(CoveragePoint::log_cut);
         coverage_.hit(CoveragePoint::config_cut, configs.truncate(number, keep));
         if (before - keep >= 10) coverage_.hit(CoveragePoint::log_cut_long);
-        atomic.on_cut(number, member.chains, keep, CoveragePoint::atomic_truncated);
+        // If a snapshot has replaced the log, `keep` is only where the comparison had to stop.
+        if (base <= keep) atomic.on_cut(number, member.chains, keep, CoveragePoint::atomic_truncated);
         member.chains.resize(keep + 1);
 
         // A follower may discard acknowledged entries that conflict with a newer leader's log. Its promise then covers
@@ -310,7 +312,6 @@ void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::
         }
     }
 
-    const uint64_t base = raw(node.core().state().log.base().index);
     if (base > keep) {  // an installed snapshot replaced the log
         if (base > committed()) fail(number, "installed a snapshot that includes uncommitted entries");
         member.chains.assign(committed_.begin(), committed_.begin() + static_cast<std::ptrdiff_t>(base) + 1);
