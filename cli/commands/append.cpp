@@ -241,7 +241,7 @@ private:
         if (!info) return explain_failure(info.error(), fmt::format("cannot open producer {}: ", options_.producer));
 
         // --resume compares the input with all records of the producer, so it cannot continue a second input.
-        can_resume_ = options_.resume || info->records == 0;
+        can_resume_ = options_.resume || (info->records == 0 && !info->is_uncertain);
         if (options_.resume) return resume(*info);
 
         // Reusing a producer without --resume is allowed, but appends duplicates if the input is the same.
@@ -684,9 +684,11 @@ private:
     void print_resume_hint() {
         bool is_lines =
             options_.records.empty() && options_.files.size() == 1 && options_.format.framing == Framing::lines;
+        const bool is_unconditional =
+            !atomic_ && (committed_ != 0 || !options_.expected());  // for the rest of the input
         if (can_resume_)
             print_hint(context_, resume_command());
-        else if (is_lines && !atomic_ && options_.metadata == MetadataFlags{})
+        else if (is_lines && is_unconditional && options_.metadata == MetadataFlags{})
             print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
                                              shell_quote(options_.files[0]), topic_flag(scope_)));
     }

@@ -98,11 +98,12 @@ Report report_resolutions(const SequenceRange& range, const std::vector<Resolved
     for (const auto& [sequence, status] : batches)
         report.line("{}{}", is_single ? "" : std::to_string(sequence) + "  ", format_resolution(status));
 
-    // Only a process that uses the producer can settle a pending batch.
+    // Only a process that uses the producer can settle a pending batch. --resume would, but it fails if the producer
+    // has an earlier input.
     if (const SequenceStatus& last = batches.back().status; last.status == ResolutionStatus::pending)
         report.hint(
-            fmt::format("to find out whether the batch was committed, run raftctl append "
-                        "--producer {} --resume with the same input and flags",
+            fmt::format("fence the sender with `raftctl append --producer {} </dev/null`; if the batch is "
+                        "still pending afterward, it was not committed",
                         shell_quote(last.producer.name)));
     return report.set_outcome(combined_outcome(batches));
 }

@@ -142,9 +142,16 @@ class AtomicAppend(unittest.TestCase):
     def test_a_producer_with_an_earlier_input_is_not_told_to_resume(self):
         with Cluster(1, gateways=0) as cluster:
             done = append_after(lambda: cluster.signal("n1", signal.SIGSTOP), cluster, *EXPIRING)
-            cluster.signal("n1", signal.SIGCONT)
+            cluster.kill("n1")
+            cluster.run("start")
             self.assertEqual(done.returncode, 5, done.stderr)
             self.assertRegex(last_hint(done), r"append --resolve \d+:2$")
+
+            # The hints must settle the outcome without appending anything.
+            resolve = last_hint(done).split()[1:]
+            follow(last_hint(cluster.run(*resolve, check=5)).split("`")[1], cluster.dir)
+            self.assertIn("pending", cluster.run(*resolve, check=5).stdout)
+            self.assertEqual(read(cluster), [(None, "earlier")])
 
 
 if __name__ == "__main__":
