@@ -90,7 +90,7 @@ class SlowLinks(unittest.TestCase):
     def test_a_failed_check_does_not_end_a_large_upload(self):
         attempt = raftd._deadline.Attempt(TIMEOUT)
         self.listener.close()
-        self.gateways._choose_check(0, None, attempt, bytes(100_000), is_stream=False)(TIMEOUT)
+        self.gateways._choose_check(0, None, attempt, "POST", bytes(100_000), is_stream=False)(TIMEOUT)
         self.assertFalse(self.gateways._hung)
 
 
@@ -180,12 +180,12 @@ class Failover(unittest.TestCase):
             self.enterContext(unittest.mock.patch.object(raftd._http, "_SILENCE_S", TIMEOUT))
             gateways = log._get_producer().gateways
             until(lambda: not is_isolated(), "the gateway has connected")
-            gateways._check_alive(0, None, TIMEOUT, is_stream=True)
+            gateways._check_alive(0, None, TIMEOUT, is_stream=True, change=None)
             cluster.kill("n1")
             until(is_isolated, "the gateway reports that it is cut off")
-            gateways._check_alive(0, None, TIMEOUT, is_stream=False)
+            gateways._check_alive(0, None, TIMEOUT, is_stream=False, change=None)
             with self.assertRaisesRegex(ConnectionError, "cut off"):
-                gateways._check_alive(0, None, TIMEOUT, is_stream=True)
+                gateways._check_alive(0, None, TIMEOUT, is_stream=True, change=None)
 
     @long_tier
     def test_a_new_reader_starts_at_the_gateway_that_responded_last(self):
