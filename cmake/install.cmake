@@ -98,3 +98,20 @@ endforeach()
 foreach(library raftd_archive raftd_shared)
     raftd_install_objcopy(${library} ${libdir} --strip-debug)
 endforeach()
+
+# The programs for the archive that scripts/package builds (docs/decisions/0072-download.md). They are linked from the
+# same objects, but contain OpenSSL and find their other libraries in ../lib.
+foreach(program raftd raftctl raftgate)
+    add_executable(portable_${program} EXCLUDE_FROM_ALL $<TARGET_OBJECTS:${program}>)
+    set_target_properties(portable_${program} PROPERTIES
+        OUTPUT_NAME ${program} RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/portable LINKER_LANGUAGE CXX)
+    # The static OpenSSL comes first and defines every symbol, so --as-needed drops the shared one. Its symbols stay
+    # hidden from the system's libcurl. On Debian 13, it needs zlib and zstd.
+    get_target_property(libraries ${program} LINK_LIBRARIES)
+    target_link_libraries(portable_${program} PRIVATE
+        -Wl,--whole-archive -l:libssl.a -l:libcrypto.a -Wl,--no-whole-archive ${libraries} z zstd)
+    target_link_options(portable_${program} PRIVATE -Wl,--as-needed -Wl,--exclude-libs,ALL)
+    # Unlike RUNPATH, the older RPATH also applies to the libraries' own dependencies.
+    target_link_options(portable_${program} PRIVATE -Wl,--disable-new-dtags)
+    set_target_properties(portable_${program} PROPERTIES INSTALL_RPATH $ORIGIN/../lib BUILD_WITH_INSTALL_RPATH ON)
+endforeach()

@@ -63,7 +63,8 @@ raftd_add_test(install.subproject long
 string(REPLACE ${PROJECT_SOURCE_DIR}/build- "" preset ${PROJECT_BINARY_DIR})
 foreach(name package machines)
     raftd_add_test(install.${name} long START_EARLY
-        PROGRAMS ${installed_programs} NEEDS clients debian network s3 systemd
+        PROGRAMS ${installed_programs} portable_raftd portable_raftctl portable_raftgate
+        NEEDS clients debian network s3 systemd
         COMMAND ${python} -m tests.install.${name}_test ${PROJECT_SOURCE_DIR} ${preset}
         PROPERTIES RESOURCE_LOCK package_directory ENVIRONMENT PYTHONPATH=${PROJECT_SOURCE_DIR})
 endforeach()

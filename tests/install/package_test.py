@@ -1,5 +1,5 @@
-"""Tests the Debian packages: the build is reproducible, lintian accepts them, and members run under their systemd
-units in a separate system.
+"""Tests the files of a release: the build is reproducible, the archive and the wheel work without installation, lintian
+accepts the Debian packages, and members run under their systemd units in a separate system.
 
 usage: python3 -m tests.install.package_test TREE PRESET
 """
@@ -11,8 +11,10 @@ import subprocess
 import sys
 import tempfile
 import time
+import zipfile
 
-from tests.harness.s3_server import Garage, find_program
+from tests.harness.cluster import BASE_PORT, stop_processes_in
+from tests.harness.s3_server import Garage, StubServer, find_program
 from tests.install.own_system import OwnSystem, Unavailable, until
 
 TREE, PRESET = pathlib.Path(sys.argv[1]).resolve(), sys.argv[2]
@@ -31,6 +33,54 @@ def package(into):
     done = subprocess.run([TREE / "scripts" / "package", "--preset", PRESET, "--into", into], text=True,
                           stdout=subprocess.PIPE, check=True)
     return {pathlib.Path(path).name: pathlib.Path(path).read_bytes() for path in done.stdout.splitlines()}
+
+
+def check_bundled_libraries(tree):
+    """Checks that the programs take only the runtime libraries of C and C++ from the system."""
+    for program in (tree / "bin").iterdir():
+        found = dict(re.findall(r"(\S+) => (.*)", subprocess.check_output(["ldd", program], text=True)))
+        from_system = {name.split(".")[0] for name, path in found.items() if not path.startswith(str(tree))}
+        assert from_system <= {"libc", "libm", "libgcc_s", "libstdc++"}, f"{program.name} needs {from_system}"
+        # The system's libcurl must get the system's OpenSSL, which may be newer.
+        assert not {"libssl.so.3", "libcrypto.so.3"} & found.keys(), f"{program.name} loads OpenSSL"
+        symbols = subprocess.check_output(["nm", "--dynamic", program], text=True)
+        assert not re.search(r" (SSL|EVP)_", symbols), f"{program.name} shares symbols with OpenSSL"
+
+    licenses = " ".join(path.name for path in (tree / "licenses").iterdir())
+    libraries = [path.name.split(".")[0].removeprefix("lib") for path in (tree / "lib").iterdir()]
+    for name in *libraries, "libssl", "boost", "cli11", "nlohmann", "Apache-2.0":
+        assert name in licenses, f"no license for {name} in {licenses}"
+
+
+def check_archive(archive, wheel, work):
+    """Unpacks the archive in the new directory `work`, and uses its programs with both copies of the Python client."""
+    work.mkdir()
+    subprocess.run(["tar", "-xf", archive, "-C", work], check=True)
+    tree = work / archive.name.removesuffix(".tar.gz")
+    check_bundled_libraries(tree)
+    with zipfile.ZipFile(wheel) as files:
+        assert any(name.endswith("/LICENSE") for name in files.namelist()), files.namelist()
+
+    def run(*words, **variables):
+        return subprocess.check_output(words, cwd=work, env={"PATH": str(tree / "bin"), **variables}, text=True)
+
+    try:
+        for port, (name, *flags) in enumerate([("plain",), ("secure", "--tls")], BASE_PORT + 1):
+            run("raftctl", "init", name, "--nodes", "1", "--base-port", str(port), *flags)
+            run("raftctl", "--cluster", name, "start")
+            assert run("raftctl", "--cluster", name, "append", "hello") == "1\n"
+
+        for client in tree / "client/python", wheel:
+            program = f"import raftd; raftd.Log('http://127.0.0.1:{BASE_PORT + 201}').append('python')"
+            run(sys.executable, "-S", "-c", program, PYTHONPATH=str(client))
+        assert run("raftctl", "--cluster", "plain", "tail").split() == ["hello", "python", "python"]
+
+        with StubServer() as server:
+            run("raftctl", "--cluster", "secure", "snapshot", "save", "--into", server.location("backup"),
+                **server.environment)
+            assert server.list("backup")
+    finally:
+        stop_processes_in(work)
 
 
 def check_units():
@@ -301,7 +351,11 @@ def main():
         step("build the packages twice")
         first, again = package(f"{directory}/first"), package(f"{directory}/again")
         assert first == again, f"different bytes: {[name for name in first if first[name] != again.get(name)]}"
-        packages = sorted(pathlib.Path(directory, "first").iterdir())
+        step("the archive and the wheel")
+        [archive], [wheel] = (pathlib.Path(directory, "first").glob(name) for name in ("*.tar.gz", "*.whl"))
+        check_archive(archive, wheel, pathlib.Path(directory, "with space"))
+
+        packages = sorted(pathlib.Path(directory, "first").glob("*.deb"))
         headers = next(path for path in packages if path.name.startswith("libraftd-dev"))
         needs = subprocess.run(["dpkg-deb", "-f", headers, "Depends"], text=True, stdout=subprocess.PIPE, check=True)
         assert re.search(r"\blibboost1\.\d+-dev,", needs.stdout), f"no versioned Boost dependency in {needs.stdout}"
