@@ -16,8 +16,8 @@ import unittest
 from client.python import raftd
 from tests.e2e.storage import freeze
 from tests.e2e.storage.definitions import describe_definitions, state_keys
-from tests.e2e.storage.freeze import (ARCHIVED_ORDERS, DAY_S, EARLY, FROZEN, JOB, LATE, RECENT_ORDERS, STATE,
-                                      TRIMMED_COUNT, address_of, connect_kafka, own_clock, request_as_shop)
+from tests.e2e.storage.freeze import (ARCHIVED_ORDERS, DAY_S, EARLY, FROZEN, JOB, LATE, LEDGER, RECENT_ORDERS,
+                                      STATE, TRIMMED_COUNT, address_of, connect_kafka, own_clock, request_as_shop)
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, run_foreground, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
@@ -196,6 +196,8 @@ class DiskFormat(unittest.TestCase):
                 self.assertNotIn("state_rebuilt", (cluster.dir / "n1/raftd.log").read_text())
                 self.check_contents(cluster)
                 self.check_connections(cluster, issued)
+                if issued.get("has_atomic_appends"):
+                    self.check_atomic_appends(cluster)
                 self.assertEqual(document(cluster, "retention", "show")["records"], 1000)
                 groups = {group["name"]: group["members"] for group in document(cluster, "group", "list")["groups"]}
                 self.assertEqual(groups, {"billing": 0, "mailer": 1})
@@ -239,6 +241,20 @@ class DiskFormat(unittest.TestCase):
                 cluster.dir /= "replaced"
                 cluster.run("fsck", "n2")
                 self.assertEqual(run_foreground(cluster, "n2")[0], 23)
+
+    def check_atomic_appends(self, cluster):
+        """Checks the archived append with its producer's result, and the later one in the log and in the bucket."""
+        freeze.append_to_ledger(cluster, EARLY, "--producer", "ledger", "--resume")  # This must append nothing.
+        with raftd.Log(cluster.url()) as log:
+            records = list(log.tail(topic="ledger/*"))
+        self.assertEqual([(record.topic, record.data.decode()) for record in records],
+                         list(zip(LEDGER * 2, EARLY[-len(LEDGER):] + LATE[-len(LEDGER):])))
+
+        recent = records[len(LEDGER):]
+        with StubServer() as server, server.configured():
+            server.objects = read_tree(cluster.dir / "bucket")
+            restored = document(cluster, "snapshot", "restore", LOCATION, "../cut", "--to", recent[1].lsn, "--dry-run")
+        self.assertEqual(restored["lsn"], recent[0].lsn - 1, "a restore does not split the append")
 
     def check_connections(self, cluster, issued):
         """Checks what the frozen version's clients and members send."""

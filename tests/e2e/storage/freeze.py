@@ -41,6 +41,7 @@ LATE = [f"late {number}" for number in range(1, 11)]
 JOB = [f"job {number}" for number in range(1, 21)]
 STATE = "what 30 records came to\n" * 50_000  # fills a segment, which is then sealed
 ARCHIVED_ORDERS, RECENT_ORDERS = ["order 1", "order 2"], ["order 3"]
+LEDGER = ["ledger/a", "ledger/b", "ledger/a"]  # Since level 5, EARLY and LATE end with atomic appends to these topics.
 TRIMMED_COUNT = 13  # the records that precede EARLY
 # Nothing may expire while later versions use the fixture.
 CENTURY, CENTURY_MS = "100y", 100 * 365 * 86_400_000
@@ -230,9 +231,16 @@ def add_group_member(cluster):
     kafka.call("SyncGroup", "mailer", generation, member, None, [(member, b"")], group="mailer")
 
 
+def append_to_ledger(cluster, records, *flags):
+    """Appends the last of the `records` atomically, one to each topic in LEDGER."""
+    lines = [json.dumps({"topic": topic, "data": data}) + "\n" for topic, data in zip(LEDGER, records[-len(LEDGER):])]
+    cluster.run("append", "--atomic", "--format", "jsonl", *flags, stdin="".join(lines))
+
+
 def add_log(cluster):
     """Appends the records that remain in the log, some in archives and later ones in log segments."""
-    cluster.run("append", stdin="\n".join(EARLY))
+    cluster.run("append", stdin="\n".join(EARLY[:-len(LEDGER)]))
+    append_to_ledger(cluster, EARLY, "--producer", "ledger")
     cluster.run("cursor", "set", "audit", TRIMMED_COUNT + 5, "--hold-max", "1GiB")
     cluster.run("checkpoint", "put", "-", "--upto", TRIMMED_COUNT + 30, stdin=STATE)
     cluster.run("retention", "set", "--records", 1000, "--yes")
@@ -246,8 +254,9 @@ def add_log(cluster):
         cluster.run("member", "add", "n3", "--local", "--http", "off", "--kafka", "off")
         cluster.run("member", "remove", "n3", "--yes")
         add_group_member(cluster)
-        lsn = append(cluster, *LATE)
-        assert saver.stop() == lsn
+        lsn = append(cluster, *LATE[:-len(LEDGER)])
+        append_to_ledger(cluster, LATE)
+        assert saver.stop() == lsn + len(LEDGER)
 
 
 def add_settings(cluster):
@@ -290,7 +299,8 @@ def freeze_cluster(file):
         add_backups(cluster, server.objects)
         add_settings(cluster)
         add_volume(cluster)
-        issued |= {"hello": wire.hello().hex(), "inside_jump_s": began_s + DAY_S, "frozen_s": round(time.time())}
+        issued |= {"hello": wire.hello().hex(), "inside_jump_s": began_s + DAY_S, "frozen_s": round(time.time()),
+                   "has_atomic_appends": True}
         (cluster.dir / "issued.json").write_text(json.dumps(issued, indent=1) + "\n")
         excluded = [f"--exclude={pattern}" for pattern in ("raft*.log*", "*.pid", "*.sock", "./n3*")]
         subprocess.run(["tar", "-C", cluster.dir, "--zstd", "--sort=name", "--owner=0", "--group=0", *excluded,
