@@ -686,11 +686,13 @@ private:
             options_.records.empty() && options_.files.size() == 1 && options_.format.framing == Framing::lines;
         const bool is_unconditional =
             !atomic_ && (committed_ != 0 || !options_.expected());  // for the rest of the input
+        const std::string id_flag =
+            options_.topic_id == kNoTopic ? "" : fmt::format(" --topic-id {}", options_.topic_id);
         if (can_resume_)
             print_hint(context_, resume_command());
         else if (is_lines && is_unconditional && options_.metadata == MetadataFlags{})
-            print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}", committed_ + 1,
-                                             shell_quote(options_.files[0]), topic_flag(scope_)));
+            print_hint(context_, fmt::format("tail -n +{} {} | raftctl append{}{}", committed_ + 1,
+                                             shell_quote(options_.files[0]), topic_flag(scope_), id_flag));
     }
 
     /// Returns the original command line with --resume.

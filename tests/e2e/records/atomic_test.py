@@ -139,6 +139,19 @@ class AtomicAppend(unittest.TestCase):
             self.assertEqual((done.returncode, read(cluster)), (6, [(None, "earlier")]))
 
     @long_tier
+    def test_the_hint_after_an_interrupt_keeps_the_topic_id(self):
+        with Cluster(1, gateways=0) as cluster:
+            topic_id = json.loads(cluster.run("append", "--topic", "a", "-o", "json", "x").stdout)["topic_id"]
+            flags = f"--topic a --topic-id {topic_id}"
+            with subprocess.Popen(["raftctl", "append", "--file", "/dev/stdin", *flags.split()], cwd=cluster.dir,
+                                  text=True, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                  stderr=subprocess.PIPE) as process:
+                print("first", file=process.stdin, flush=True)
+                process.stdout.readline()
+                process.send_signal(signal.SIGINT)
+                self.assertIn(f"| raftctl append {flags}", process.stderr.read())
+
+    @long_tier
     def test_a_producer_with_an_earlier_input_is_not_told_to_resume(self):
         with Cluster(1, gateways=0) as cluster:
             done = append_after(lambda: cluster.signal("n1", signal.SIGSTOP), cluster, *EXPIRING)
