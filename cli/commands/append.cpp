@@ -239,6 +239,7 @@ private:
     Result<void> open_producer() {
         const auto info = client_.open_producer();
         if (!info) return explain_failure(info.error(), fmt::format("cannot open producer {}: ", options_.producer));
+        epoch_ = info->epoch;
 
         // --resume compares the input with all records of the producer, so it cannot continue a second input.
         can_resume_ = options_.resume || (info->records == 0 && !info->is_uncertain);
@@ -666,6 +667,7 @@ private:
                                    ? fmt::format("; producer {}, sequence {}", in_doubt_.producer, in_doubt_.first)
                                    : fmt::format("; producer {}, sequences {} to {}", in_doubt_.producer,
                                                  in_doubt_.first, in_doubt_.last);
+        if (in_doubt_.first != 0 && epoch_ != 0) failure.message += fmt::format(", epoch {}", epoch_);
         if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
         if (failure_) failure.message += " (" + failure_->message + ")";
 
@@ -676,8 +678,9 @@ private:
         if (can_resume_)
             failure.hint = resume_command();  // resumes after the committed records
         else if (in_doubt_.first != 0)
-            failure.hint = fmt::format("raftctl append --resolve {}:{}{}", in_doubt_.producer, in_doubt_.first,
-                                       in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last));
+            failure.hint = fmt::format("raftctl append --resolve {}:{}{}{}", in_doubt_.producer, in_doubt_.first,
+                                       in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last),
+                                       epoch_ == 0 ? "" : fmt::format("@{}", epoch_));
         return fail(context_, explain_failure(failure));
     }
 
@@ -731,6 +734,7 @@ private:
     uint64_t resumed_records_ = 0;  // with --atomic and --resume, what the producer has appended
     std::vector<client::BatchInfo> resumed_batches_;
     std::string output_;
+    uint32_t epoch_ = 0;          // at which this run opened the named producer, if there is one
     bool can_resume_ = false;     // --resume would continue this run
     bool output_failed_ = false;  // cannot print LSNs; appending continues anyway
     bool output_closed_ = false;  // the reader closed standard output
@@ -933,7 +937,7 @@ void add_append(Command& raftctl) {
 
     command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,
                        "look up the outcome of a batch after exit code 5, instead of appending; accepts a "
-                       "range such as 17:42-45");
+                       "range such as 17:42-45, and a named producer's epoch, as in 17:42@3");
 }
 
 }  // namespace raftd::cli

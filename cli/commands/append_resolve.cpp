@@ -1,4 +1,4 @@
-// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST]` looks up batches whose outcome was unknown.
+// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST][@EPOCH]` looks up batches whose outcome was unknown.
 #include <charconv>
 
 #include "base/format.h"
@@ -12,11 +12,13 @@ using client::SequenceStatus;
 struct SequenceRange {
     std::string producer;
     uint64_t first = 0, last = 0;  // sequence numbers, inclusive
+    uint32_t epoch = 0;            // at which the sender opened a named producer; 0 to accept any sender's batches
 };
 
 struct ResolvedBatch {
     uint64_t sequence;
     SequenceStatus status;
+    bool is_contested = false;  // a batch has this number, but another process may have sent it
 };
 
 std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
@@ -35,6 +37,12 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
         pos = last_pos;
     }
 
+    if (pos != end && *pos == '@') {
+        auto [epoch_pos, epoch_ec] = std::from_chars(pos + 1, end, range.epoch);
+        if (epoch_ec != std::errc() || range.epoch == 0) return std::nullopt;
+        pos = epoch_pos;
+    }
+
     // Sequence numbers start at 1.
     if (pos != end || range.first == 0 || range.last < range.first) return std::nullopt;
     return range;
@@ -51,9 +59,13 @@ std::string format_committed_lsns(const SequenceStatus& resolution) {
            (resolution.first_position ? ", " + range("position", raw(*resolution.first_position)) : "");
 }
 
-std::string format_resolution(const SequenceStatus& resolution) {
-    switch (resolution.status) {
-        case ResolutionStatus::committed: return format_committed_lsns(resolution);
+std::string format_resolution(const ResolvedBatch& batch) {
+    if (batch.is_contested)
+        return "forgotten: the producer was opened again, so the batch with this number may be from a later run (" +
+               format_committed_lsns(batch.status) + ")";
+
+    switch (batch.status.status) {
+        case ResolutionStatus::committed: return format_committed_lsns(batch.status);
         case ResolutionStatus::aborted: return "aborted: the batch is not in the log and never will be";
         case ResolutionStatus::pending:
             return "pending: the batch is not in the log, but a process that uses this producer can still "
@@ -68,10 +80,10 @@ std::string format_resolution(const SequenceStatus& resolution) {
 /// Returns the outcome of the command: unknown if that of any batch is, and otherwise `not_found` if any was aborted.
 Errc combined_outcome(const std::vector<ResolvedBatch>& resolutions) {
     Errc outcome = Errc::ok;
-    for (const auto& [sequence, batch] : resolutions) {
-        if (batch.status == ResolutionStatus::aborted)
+    for (const ResolvedBatch& batch : resolutions) {
+        if (batch.status.status == ResolutionStatus::aborted)
             outcome = Errc::not_found;
-        else if (batch.status != ResolutionStatus::committed)
+        else if (batch.status.status != ResolutionStatus::committed)
             return Errc::unknown;
     }
     return outcome;
@@ -95,8 +107,12 @@ Report report_resolutions(const SequenceRange& range, const std::vector<Resolved
     const bool is_single = range.first == range.last;
     Report report =
         is_single ? Report(batch_to_json(batches.front())) : Report::list("batches", batches, batch_to_json);
-    for (const auto& [sequence, status] : batches)
-        report.line("{}{}", is_single ? "" : std::to_string(sequence) + "  ", format_resolution(status));
+    for (const ResolvedBatch& batch : batches)
+        report.line("{}{}", is_single ? "" : std::to_string(batch.sequence) + "  ", format_resolution(batch));
+
+    // Only the records can show who sent a contested batch.
+    if (const ResolvedBatch& first = batches.front(); first.is_contested && first.status.first_lsn)
+        report.hint(fmt::format("compare the input with `raftctl tail --from {}`", *first.status.first_lsn));
 
     // Only a process that uses the producer can settle a pending batch. --resume would, but it fails if the producer
     // has an earlier input.
@@ -122,7 +138,12 @@ Result<Report> append_resolve(const Context& context, const std::string& argumen
     std::vector<ResolvedBatch> batches;
     for (uint64_t sequence = range->first; sequence <= range->last; ++sequence) {
         TRY(status, connection.admin.resolve(range->producer, sequence));
-        batches.push_back({sequence, std::move(status)});
+
+        // The next run of a named producer reuses the number of a batch that was not committed.
+        const bool was_reopened = range->epoch != 0 && status.producer.epoch != range->epoch;
+        const bool is_contested = was_reopened && status.status == ResolutionStatus::committed;
+        if (is_contested) status.status = ResolutionStatus::forgotten;
+        batches.push_back({sequence, std::move(status), is_contested});
     }
     return report_resolutions(*range, batches);
 }

@@ -158,13 +158,19 @@ class AtomicAppend(unittest.TestCase):
             cluster.kill("n1")
             cluster.run("start")
             self.assertEqual(done.returncode, 5, done.stderr)
-            self.assertRegex(last_hint(done), r"append --resolve \d+:2$")
+            self.assertRegex(last_hint(done), r"append --resolve \d+:2@2$")
 
             # The hints must settle the outcome without appending anything.
             resolve = last_hint(done).split()[1:]
             follow(last_hint(cluster.run(*resolve, check=5)).split("`")[1], cluster.dir)
             self.assertIn("pending", cluster.run(*resolve, check=5).stdout)
             self.assertEqual(read(cluster), [(None, "earlier")])
+
+            # The next run reuses the sequence number, which must not make the lost batch look committed.
+            cluster.run("append", "--producer", "used", "next")
+            reused = cluster.run(*resolve, check=5)
+            self.assertEqual(follow(last_hint(reused).split("`")[1], cluster.dir).stdout, "next\n")
+            self.assertEqual(cluster.run("append", "--resolve", "used:2@4").stdout, "committed at LSN 2\n")
 
 
 if __name__ == "__main__":
