@@ -162,7 +162,8 @@ const std::vector<Route> kRoutes{
      Permission::append,
      "Returns the state of a producer, identified by ID or name.",
      {{"sequence", ParamType::number,
-       "return the `outcome` of this batch: `committed`, `aborted`, `pending` or `forgotten`"},
+       "return this batch's `outcome`: `committed`, `aborted`, `pending` or `forgotten`; a new epoch reuses the "
+       "numbers of uncommitted batches"},
       {"batches", ParamType::number, "also list up to this many of the latest batches, oldest first"},
       {"receipt", ParamType::opaque,
        "resolve an append that returned status 424; fences its batches that are still in flight"}},
