@@ -435,7 +435,7 @@ class Gateways:
         """Keeps waiting for a change that is behind a slow commit. A failed check only lets `change` expire."""
         try:
             if silence_s >= _SILENCE_S:
-                self._is_isolated(index, self._get_patience, change)
+                self._is_isolated(index, change.get_left, change)
         except (OSError, http.client.HTTPException) as reason:
             if _is_from_signal_handler(reason):
                 raise

@@ -117,6 +117,15 @@ class Uploads(FakeGateway):
         self.assertEqual(list(self.threads.map(lambda case: case[0].append(case[1]).count, cases)), [1] * 4)
 
     @long_tier
+    def test_a_health_check_ends_with_the_timeout_of_its_append(self):
+        ended_checks = []
+        self.gateway.on_request = lambda _: self.is_over.wait(TIMEOUT)
+        self.gateway.on_check = lambda _: ended_checks.append(self.is_over.wait(TIMEOUT))
+        with unittest.mock.patch.multiple(raftd._http, _ATTEMPT_S=2 * TIMEOUT, _SILENCE_S=0.1):
+            self.assertRaises(raftd.Unknown, self.log().append, "x")
+        self.assertEqual(ended_checks, [])
+
+    @long_tier
     def test_an_upload_leaves_a_gateway_that_is_paused_or_cut_off(self):
         for self.gateway.on_check in (lambda _: self.is_over.wait(TIMEOUT),
                                       lambda request: request.start(200, [("Raftd-Isolated", "true")])):
