@@ -166,8 +166,11 @@ std::optional<Error> find_join_refusal(const PreparedStart& start, const Cluster
             if (finding.cause == "not_a_member" && finding.member == name && is_awaiting_admission)
                 return error(Errc::conflict, finding.message, finding.hint);
 
+        // After a replacement, the block with this name describes the successor and must stay.
+        const bool has_successor = std::ranges::any_of(
+            view.leader->status->members(), [&](const pb::MemberInfo& other) { return other.name() == name; });
         std::string hint = "raftctl stop " + name;
-        if (!conf::has_config_index(*start.survey.cluster.spec))
+        if (!has_successor && !conf::has_config_index(*start.survey.cluster.spec))
             hint += ", then delete its block from the source of " + start.survey.cluster.file;
         return error(Errc::conflict, fmt::format("{} is running, but was removed from {}", name, cluster_name), hint);
     }

@@ -504,10 +504,13 @@ private:
             has_base ? "raftctl member apply --rebase cluster.toml; set its address in that file; raftctl restart " +
                            member.name
                      : "write a cluster.toml with that address; raftctl member apply";
-        return error(Errc::unavailable,
-                     fmt::format("{} is not listening at {} and {} yet, so it keeps its old address", member.name,
-                                 member.peer, member.client),
-                     fmt::format("on its machine: {}; then rerun the same command on this machine", remote_steps));
+        return error(
+            Errc::unavailable,
+            fmt::format("{} is not listening at {} and {} yet, so it keeps its old address", member.name, member.peer,
+                        member.client),
+            fmt::format("on its machine: {}; then rerun the same command on this machine. If its data is lost, "
+                        "run raftctl member replace {} --peer {} --client {} --prepare-dir DIR",
+                        remote_steps, member.name, shell_quote(member.peer), shell_quote(member.client)));
     }
 
     /// Says what remains of a change that has ended with `failure`, and returns `failure`. Stops the daemon of an
