@@ -338,13 +338,17 @@ io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
 }
 
 /// Returns the ID of the member that cluster.toml now places in the gateway's directory, or 0 if there is none.
+/// If that file has no ID, uses the member's own record, because a member and its replacement have the same name.
 uint64_t load_member_id(const Arguments& arguments) {
     const auto spec = conf::load_cluster_spec(cluster_file(arguments));
     const conf::MemberSpec* member = spec ? conf::find_member(*spec, arguments.member_name) : nullptr;
     std::error_code ignored;
     const bool is_here = member != nullptr && !member->data.empty() &&
                          equivalent(cluster_directory(arguments) / member->data, arguments.member_dir, ignored);
-    return is_here ? raw(member->id) : 0;
+    if (!is_here) return 0;
+
+    const auto recorded = member->id == NodeId{} ? conf::read_addresses(arguments.member_dir) : std::nullopt;
+    return raw(recorded ? recorded->id : member->id);
 }
 
 /// Returns the client addresses of the members. A member's gateway tries that member first, so that reads stay on the
@@ -426,6 +430,7 @@ Result<void> start_listening(const Arguments& arguments, io::asio::HttpServer& s
     self.set_is_standalone(!arguments.member);
     self.set_name(arguments.member ? arguments.member->name : conf::format_host_port(http));
     self.set_id(arguments.member ? raw(arguments.member->id) : settings.broker_id);
+    if (arguments.member && self.id() == 0) self.set_id(load_member_id(arguments));
     self.set_version(RAFTD_VERSION);
     self.set_url((options.principal ? "https://" : "http://") + conf::format_host_port(http));
 

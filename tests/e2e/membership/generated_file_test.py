@@ -8,7 +8,7 @@ import socket
 import unittest
 import urllib.request
 
-from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, raftctl
+from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.tiers import long_tier
 
 
@@ -224,6 +224,39 @@ class GeneratedFile(unittest.TestCase):
             del template.blocks["n3"]
             self.apply_confirmed(template, "remove n3")
             template.run("append", "one", on="n2")
+
+    @long_tier
+    def test_a_replacement_on_another_machine(self):
+        with Cluster(3, gateways=0) as cluster:
+            template, home = Template(cluster), cluster.work / "new"
+            template.run("stop", "n3")
+            former = (cluster.dir / "n3").rename(cluster.work / "n3")
+            template.homes["n3"] = home
+            template.place("n3", 20, http=f"127.0.0.1:{BASE_PORT + 220}")
+
+            # A dead member cannot move, so the hint must name the way out.
+            hint = template.run("member", "apply", "--yes", check=4).stderr
+            self.assertIn("member replace n3", hint)
+            replace = re.search(r"raftctl (member replace .*) --prepare-dir DIR", hint)[1].split()
+            template.run(*replace, "--yes", "--prepare-dir", home)
+            template.run("start", "--wait", "ready", on="n3")
+            template.run(*replace, "--yes")
+            with self.subTest("the new gateway"):
+                log = home / "n3/raftgate.log"
+                registered = until(lambda: re.findall(r" registered id=(\d+)", log.read_text()), "a registration")
+                self.assertEqual(registered[0], "4")
+
+            # The former machine returns, and has the current file.
+            template.run("stop", on="n3")
+            template.homes["n3"] = cluster.work
+            with self.subTest("the hint"):
+                refusal = template.run("start", on="n3", check=7).stderr
+                self.assertIn("was removed", refusal)
+                self.assertNotIn("delete its block", refusal)
+            with self.subTest("the former gateway"):
+                log = former / "raftgate.log"
+                event = until(lambda: re.search(r"\w*registered", log.read_text()), "the leader's response")
+                self.assertEqual(event[0], "not_registered")
 
     @long_tier
     def test_machines_can_share_the_data_keys(self):
