@@ -82,7 +82,7 @@ Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec
 /// Assigns free ports to `member`, above the ports of the other local members.
 Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& member) {
     std::string host = "127.0.0.1";
-    uint32_t first = kFirstPort;
+    uint32_t first = 0;
     for (const conf::MemberSpec& other : cluster.spec->members)
         if (auto address = conf::parse_host_port(other.peer); address && !other.data.empty()) {
             host = address->host;
@@ -90,7 +90,7 @@ Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& membe
         }
 
     PortAllocator ports(host, (fs::path(cluster.dir) / "").parent_path().parent_path());
-    TRY(peer, ports.allocate(first));
+    TRY(peer, ports.allocate(first != 0 ? first : kFirstPort));
     TRY(client, ports.allocate(peer + conf::kClientPortOffset));
     member.peer = conf::format_host_port(conf::HostPort{host, peer});
     if (member.client.empty()) member.client = conf::format_host_port(conf::HostPort{host, client});

@@ -117,6 +117,19 @@ class MemberLayout(unittest.TestCase):
                 cluster.run("member", "add", name, "--local", "--timeout", "30s")
             cluster.run("wait", "healthy")
 
+    @long_tier
+    def test_a_new_member_gets_ports_beside_those_of_the_cluster(self):
+        # The ports that tests can lease are all above the default ports, so this cluster needs a network of its own.
+        namespace = ["unshare", "--net", "--map-root-user", "sh", "-ec"]
+        if subprocess.run([*namespace, "ip link set lo up"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("NOT TESTED: ports below the default (cannot create a network namespace)")
+        script = ("ip link set lo up; raftctl init low --nodes 1 --base-port 2101; cd low; raftctl start;"
+                  "raftctl member add n2 --local")
+        with Cluster(1, start=False) as cluster:  # stops the processes in its directory
+            subprocess.run([*namespace, script], cwd=cluster.work, env=ENVIRONMENT, timeout=TIMEOUT, check=True,
+                           stdout=subprocess.DEVNULL)
+            self.assertIn('peer = "127.0.0.1:2102"', (cluster.work / "low/cluster.toml").read_text())
+
     def test_offline_commands_and_logs_find_files_elsewhere(self):
         with Cluster(1, start=False, gateways=0) as cluster:
             data = move_data(cluster, "n1")
