@@ -61,7 +61,7 @@ std::string format_committed_lsns(const SequenceStatus& resolution) {
 
 std::string format_resolution(const ResolvedBatch& batch) {
     if (batch.is_contested)
-        return "forgotten: the producer was opened again, so the batch with this number may be from a later run (" +
+        return "forgotten: the producer was opened again, so another batch may have taken this number (" +
                format_committed_lsns(batch.status) + ")";
 
     switch (batch.status.status) {
