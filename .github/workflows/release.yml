@@ -32,8 +32,10 @@ jobs:
           persist-credentials: false
       - name: Build
         run: scripts/setup --packages && scripts/package
-      - name: Check that the tag names this version
-        run: test "v$(build-release/raftd --version | awk 'NR == 1 { print $2 }')" = "$GITHUB_REF_NAME"
+      - name: Check that the archive has the version of the tag
+        run: |
+          tar -xf build-release/packages/*.tar.gz -C /tmp --strip-components 1
+          test "$(/tmp/bin/raftd --version)" = "raftd ${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4
         with:
           name: debian-${{ matrix.debian }}
@@ -61,7 +63,9 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: |
-          gh release view "$GITHUB_REF_NAME" >/dev/null ||
+          if gh release view "$GITHUB_REF_NAME" >/dev/null; then
+            gh release upload "$GITHUB_REF_NAME" --clobber ./*
+          else
             gh release create "$GITHUB_REF_NAME" --verify-tag --title "raftd ${GITHUB_REF_NAME#v}" \
-              --notes "CHANGELOG.md lists the changes and the steps to upgrade."
-          gh release upload "$GITHUB_REF_NAME" --clobber ./*
+              --notes "CHANGELOG.md lists the changes and the steps to upgrade." ./*
+          fi
