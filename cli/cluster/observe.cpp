@@ -202,11 +202,19 @@ std::string describe_impairment(const ClusterView& view, const MemberView& membe
     return {};
 }
 
-/// Returns a number that grows while `member` receives entries or a snapshot.
-static uint64_t catch_up_position(const MemberView& member) {
-    if (!member.status) return member.match_index.value_or(0);
-    const auto& counters = member.status->counters();
-    return member.status->durable_index() + (counters.contains("transfer_steps") ? counters.at("transfer_steps") : 0);
+CatchUpMeter::Position CatchUpMeter::position_of(const MemberView& member) {
+    if (!member.status) return {.index = member.match_index.value_or(0)};
+
+    const pb::Status& status = *member.status;
+    const auto& counters = status.counters();
+    return {.index = status.durable_index(),
+            .snapshot_bytes = status.install().bytes(),
+            .transfer_steps = counters.contains("transfer_steps") ? counters.at("transfer_steps") : 0};
+}
+
+/// Returns true if `member` may receive the same bytes again and again, because it cannot store them.
+static bool is_retrying(const MemberView& member) {
+    return member.status && (view::find_write_alarm(member) != nullptr || !member.status->install().why().empty());
 }
 
 /// Returns true if `member` still has to catch up, at least to `target_index`. The member's own status must be enough,
@@ -222,11 +230,18 @@ static bool is_catching_up(const ClusterView& view, const MemberView& member, ui
 uint64_t CatchUpMeter::measure(const ClusterView& view) {
     if (view.leader != nullptr && !target_index_) target_index_ = view.leader->status->last_index();
 
-    const std::map<uint64_t, uint64_t> before = std::exchange(behind_, {});
+    const std::map<uint64_t, Position> before = std::exchange(behind_, {});
     for (const MemberView& member : view.members) {
-        const uint64_t position = catch_up_position(member);
-        const auto previous = before.find(member.id);
-        if (previous != before.end() && position > previous->second) ++steps_;
+        Position position = position_of(member);
+        if (const auto found = before.find(member.id); found != before.end()) {
+            const Position& previous = found->second;
+            const bool has_stored =
+                position.index > previous.index || position.snapshot_bytes > previous.snapshot_bytes;
+            const bool has_received = position.transfer_steps > previous.transfer_steps && !is_retrying(member);
+            if (has_stored || has_received) ++steps_;
+            // A download that starts over advances only once it gets further than before.
+            position.snapshot_bytes = std::max(position.snapshot_bytes, previous.snapshot_bytes);
+        }
         if (is_catching_up(view, member, target_index_.value_or(0))) behind_[member.id] = position;
     }
     return steps_;

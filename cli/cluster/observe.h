@@ -31,12 +31,17 @@ class CatchUpMeter {
 public:
     /// Returns a number for Deadline::restart_on_progress(). It changes if a follower was behind in the previous view
     /// and has since acknowledged entries, or has received a part of an entry or of a snapshot. Followers that keep up
-    /// do not count, or a busy cluster would hide a member that is stuck.
+    /// do not count, or a busy cluster would hide a member that is stuck. Nor do bytes that a member cannot store.
     uint64_t measure(const ClusterView& view);
 
 private:
+    struct Position {
+        uint64_t index = 0, snapshot_bytes = 0, transfer_steps = 0;
+    };
+    static Position position_of(const MemberView& member);
+
     std::optional<uint64_t> target_index_;  // the end of the leader's log in the first view
-    std::map<uint64_t, uint64_t> behind_;   // the positions of the followers that were behind, by ID
+    std::map<uint64_t, Position> behind_;   // the positions of the followers that were behind, by ID
     uint64_t steps_ = 0;
 };
 /// Sets `view.diverged_members` by comparing the hash chain of each disconnected member with the leader's.

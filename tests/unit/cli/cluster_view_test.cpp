@@ -74,6 +74,30 @@ TEST(CatchUpMeter, SeesADownloadAdvanceWhileTheLeaderDoesNotRespond) {
     EXPECT_NE(measure(2, 2), before);
 }
 
+// The leader keeps probing a member whose disk is full, and a download that has failed is repeated.
+TEST(CatchUpMeter, IgnoresBytesThatAMemberCannotStore) {
+    std::vector responses{status_from(1, "leader", 2), status_from(2, "follower", 2), status_from(3, "follower", 2)};
+    pb::Status& stuck = *responses[2].response->mutable_status();
+    CatchUpMeter meter;
+    uint64_t steps = 0;
+    const auto advances = [&] {
+        ++(*stuck.mutable_counters())["transfer_steps"];
+        const uint64_t before = std::exchange(steps, meter.measure(build_cluster_view(responses, three_member_spec())));
+        return steps != before;
+    };
+    advances();
+    EXPECT_TRUE(advances());
+    stuck.add_alarms("disk_full");
+    EXPECT_FALSE(advances());
+
+    stuck.clear_alarms();
+    stuck.mutable_install()->set_why("the source has closed the connection");
+    for (const auto& [bytes, is_new] : {std::pair{100u, true}, {0u, false}, {100u, false}, {200u, true}}) {
+        stuck.mutable_install()->set_bytes(bytes);
+        EXPECT_EQ(advances(), is_new) << bytes;
+    }
+}
+
 TEST(ClusterView, ReportsDataSizeAndLinksAsJson) {
     MemberResponse leader = status_from(1, "leader", 2);
     pb::Status& status = *leader.response->mutable_status();
