@@ -228,7 +228,9 @@ static bool is_catching_up(const ClusterView& view, const MemberView& member, ui
 }
 
 uint64_t CatchUpMeter::measure(const ClusterView& view) {
-    if (view.leader != nullptr && !target_index_) target_index_ = view.leader->status->last_index();
+    // The log of a later leader may be shorter.
+    if (view.leader != nullptr)
+        target_index_ = std::min(target_index_.value_or(UINT64_MAX), view.leader->status->last_index());
 
     const std::map<uint64_t, Position> before = std::exchange(behind_, {});
     for (const MemberView& member : view.members) {
@@ -247,7 +249,7 @@ uint64_t CatchUpMeter::measure(const ClusterView& view) {
     return steps_;
 }
 
-std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause) {
+std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause, uint64_t target_index) {
     constexpr size_t kSurvivesOne = 3;
     if (view.leader == nullptr) return "the cluster has no leader";
 
@@ -256,9 +258,7 @@ std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_paus
     for (const MemberView& member : view.members) {
         if (!member.is_voter) continue;
         std::string problem = describe_impairment(view, member);
-        for (const pb::FollowerStatus& follower : view.leader->status->followers())
-            if (problem.empty() && follower.id() == member.id && !follower.caught_up())
-                problem = member.name + " has not caught up";
+        if (problem.empty() && is_catching_up(view, member, target_index)) problem = member.name + " has not caught up";
 
         ++others.total;
         others.matching += problem.empty() && member.id != id;

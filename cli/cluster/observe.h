@@ -33,6 +33,9 @@ public:
     /// and has since acknowledged entries, or has received a part of an entry or of a snapshot. Followers that keep up
     /// do not count, or a busy cluster would hide a member that is stuck. Nor do bytes that a member cannot store.
     uint64_t measure(const ClusterView& view);
+    /// Returns the last index of the leader's log in the first view that had a leader, or 0. A member has caught up
+    /// once it has that entry. The leader's own verdict tolerates several MiB, which take long on a slow link.
+    uint64_t target_index() const { return target_index_.value_or(0); }
 
 private:
     struct Position {
@@ -71,8 +74,8 @@ Result<void> check_no_hidden_members(const Survey& survey, const std::vector<Loc
 std::string describe_impairment(const ClusterView& view, const MemberView& member);
 /// Returns why appends would stop while member `id` restarts, or an empty string if the other voters can
 /// commit them. With fewer than three voters a pause is unavoidable: if `can_pause` is true, it is then
-/// enough that no voter is impaired or behind.
-std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause);
+/// enough that no voter is impaired or behind. A voter without the entry `target_index` is behind.
+std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause, uint64_t target_index = 0);
 
 /// Returns the error code that corresponds to the cluster's state, or Errc::ok if the cluster is healthy.
 Errc cluster_error_code(const ClusterView& view);

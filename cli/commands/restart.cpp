@@ -92,9 +92,9 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
     CatchUpMeter meter;
     for (Deadline deadline(context.timeout);;) {
         const ClusterView view = observe_while_waiting(cluster, deadline);
-        const std::string obstacle = restart_obstacle(view, raw(member.spec.id), true);
-        if (obstacle.empty()) return {};
         deadline.restart_on_progress(meter.measure(view));
+        const std::string obstacle = restart_obstacle(view, raw(member.spec.id), true, meter.target_index());
+        if (obstacle.empty()) return {};
         if (deadline.wait_to_poll(kRestartPollInterval)) continue;
 
         if (is_interrupted()) return interrupted_error();

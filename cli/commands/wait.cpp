@@ -19,10 +19,19 @@ struct WaitOptions {
 
 constexpr Duration kWaitQueryTimeout = seconds(2), kWaitPollInterval = milliseconds(50);
 
-bool is_condition_met(const ClusterView& view, const WaitOptions& options) {
+/// Returns a follower with a vote that lacks the entry `index`, or nullptr. Stopping any other voter could then stall
+/// appends.
+const MemberView* find_lagging_voter(const ClusterView& view, uint64_t index) {
+    const auto found = std::ranges::find_if(view.members, [&](const MemberView& member) {
+        return member.is_voter && &member != view.leader && member.match_index.value_or(index) < index;
+    });
+    return found != view.members.end() ? &*found : nullptr;
+}
+
+bool is_condition_met(const ClusterView& view, const WaitOptions& options, uint64_t target_index) {
     switch (options.condition) {
         case WaitCondition::leader: return view.leader != nullptr;
-        case WaitCondition::healthy: return view.is_intact;
+        case WaitCondition::healthy: return view.is_intact && find_lagging_voter(view, target_index) == nullptr;
         case WaitCondition::caught_up:
         case WaitCondition::members_stable: break;  // handled by wait_for_members()
         case WaitCondition::lsn: return view.leader != nullptr && view.leader->status->commit_lsn() >= options.lsn;
@@ -74,7 +83,14 @@ Result<void> wait_for_members(const Context& context, LocatedCluster& cluster, c
 }
 
 Error wait_timeout_error(const Context& context, const LocatedCluster& cluster, const ClusterView& view,
-                         WaitCondition condition) {
+                         WaitCondition condition, uint64_t target_index) {
+    const MemberView* lagging = find_lagging_voter(view, target_index);
+    if (condition == WaitCondition::healthy && view.is_intact && lagging != nullptr)
+        return error(
+            Errc::degraded,
+            fmt::format("timed out after {}: {} is not catching up", format_duration(context.timeout), lagging->name),
+            "raftctl status; raftctl logs " + lagging->name);
+
     // A cluster with a leader may be healthy, and the wait must fail nevertheless.
     const bool is_only_behind = view.leader != nullptr && condition != WaitCondition::healthy;
     return error(is_only_behind ? Errc::unavailable : cluster_error_code(view), error_reason(view),
@@ -101,12 +117,13 @@ Result<Report> wait_for_status(const Context& context, const LocatedCluster& clu
         if (view.is_intact && options.condition == WaitCondition::healthy) check_gateways(cluster, view, query_timeout);
         if (options.condition == WaitCondition::leader && view.leader != nullptr) wait_for_kafka(context, cluster);
         if (is_interrupted()) return interrupted_error();
-        if (is_condition_met(view, options)) return Report(to_json(view)).note(format_summary(view));
 
         deadline.restart_on_progress(measure_progress(view, options, meter));
+        if (is_condition_met(view, options, meter.target_index()))
+            return Report(to_json(view)).note(format_summary(view));
         if (deadline.has_expired()) {
             record_member_attempts(view.failed_endpoints);
-            return wait_timeout_error(context, cluster, view, options.condition);
+            return wait_timeout_error(context, cluster, view, options.condition, meter.target_index());
         }
     } while (sleep_while_following(kWaitPollInterval));
 
@@ -147,7 +164,7 @@ void add_wait(Command& raftctl) {
         .set_handler(run_wait, {.condition = WaitCondition::leader});
     command
         .add_subcommand({.name = "healthy",
-                         .summary = "wait until appends are accepted and all members and their gateways are up",
+                         .summary = "wait until all members and gateways are up, and the voters have caught up",
                          .examples = "raftctl wait healthy\nraftctl wait healthy --timeout 1m"})
         .set_handler(run_wait, {.condition = WaitCondition::healthy});
 

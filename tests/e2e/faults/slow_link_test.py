@@ -56,6 +56,10 @@ class SlowLink(unittest.TestCase):
             cluster.start("n3")
             until(lambda: all(member["reachable"] for member in cluster.status()["members"]), "n3 responds")
             cluster.run(*command, "--timeout", "5s")
+            self.assertEqual([member["lag_records"] for member in cluster.status()["members"]], [0, 0, 0])
+
+    def test_wait_healthy_waits_for_a_member_that_is_catching_up(self):
+        self.check_waits_for_n3("wait", "healthy")
 
     def test_snapshot_take_waits_for_a_member_that_is_catching_up(self):
         self.check_waits_for_n3("snapshot", "take")

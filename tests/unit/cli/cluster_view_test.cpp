@@ -620,7 +620,8 @@ TEST(ClusterView, WaitsForNewLeaderToCommit) {
 
 TEST(RestartObstacle, TheOtherVotersMustBeAbleToCommit) {
     // n1 is the leader and n3 is to be restarted, so the quorum depends on n2.
-    const auto obstacle = [](const char* alarm, bool is_caught_up, const char* appends_refused = "") {
+    const auto obstacle = [](const char* alarm, bool is_caught_up, const char* appends_refused = "",
+                             uint64_t target_index = 7) {
         std::vector responses{status_from(1, "leader", 1), status_from(2, "follower", 1),
                               status_from(3, "follower", 1)};
         pb::Status& leader = *responses[0].response->mutable_status();
@@ -628,10 +629,11 @@ TEST(RestartObstacle, TheOtherVotersMustBeAbleToCommit) {
         leader.mutable_followers(0)->set_caught_up(is_caught_up);
         leader.mutable_followers(1)->set_caught_up(true);
         responses[1].response->mutable_status()->add_alarms(alarm);
-        return restart_obstacle(build_cluster_view(responses, three_member_spec()), 3, true);
+        return restart_obstacle(build_cluster_view(responses, three_member_spec()), 3, true, target_index);
     };
     EXPECT_EQ(obstacle("clock_skew", true), "");
     EXPECT_EQ(obstacle("clock_skew", false), "n2 has not caught up");
+    EXPECT_EQ(obstacle("clock_skew", true, "", 8), "n2 has not caught up; n3 has not caught up");
     for (const char* alarm : {"log_removed", "disk_stalled", "disk_full", "corrupt wal/1", "chain_mismatch"})
         EXPECT_EQ(obstacle(alarm, true), std::string("n2 ") + find_alarm(alarm)->description);
     EXPECT_EQ(obstacle("disk_full", true, "disk_full"), "") << "appends are refused anyway";
