@@ -92,6 +92,32 @@ TEST_F(NamedProducer, OldLostOpenDoesNotHideTakeover) {
     EXPECT_EQ(only_producer().epoch, 2u);
 }
 
+// A recent lost open can explain another session's epoch, but not its batches. Continuing after those batches would
+// append the input twice. The session learns of the epoch from an append, or from an attempt to reopen the producer.
+TEST_F(NamedProducer, RecentLostOpenDoesNotHideBatchesOfAnotherSession) {
+    for (const bool is_reopening : {false, true}) {
+        const std::string name = is_reopening ? "reopening" : "appending";
+        const size_t earlier_count = cluster.log().records().size();
+        start_named(name);
+        cluster.member(1).next_open_unknown = true;
+        writer->submit("r1");
+        ASSERT_TRUE(writer->wait_for(1));
+
+        auto first = std::move(writer);
+        start_named(name);
+        writer->submit_many(2, 3);
+        ASSERT_TRUE(writer->wait_for(2));
+
+        if (is_reopening) cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+        first->submit("r2");
+        ASSERT_TRUE(first->wait_for(2));
+        first->submit("r3");
+        ASSERT_TRUE(first->wait_for(3));
+        EXPECT_EQ(first->results[2].outcome, Outcome::refused);
+        EXPECT_EQ(cluster.log().records().size(), earlier_count + 3);
+    }
+}
+
 // A reopen whose response was just lost is not a takeover, regardless of how long the producer has been open.
 TEST_F(NamedProducer, LostReopenResponseIsNotATakeover) {
     start_named("job");
