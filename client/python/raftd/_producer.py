@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import json
+import math
 import threading
 from collections.abc import Mapping
 
@@ -297,6 +298,11 @@ class Producer:
 
         if status == 200:
             self.gateways.check_cluster(document["key"])
+            # A batch in an adopted epoch shows that the epoch was another Log's, which may have the same input.
+            if self._state and document["last_sequence"] > self._state.get("adopted_at", math.inf):
+                self._fenced = Refused("fenced", f"another client has appended as producer {self._name}")
+                raise self._fenced
+
             # The new epoch has fenced all earlier attempts, so the last sequence number decides the outcome.
             if self._unresolved and self._state:
                 self._unresolved.is_committed = document["last_sequence"] >= self._unresolved.details["sequence"]
@@ -308,7 +314,7 @@ class Producer:
         if refusal.code == "fenced":
             current = refusal.details
             if self._has_fenced_itself(current, deadline):
-                self._state = {**self._state, "epoch": current["epoch"]}
+                self._adopt_epoch(current)
                 return self._open(deadline)
 
             # Otherwise the batch with that sequence number may be the other Log's.
@@ -321,6 +327,18 @@ class Producer:
             if not self._name:
                 return self._open(deadline)
         raise refusal
+
+    def _adopt_epoch(self, current):
+        """Continues with the `current` epoch. A named producer's may still be another Log's, which can append at any
+        time, so the unresolved batch must be settled now and not by the next opening."""
+        last = current["last_sequence"]
+        state = {**self._state, "epoch": current["epoch"], "last_sequence": last}
+        if self._name:
+            state["adopted_at"] = last
+
+        if self._unresolved:
+            self._unresolved.is_committed = last >= self._unresolved.details["sequence"]
+        self._unresolved, self._state = None, state
 
     def _has_fenced_itself(self, current, deadline):
         """Returns True if this producer's own lost openings explain the `current` epoch and last sequence."""

@@ -329,6 +329,37 @@ class Outcomes(OneMember):
                     self.assertEqual(caught.exception.code, "fenced")
                 new.append("more")
 
+    @long_tier
+    def test_lost_open_does_not_hide_successors_batch(self):
+        """A lost open request explains the successor's epoch, and the successor appends just before that is adopted."""
+        with LossyProxy(self.url) as lossy:
+            old, new = self.log(lossy.url, producer="raced", timeout=2), self.log(producer="raced")
+            old.append("before")
+            lossy.loses = "request"
+            with self.assertRaises(raftd.Unknown) as caught:
+                old.append("lost")
+            with self.assertRaises(raftd.Unknown):
+                old.resolve(caught.exception)
+            new.take_over()
+            lossy.loses = ""
+
+            gateways = old._get_producer().gateways
+            call = gateways.call
+
+            def call_and_append(*arguments):
+                gateways.call = call
+                response = call(*arguments)
+                new.append("another")
+                return response
+
+            gateways.call = call_and_append
+            with self.assertRaises(raftd.Refused):
+                old.resolve(caught.exception)
+            with self.assertRaises(raftd.Refused) as caught:
+                old.append("lost")
+            self.assertEqual(caught.exception.code, "fenced")
+            self.assertEqual(old.take_over(), 2)
+
     def test_delayed_open_does_not_fence_producer(self):
         """A paused gateway executes an open request that another gateway has already completed."""
         for name in (None, "late"):
