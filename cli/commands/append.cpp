@@ -20,7 +20,10 @@
 #include "view/records.h"
 
 namespace raftd::cli {
-Result<Report> append_resolve(const Context& context, const std::string& argument);  // append_resolve.cpp
+// append_resolve.cpp
+Result<Report> append_resolve(const Context& context, const std::string& argument);
+/// Returns the end of an argument of --resolve, which names the cluster and a named producer's `epoch`, unless it is 0.
+std::string session_suffix(const client::Admin& admin, uint32_t epoch);
 
 namespace {
 
@@ -667,7 +670,6 @@ private:
                                    ? fmt::format("; producer {}, sequence {}", in_doubt_.producer, in_doubt_.first)
                                    : fmt::format("; producer {}, sequences {} to {}", in_doubt_.producer,
                                                  in_doubt_.first, in_doubt_.last);
-        if (in_doubt_.first != 0 && epoch_ != 0) failure.message += fmt::format(", epoch {}", epoch_);
         if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
         if (failure_) failure.message += " (" + failure_->message + ")";
 
@@ -680,7 +682,7 @@ private:
         else if (in_doubt_.first != 0)
             failure.hint = fmt::format("raftctl append --resolve {}:{}{}{}", in_doubt_.producer, in_doubt_.first,
                                        in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last),
-                                       epoch_ == 0 ? "" : fmt::format("@{}", epoch_));
+                                       session_suffix(admin_, epoch_));
         return fail(context_, explain_failure(failure));
     }
 
@@ -937,7 +939,7 @@ void add_append(Command& raftctl) {
 
     command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,
                        "look up the outcome of a batch after exit code 5, instead of appending; accepts a "
-                       "range such as 17:42-45, and a named producer's epoch, as in 17:42@3");
+                       "range such as 17:42-45, and the @ suffix of the hint, which detects reused numbers");
 }
 
 }  // namespace raftd::cli

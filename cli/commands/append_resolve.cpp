@@ -1,4 +1,6 @@
-// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST][@EPOCH]` looks up batches whose outcome was unknown.
+// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST][@CLUSTER[.EPOCH]]` looks up batches whose outcome was unknown.
+// Sequence numbers are reused by the next run of a named producer, and by a restored or recovered cluster. The suffix
+// therefore names the sender's session.
 #include <charconv>
 
 #include "base/format.h"
@@ -9,9 +11,17 @@ namespace {
 
 using client::SequenceStatus;
 
+constexpr size_t kClusterDigits = 8;
+
+/// Returns the start of the ID of the cluster to which `admin` is connected.
+std::string abbreviate_cluster(const client::Admin& admin) {
+    return to_hex(admin.cluster().id.value_or(ClusterId{})).substr(0, kClusterDigits);
+}
+
 struct SequenceRange {
     std::string producer;
     uint64_t first = 0, last = 0;  // sequence numbers, inclusive
+    std::string cluster;           // the start of the ID of the sender's cluster; empty to accept any cluster
     uint32_t epoch = 0;            // at which the sender opened a named producer; 0 to accept any sender's batches
 };
 
@@ -25,7 +35,8 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
     const size_t colon = text.rfind(':');
     if (colon == std::string::npos || colon == 0) return std::nullopt;
 
-    SequenceRange range{text.substr(0, colon), 0, 0};
+    SequenceRange range;
+    range.producer = text.substr(0, colon);
     const char* end = text.data() + text.size();
     auto [pos, ec] = std::from_chars(text.data() + colon + 1, end, range.first);
     if (ec != std::errc()) return std::nullopt;
@@ -38,6 +49,13 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
     }
 
     if (pos != end && *pos == '@') {
+        const char* cluster_end = std::find(pos, end, '.');
+        range.cluster.assign(pos + 1, cluster_end);
+        if (range.cluster.size() != kClusterDigits) return std::nullopt;
+        pos = cluster_end;
+    }
+
+    if (pos != end && *pos == '.' && !range.cluster.empty()) {
         auto [epoch_pos, epoch_ec] = std::from_chars(pos + 1, end, range.epoch);
         if (epoch_ec != std::errc() || range.epoch == 0) return std::nullopt;
         pos = epoch_pos;
@@ -126,6 +144,10 @@ Report report_resolutions(const SequenceRange& range, const std::vector<Resolved
 
 }  // namespace
 
+std::string session_suffix(const client::Admin& admin, uint32_t epoch) {
+    return "@" + abbreviate_cluster(admin) + (epoch == 0 ? "" : fmt::format(".{}", epoch));
+}
+
 Result<Report> append_resolve(const Context& context, const std::string& argument) {
     auto range = parse_sequence_range(argument);
     if (!range)
@@ -135,6 +157,11 @@ Result<Report> append_resolve(const Context& context, const std::string& argumen
             "raftctl append --resolve 17:42");
 
     TRY(connection, connect(context));
+    if (!range->cluster.empty() && range->cluster != abbreviate_cluster(connection.admin))
+        return error(Errc::unknown, "the batch was sent to another cluster, whose numbers this one may have reused",
+                     "look for the records with `raftctl tail`, or omit the @ suffix if this cluster was recovered "
+                     "from that one and no client has appended to it");
+
     std::vector<ResolvedBatch> batches;
     for (uint64_t sequence = range->first; sequence <= range->last; ++sequence) {
         TRY(status, connection.admin.resolve(range->producer, sequence));

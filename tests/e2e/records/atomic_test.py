@@ -6,7 +6,7 @@ import signal
 import subprocess
 import unittest
 
-from tests.harness.cluster import ENVIRONMENT, EXPIRING, TIMEOUT, Cluster, main
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, EXPIRING, TIMEOUT, Cluster, main
 from tests.harness.helpers import follow, last_hint
 from tests.harness.tiers import fast_tier, long_tier
 
@@ -158,7 +158,7 @@ class AtomicAppend(unittest.TestCase):
             cluster.kill("n1")
             cluster.run("start")
             self.assertEqual(done.returncode, 5, done.stderr)
-            self.assertRegex(last_hint(done), r"append --resolve \d+:2@2$")
+            self.assertRegex(last_hint(done), r"append --resolve \d+:2@\w{8}\.2$")
 
             # The hints must settle the outcome without appending anything.
             resolve = last_hint(done).split()[1:]
@@ -170,7 +170,25 @@ class AtomicAppend(unittest.TestCase):
             cluster.run("append", "--producer", "used", "next")
             reused = cluster.run(*resolve, check=5)
             self.assertEqual(follow(last_hint(reused).split("`")[1], cluster.dir).stdout, "next\n")
-            self.assertEqual(cluster.run("append", "--resolve", "used:2@4").stdout, "committed at LSN 2\n")
+            next_run = resolve[-1].replace(".2", ".4")
+            self.assertEqual(cluster.run("append", "--resolve", next_run).stdout, "committed at LSN 2\n")
+
+    @long_tier
+    def test_a_restored_cluster_does_not_resolve_a_batch_of_the_original(self):
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("append", "old")
+            cluster.run("snapshot", "save", "../old.tar")
+            done = append_after(lambda: cluster.signal("n1", signal.SIGSTOP), cluster, *EXPIRING)
+            cluster.kill("n1")
+            cluster.run("snapshot", "restore", "../old.tar", "../restored", "--nodes", 1, "--base-port", BASE_PORT + 9)
+            cluster.dir = cluster.work / "restored"
+            cluster.run("start")
+
+            # These runs take the epoch and the sequence number of the lost batch.
+            cluster.run("append", "--producer", "used", "first")
+            cluster.run("append", "--producer", "used", "second")
+            suffix = last_hint(done).rpartition(":")[2]
+            self.assertIn("another cluster", cluster.run("append", "--resolve", f"used:{suffix}", check=5).stderr)
 
 
 if __name__ == "__main__":

@@ -326,7 +326,7 @@ class ExactlyOnce(unittest.TestCase):
                 for name in others:
                     cluster.signal(name, signal.SIGCONT)
             self.assertEqual(process.returncode, 5, errors)
-            requested = re.search(r"--resolve (\d+:\d+)", errors)[1]
+            requested = re.search(r"--resolve (\d+:\S+)", errors)[1]
             response = json.loads(cluster.run("append", "--resolve", requested, "-o", "json", check=False).stdout)
             self.assertIn(response["outcome"], ("committed", "aborted"))
             present = "second" in [r for _, r in cluster.records(cluster.wait_leader())]
