@@ -54,7 +54,8 @@ def cluster(*, members: int = 1, raftctl: str | os.PathLike[str] = "raftctl", ti
     program = shutil.which(raftctl)
     if program is None:
         raise FileNotFoundError(f"cannot start a test cluster: {os.fspath(raftctl)} was not found; on Linux, install "
-                                "the package raftd, add a build directory to PATH, or pass raftctl=PATH")
+                                "the package raftd with apt, add bin/ of the archive or a build directory to PATH, "
+                                "or pass raftctl=PATH")
 
     # RAFTCTL_CLUSTER and similar variables would direct the commands to a real cluster.
     variables = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTCTL_", "RAFTD_"))}
