@@ -56,6 +56,16 @@ const char* find_problem(const EncodedBatch& batch) {
     return batch.expected_lsn != Lsn{} ? "an expected position cannot be combined with an expected LSN" : nullptr;
 }
 
+/// Fences `producer` if `response` describes another batch under the number of `batch`. That batch may contain the same
+/// input, so continuing after it would append duplicates.
+void verify_batch(Appender::InDoubtBatch& batch, const LeaderResponse& response, Producer& producer) {
+    if (response.error) return producer.require_reopen();
+    if (!response.batch) return;  // The checksum is forgotten.
+
+    batch.is_committed = response.batch->body_checksum == batch.body_checksum;
+    if (!*batch.is_committed) producer.on_foreign_batch();
+}
+
 }  // namespace
 
 void Appender::check_invariants() const {
@@ -520,9 +530,15 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
         return true;
     }
 
-    // Otherwise the frame may answer the query of resolve_fenced(), which concerns the oldest batch in doubt.
+    // Otherwise the frame may answer the query for `unverified_`, or that of resolve_fenced(), which concerns the
+    // oldest batch in doubt.
     if (!query_.on_frame(frame, now)) return false;
     auto response = query_.take_response();
+    if (response && unverified_ != nullptr && producer_.is_open()) {
+        verify_batch(*std::exchange(unverified_, nullptr), *response, producer_);
+        return true;
+    }
+
     if (!response || producer_.state() != Producer::State::fenced) return true;
     for (Pending& pending : window_)
         if (pending.state != State::done && pending.is_in_doubt) {
@@ -538,10 +554,12 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
 /// obtain their results.
 void Appender::on_producer_opened(Instant now) {
     // A batch that was reported as unknown is committed if its sequence number is used, unless another session may have
-    // used that number.
+    // used that number. In that case, the latest such batch is verified before anything is sent.
+    unverified_ = nullptr;
     for (auto& [ticket, entry] : in_doubt_) {
         const bool is_used = entry.sequence <= producer_.info().last_sequence;
         if (!entry.is_committed && !(is_used && producer_.is_contested())) entry.is_committed = is_used;
+        if (entry.is_committed.value_or(true)) unverified_ = entry.is_committed.has_value() ? nullptr : &entry;
     }
 
     for (Pending& pending : window_) {
@@ -614,7 +632,11 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
 bool Appender::ensure_producer(Instant now) {
     if (!options_.exactly_once) return true;
     switch (producer_.state()) {
-        case Producer::State::open: return true;
+        case Producer::State::open:
+            if (unverified_ == nullptr) return true;
+            if (!query_.is_active()) query_.start(query_producer_request({}, producer_.id(), unverified_->sequence));
+            query_.run(now);
+            return false;
         case Producer::State::not_found:
         case Producer::State::unopened: producer_.request_open(now); break;
         case Producer::State::opening: break;

@@ -40,6 +40,12 @@ void Producer::on_fenced(uint64_t current_epoch, Instant now) {
                             "; this client has epoch " + std::to_string(info_.epoch) + "), so this client is fenced");
 }
 
+void Producer::on_foreign_batch() {
+    state_ = State::fenced;
+    terminal_error_ = make_shared_error(
+        Errc::conflict, "another client has appended as producer " + options_.producer + ", so this one is fenced");
+}
+
 void Producer::expire() {
     if (is_named()) {
         state_ = State::expired;
@@ -104,12 +110,7 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
     // A lost open can explain another session's epoch, but not a sequence number that this session has yet to assign.
     // The other session may have appended the same input, so continuing after its batches would append duplicates.
     const bool may_be_shared = is_contested_ || (response.fenced && is_named());
-    if (is_reopen && may_be_shared && received.last_sequence >= next_sequence_) {
-        state_ = State::fenced;
-        terminal_error_ = make_shared_error(
-            Errc::conflict, "another client has appended as producer " + options_.producer + ", so this one is fenced");
-        return;
-    }
+    if (is_reopen && may_be_shared && received.last_sequence >= next_sequence_) return on_foreign_batch();
 
     if (response.fenced) return on_fenced(received.epoch, now);
     info_ = received;

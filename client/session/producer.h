@@ -66,6 +66,8 @@ public:
     /// unacknowledged open requests can explain that epoch, the producer must be reopened. Otherwise it is
     /// fenced.
     void on_fenced(uint64_t current_epoch, Instant now);
+    /// Fences this session, because another one has appended. No batch may have been sent in the current epoch.
+    void on_foreign_batch();
     /// Abandons the current producer ID. A named producer becomes expired, and an anonymous producer
     /// registers again under a new ID.
     void expire();

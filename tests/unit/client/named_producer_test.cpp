@@ -118,6 +118,37 @@ TEST_F(NamedProducer, RecentLostOpenDoesNotHideBatchesOfAnotherSession) {
     }
 }
 
+// The batch under the number of an unknown one may be the session's own, so only its checksum can reveal a takeover.
+TEST_F(NamedProducer, LostOpenDoesNotHideBatchThatReplacedAnUnknownOne) {
+    for (const bool is_taken_over : {false, true}) {
+        const std::string name = is_taken_over ? "shared" : "alone";
+        start_named(name);
+        writer->submit("r1");
+        ASSERT_TRUE(writer->wait_for(1));
+
+        // The batch is committed only if the session stays alone.
+        const auto fault = is_taken_over ? &FakeMember::mute : &FakeMember::holds_responses;
+        cluster.member(1).*fault = true;
+        writer->submit("r2");
+        ASSERT_TRUE(writer->wait_for(2));
+        ASSERT_EQ(writer->results[1].outcome, Outcome::unknown);
+        cluster.member(1).*fault = false;
+
+        auto first = std::move(writer);
+        if (is_taken_over) {
+            start_named(name);
+            writer->submit("r2 and r3");
+            ASSERT_TRUE(writer->wait_for(1));
+        }
+
+        cluster.member(1).next_open_unknown = true;
+        first->submit("r3");
+        ASSERT_TRUE(first->wait_for(3));
+        EXPECT_TRUE(first->session.appender().producer().is_contested());
+        EXPECT_EQ(first->results[2].outcome, is_taken_over ? Outcome::refused : Outcome::committed);
+    }
+}
+
 // A reopen whose response was just lost is not a takeover, regardless of how long the producer has been open.
 TEST_F(NamedProducer, LostReopenResponseIsNotATakeover) {
     start_named("job");
