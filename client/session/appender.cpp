@@ -389,6 +389,7 @@ void Appender::on_no_topic(Pending& pending, const proto::AppendResponseItem& it
 }
 
 void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
+    producer_.mark_committed(pending.sequence());
     bool forgotten = item.code == AppendCode::repeated_forgotten;
     if (forgotten && producer_.is_contested()) {
         pending.result.error = make_shared_error(

@@ -107,14 +107,16 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
         return;
     }
 
-    // A lost open can explain another session's epoch, but not a sequence number that this session has yet to assign.
+    // A lost open can explain another session's epoch, but not a batch that this session cannot have committed.
     // The other session may have appended the same input, so continuing after its batches would append duplicates.
     const bool may_be_shared = is_contested_ || (response.fenced && is_named());
-    if (is_reopen && may_be_shared && received.last_sequence >= next_sequence_) return on_foreign_batch();
+    const bool has_foreign_batch = received.last_sequence > std::max(committed_max_, in_doubt_max_);
+    if (is_reopen && may_be_shared && has_foreign_batch) return on_foreign_batch();
 
     if (response.fenced) return on_fenced(received.epoch, now);
     info_ = received;
     next_sequence_ = received.last_sequence + 1;
+    committed_max_ = received.last_sequence;
     in_doubt_max_ = 0;
     state_ = State::open;
     just_opened_ = true;

@@ -56,6 +56,7 @@ public:
     /// Client::resolve() describe a different batch, so the caller switches to a new producer with expire().
     /// Always returns false for a named producer, which cannot switch.
     bool would_reuse_sequence() const { return !is_named() && next_sequence_ <= reported_unknown_max_; }
+    void mark_committed(uint64_t sequence) { committed_max_ = std::max(committed_max_, sequence); }
     /// Records that a delayed frame or a log may still contain `sequence`.
     void mark_in_doubt(uint64_t sequence) { in_doubt_max_ = std::max(in_doubt_max_, sequence); }
     bool is_in_doubt(uint64_t sequence) const { return in_doubt_max_ >= sequence; }
@@ -96,6 +97,7 @@ private:
     State state_ = State::unopened;
     ProducerInfo info_;
     uint64_t next_sequence_ = 1;
+    uint64_t committed_max_ = 0;         // as far as this session knows
     uint64_t in_doubt_max_ = 0;          // in the current epoch
     uint64_t reported_unknown_max_ = 0;  // for the current producer ID
     uint64_t unacknowledged_opens_ = 0;  // our open requests that may take effect without a response

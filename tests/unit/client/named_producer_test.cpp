@@ -149,6 +149,29 @@ TEST_F(NamedProducer, LostOpenDoesNotHideBatchThatReplacedAnUnknownOne) {
     }
 }
 
+// The session has assigned the number, but knows that its batch is in no log.
+TEST_F(NamedProducer, LostOpenDoesNotHideBatchThatReplacedARefusedOne) {
+    start_named("job");
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).scripted_codes.assign(1000, AppendCode::disk_full);
+    writer->submit("r2");
+    ASSERT_TRUE(writer->wait_for(2));
+    ASSERT_EQ(writer->results[1].outcome, Outcome::refused);
+
+    auto first = std::move(writer);
+    cluster.member(1).scripted_codes.clear();
+    start_named("job");
+    writer->submit("r2");
+    ASSERT_TRUE(writer->wait_for(1));
+
+    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+    cluster.member(1).next_open_unknown = true;
+    first->submit("r2");
+    ASSERT_TRUE(first->wait_for(3));
+    EXPECT_EQ(cluster.log().records(), record_range(1, 2));
+}
+
 // A reopen whose response was just lost is not a takeover, regardless of how long the producer has been open.
 TEST_F(NamedProducer, LostReopenResponseIsNotATakeover) {
     start_named("job");
