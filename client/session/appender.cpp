@@ -56,16 +56,6 @@ const char* find_problem(const EncodedBatch& batch) {
     return batch.expected_lsn != Lsn{} ? "an expected position cannot be combined with an expected LSN" : nullptr;
 }
 
-/// Fences `producer` if `response` describes another batch under the number of `batch`. That batch may contain the same
-/// input, so continuing after it would append duplicates.
-void verify_batch(Appender::InDoubtBatch& batch, const LeaderResponse& response, Producer& producer) {
-    if (response.error) return producer.require_reopen();
-    if (!response.batch) return;  // The checksum is forgotten.
-
-    batch.is_committed = response.batch->body_checksum == batch.body_checksum;
-    if (!*batch.is_committed) producer.on_foreign_batch();
-}
-
 }  // namespace
 
 void Appender::check_invariants() const {
@@ -289,7 +279,7 @@ void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant no
 
         if (!run_ended) {
             pending.is_in_doubt = true;
-            producer_.mark_in_doubt(pending.sequence());
+            producer_.mark_in_doubt(pending.sequence(), pending.batch.body_checksum());
         }
         pending.state = State::deferred;
         --run_.in_flight;
@@ -347,7 +337,7 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
 
     // The batch may be in a log, but its sequence number makes it safe to send again.
     pending.is_in_doubt = true;
-    producer_.mark_in_doubt(pending.sequence());
+    producer_.mark_in_doubt(pending.sequence(), pending.batch.body_checksum());
     defer(pending, {item.stream, AppendCode::unknown, 0, 0, 0}, leader, now);
 }
 
@@ -390,13 +380,8 @@ void Appender::on_no_topic(Pending& pending, const proto::AppendResponseItem& it
 
 void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
     producer_.mark_committed(pending.sequence());
-    bool forgotten = item.code == AppendCode::repeated_forgotten;
-    if (forgotten && producer_.is_contested()) {
-        pending.result.error = make_shared_error(
-            Errc::unknown, "the cluster no longer has a record of which append used this sequence number");
-        return finish(pending, Outcome::unknown, now);
-    }
 
+    const bool forgotten = item.code == AppendCode::repeated_forgotten;
     pending.result.first_lsn = Lsn{forgotten ? 0 : item.lsn_first};
     pending.result.term = Term{item.term};
     pending.result.timestamp_ms = item.timestamp_ms;
@@ -525,21 +510,18 @@ void Appender::renumber(uint64_t from) {
 // Producer state changes, timeouts and sending.
 
 bool Appender::on_response(const io::Frame& frame, Instant now) {
+    const uint64_t committed_max = producer_.committed_max();
     if (producer_.on_frame(frame, now)) {
+        // Verifying many batches can take longer than the timeout.
+        if (producer_.committed_max() > committed_max) progress_at_ = now;
         if (producer_.take_opened()) on_producer_opened(now);
         if (producer_.state() == Producer::State::not_found) on_producer_expired(now);
         return true;
     }
 
-    // Otherwise the frame may answer the query for `unverified_`, or that of resolve_fenced(), which concerns the
-    // oldest batch in doubt.
+    // Otherwise the frame may answer the query of resolve_fenced(), which concerns the oldest batch in doubt.
     if (!query_.on_frame(frame, now)) return false;
     auto response = query_.take_response();
-    if (response && unverified_ != nullptr && producer_.is_open()) {
-        verify_batch(*std::exchange(unverified_, nullptr), *response, producer_);
-        return true;
-    }
-
     if (!response || producer_.state() != Producer::State::fenced) return true;
     for (Pending& pending : window_)
         if (pending.state != State::done && pending.is_in_doubt) {
@@ -554,14 +536,10 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
 /// committed, so batches above the last committed sequence number get new numbers. The others are resent to
 /// obtain their results.
 void Appender::on_producer_opened(Instant now) {
-    // A batch that was reported as unknown is committed if its sequence number is used, unless another session may have
-    // used that number. In that case, the latest such batch is verified before anything is sent.
-    unverified_ = nullptr;
-    for (auto& [ticket, entry] : in_doubt_) {
-        const bool is_used = entry.sequence <= producer_.info().last_sequence;
-        if (!entry.is_committed && !(is_used && producer_.is_contested())) entry.is_committed = is_used;
-        if (entry.is_committed.value_or(true)) unverified_ = entry.is_committed.has_value() ? nullptr : &entry;
-    }
+    // A batch that was reported as unknown is committed if its sequence number is used. The producer would not have
+    // opened if another session had used that number.
+    for (auto& [ticket, entry] : in_doubt_)
+        if (!entry.is_committed) entry.is_committed = entry.sequence <= producer_.info().last_sequence;
 
     for (Pending& pending : window_) {
         if (pending.state != State::queued || pending.sequence() == 0) continue;
@@ -633,11 +611,7 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
 bool Appender::ensure_producer(Instant now) {
     if (!options_.exactly_once) return true;
     switch (producer_.state()) {
-        case Producer::State::open:
-            if (unverified_ == nullptr) return true;
-            if (!query_.is_active()) query_.start(query_producer_request({}, producer_.id(), unverified_->sequence));
-            query_.run(now);
-            return false;
+        case Producer::State::open: return true;
         case Producer::State::not_found:
         case Producer::State::unopened: producer_.request_open(now); break;
         case Producer::State::opening: break;

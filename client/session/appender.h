@@ -243,7 +243,6 @@ private:
     std::shared_ptr<const Error> halt_error_;    // set once SessionOptions::stop_on_failure refuses all new batches
     bool had_unknown_ = false;                   // the caller may still resolve a batch, so the producer stays open
     std::map<uint64_t, InDoubtBatch> in_doubt_;  // by first ticket
-    InDoubtBatch* unverified_ = nullptr;         // in `in_doubt_`; another session may have used its number
     uint64_t resent_count_ = 0;
 
     std::vector<Slice> send_buffers_;

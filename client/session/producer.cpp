@@ -5,12 +5,21 @@ namespace raftd::client {
 std::shared_ptr<const Error> make_shared_error(Errc code, std::string message, std::string hint) {
     return std::make_shared<const Error>(error(code, std::move(message), std::move(hint)));
 }
+
 void Producer::request_open(Instant now) {
     if (state_ != State::unopened || now < retry_at_) return;
     state_ = State::opening;
     retry_at_ = kDistantPast;
     terminal_error_ = nullptr;
-    call_.start(open_producer_request(options_.producer, info_.id, info_.epoch));
+
+    queried_sequence_ = committed_max_ < unverified_max_ ? committed_max_ + 1 : 0;
+    call_.start(queried_sequence_ != 0 ? query_producer_request({}, info_.id, queried_sequence_)
+                                       : open_producer_request(options_.producer, info_.id, info_.epoch));
+}
+
+void Producer::mark_committed(uint64_t sequence) {
+    committed_max_ = std::max(committed_max_, sequence);
+    in_doubt_.erase(in_doubt_.begin(), in_doubt_.upper_bound(sequence));
 }
 
 void Producer::require_reopen() {
@@ -40,12 +49,6 @@ void Producer::on_fenced(uint64_t current_epoch, Instant now) {
                             "; this client has epoch " + std::to_string(info_.epoch) + "), so this client is fenced");
 }
 
-void Producer::on_foreign_batch() {
-    state_ = State::fenced;
-    terminal_error_ = make_shared_error(
-        Errc::conflict, "another client has appended as producer " + options_.producer + ", so this one is fenced");
-}
-
 void Producer::expire() {
     if (is_named()) {
         state_ = State::expired;
@@ -59,27 +62,54 @@ void Producer::expire() {
     state_ = State::unopened;
     info_ = {};
     next_sequence_ = 1;
-    in_doubt_max_ = reported_unknown_max_ = unacknowledged_opens_ = 0;
+    in_doubt_.clear();
+    reported_unknown_max_ = unacknowledged_opens_ = 0;
 }
 
 bool Producer::on_frame(const io::Frame& frame, Instant now) {
     if (!call_.on_frame(frame, now)) return false;
-    if (auto response = call_.take_response()) on_open_response(*response, now);
+    const auto response = call_.take_response();
+    if (!response || state_ != State::opening) return true;
+
+    if (queried_sequence_ != 0)
+        on_query_response(*response, now);
+    else
+        on_open_response(*response, now);
     return true;
+}
+
+/// Compares the batch that has `queried_sequence_` with the one that this session has sent under that number.
+void Producer::on_query_response(const LeaderResponse& response, Instant now) {
+    call_.take_lost_attempts();  // A query does not raise the epoch.
+    state_ = State::unopened;
+
+    // An open request reports a lasting error, or else finds the unverified batches again.
+    if (response.error) {
+        unverified_max_ = 0;
+        retry_at_ = now + options_.backoff_max;
+        return;
+    }
+
+    const auto sent = in_doubt_.find(queried_sequence_);
+    const bool is_own = sent != in_doubt_.end() && response.batch && response.batch->body_checksum == sent->second;
+    if (is_own) return mark_committed(queried_sequence_);
+
+    // Continuing could append duplicates. That includes the rare case that the cluster has forgotten the checksum.
+    state_ = State::fenced;
+    terminal_error_ = make_shared_error(Errc::conflict, "another client may have appended as producer " +
+                                                            options_.producer + ", so this one is fenced");
 }
 
 /// Handles the response to a request to open the producer. The state returns to `unopened` if the request must be
 /// repeated.
 void Producer::on_open_response(const LeaderResponse& response, Instant now) {
-    if (state_ != State::opening) return;
-
     // A lost first open of an anonymous producer only creates another, unused producer, so it does not count.
     uint32_t lost = call_.take_lost_attempts();
     bool is_reopen = info_.id != 0;
     if (lost != 0 && (is_reopen || is_named())) {
         if (now >= unacknowledged_until_) unacknowledged_opens_ = 0;
         unacknowledged_opens_ += lost;
-        unacknowledged_until_ = now + options_.timeout;
+        unacknowledged_until_ = kNever;  // The session may be idle for long before it tries again.
     }
 
     // The appends need a definite answer, which another request gets.
@@ -107,17 +137,22 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
         return;
     }
 
-    // A lost open can explain another session's epoch, but not a batch that this session cannot have committed.
-    // The other session may have appended the same input, so continuing after its batches would append duplicates.
-    const bool may_be_shared = is_contested_ || (response.fenced && is_named());
-    const bool has_foreign_batch = received.last_sequence > std::max(committed_max_, in_doubt_max_);
-    if (is_reopen && may_be_shared && has_foreign_batch) return on_foreign_batch();
-
+    // If another session may have had an epoch, the new batches are verified, and the producer is then opened again.
+    const bool may_be_shared = is_reopen && is_named() && (is_contested_ || response.fenced);
+    if (may_be_shared) unverified_max_ = received.last_sequence;
     if (response.fenced) return on_fenced(received.epoch, now);
+    if (committed_max_ < unverified_max_) {
+        info_.epoch = received.epoch;
+        state_ = State::unopened;
+        return;
+    }
+
     info_ = received;
     next_sequence_ = received.last_sequence + 1;
     committed_max_ = received.last_sequence;
-    in_doubt_max_ = 0;
+    in_doubt_.clear();
+    is_contested_ = false;
+    unacknowledged_until_ = std::min(unacknowledged_until_, now + options_.timeout);
     state_ = State::open;
     just_opened_ = true;
 }

@@ -3,8 +3,14 @@
 // permanently.
 //
 // A sequence number is reused only if no delayed frame or log can still commit the original batch under the
-// current epoch. See client/session/appender.h for the caller.
+// current epoch.
+//
+// After a lost open request, a named producer cannot tell its own epoch from that of another session, which may have
+// the same input. It therefore continues only once it has verified the checksum of each batch that was committed
+// without its knowledge. See client/session/appender.h for the caller.
 #pragma once
+
+#include <map>
 
 #include "client/session/leader_call.h"
 
@@ -18,7 +24,7 @@ class Producer {
 public:
     enum class State : uint8_t {
         unopened,  // must be opened or reopened before the next batch
-        opening,   // the open request is in flight
+        opening,   // the open request, or a query that must precede it, is in flight
         open,
         fenced,     // another session has opened the producer, so this session cannot send
         not_found,  // reopening failed with not_found; the caller must call expire()
@@ -35,9 +41,6 @@ public:
     const ProducerInfo& info() const { return info_; }
     uint64_t id() const { return info_.id; }
     uint32_t epoch() const { return info_.epoch; }
-    /// Returns true if another session may have used the producer between two epochs of this session. A
-    /// response that only confirms a sequence number may then refer to the other session's batch.
-    bool is_contested() const { return is_contested_; }
     bool is_named() const { return !options_.producer.empty(); }
     /// Returns the error that caused the state fenced, not_found, expired or refused.
     const std::shared_ptr<const Error>& terminal_error() const { return terminal_error_; }
@@ -56,10 +59,12 @@ public:
     /// Client::resolve() describe a different batch, so the caller switches to a new producer with expire().
     /// Always returns false for a named producer, which cannot switch.
     bool would_reuse_sequence() const { return !is_named() && next_sequence_ <= reported_unknown_max_; }
-    void mark_committed(uint64_t sequence) { committed_max_ = std::max(committed_max_, sequence); }
-    /// Records that a delayed frame or a log may still contain `sequence`.
-    void mark_in_doubt(uint64_t sequence) { in_doubt_max_ = std::max(in_doubt_max_, sequence); }
-    bool is_in_doubt(uint64_t sequence) const { return in_doubt_max_ >= sequence; }
+    /// Records that this session's batches up to `sequence` are committed.
+    void mark_committed(uint64_t sequence);
+    uint64_t committed_max() const { return committed_max_; }
+    /// Records that a delayed frame or a log may still contain the batch with `sequence` and `body_checksum`.
+    void mark_in_doubt(uint64_t sequence, uint64_t body_checksum) { in_doubt_[sequence] = body_checksum; }
+    bool is_in_doubt(uint64_t sequence) const { return in_doubt_.lower_bound(sequence) != in_doubt_.end(); }
     /// Requires the producer to be reopened, because it is no longer known which sequence numbers were
     /// committed.
     void require_reopen();
@@ -67,8 +72,6 @@ public:
     /// unacknowledged open requests can explain that epoch, the producer must be reopened. Otherwise it is
     /// fenced.
     void on_fenced(uint64_t current_epoch, Instant now);
-    /// Fences this session, because another one has appended. No batch may have been sent in the current epoch.
-    void on_foreign_batch();
     /// Abandons the current producer ID. A named producer becomes expired, and an anonymous producer
     /// registers again under a new ID.
     void expire();
@@ -91,6 +94,7 @@ public:
 
 private:
     void on_open_response(const LeaderResponse& response, Instant now);
+    void on_query_response(const LeaderResponse& response, Instant now);
 
     const SessionOptions& options_;
     LeaderCall call_;
@@ -98,11 +102,13 @@ private:
     ProducerInfo info_;
     uint64_t next_sequence_ = 1;
     uint64_t committed_max_ = 0;         // as far as this session knows
-    uint64_t in_doubt_max_ = 0;          // in the current epoch
+    uint64_t unverified_max_ = 0;        // the batches after `committed_max_` up to this one may be another session's
+    uint64_t queried_sequence_ = 0;      // the batch that `call_` asks for, or 0 if it opens the producer
     uint64_t reported_unknown_max_ = 0;  // for the current producer ID
     uint64_t unacknowledged_opens_ = 0;  // our open requests that may take effect without a response
     Instant unacknowledged_until_{};     // after this, a new epoch is attributed to another session
-    bool is_contested_ = false;
+    std::map<uint64_t, uint64_t> in_doubt_;  // body checksums by sequence number, since the last successful open
+    bool is_contested_ = false;              // another session may have had an epoch since the last successful open
     bool just_opened_ = false;
     Instant retry_at_ = kDistantPast;  // backoff after an invalid response
     std::shared_ptr<const Error> terminal_error_;

@@ -433,7 +433,7 @@ TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {
     forget_responses();
     EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
     cluster.member(1).next_open_unknown = true;  // the client mistakes the other open for its own
-    EXPECT_EQ(client.append("more").outcome, Outcome::committed);
+    EXPECT_EQ(client.append("more").outcome, Outcome::refused);
     EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
 }
 

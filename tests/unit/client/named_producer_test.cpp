@@ -144,9 +144,89 @@ TEST_F(NamedProducer, LostOpenDoesNotHideBatchThatReplacedAnUnknownOne) {
         cluster.member(1).next_open_unknown = true;
         first->submit("r3");
         ASSERT_TRUE(first->wait_for(3));
-        EXPECT_TRUE(first->session.appender().producer().is_contested());
         EXPECT_EQ(first->results[2].outcome, is_taken_over ? Outcome::refused : Outcome::committed);
     }
+}
+
+// The other session divides the same input differently, and only its last batch equals the pending one.
+TEST_F(NamedProducer, LostOpenDoesNotHideBatchThatReplacedAPendingOne) {
+    start_named("job");
+    cluster.member(1).next_open_unknown = true;
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).mute = true;
+    writer->submit_many(2, 4);  // never arrive
+    cluster.run_for(milliseconds(5));
+    cluster.member(1).mute = false;
+
+    auto first = std::move(writer);
+    start_named("job");
+    writer->submit("r2 and more");
+    writer->submit("r3");
+    ASSERT_TRUE(writer->wait_for(2));
+
+    cluster.disconnect(1, FakeMember::Reachability::up);
+    ASSERT_TRUE(first->wait_for(4));
+    EXPECT_EQ(first->results[1].refusal, Refusal::fenced);
+    EXPECT_EQ(first->results[3].refusal, Refusal::fenced);
+    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"r1", "r2 and more", "r3"}));
+}
+
+// Verifying the batches one at a time takes longer than the timeout here.
+TEST_F(NamedProducer, LoneSessionContinuesAfterVerifyingManyBatches) {
+    start_named("job");
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit_many(2, 32);
+    ASSERT_TRUE(writer->wait_for(32));
+    ASSERT_EQ(writer->count(Outcome::unknown), 31u);
+
+    cluster.member(1).holds_responses = false;
+    cluster.member(1).next_open_unknown = true;
+    cluster.latency = milliseconds(250);
+    writer->submit("r33");
+    ASSERT_TRUE(writer->wait_for(33, seconds(60)));
+    EXPECT_EQ(cluster.member(1).queries, 31u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 33));
+}
+
+// A successful open ends the doubt about earlier epochs, so a later reopen needs no checksums.
+TEST_F(NamedProducer, OldLostReopenDoesNotRequireVerification) {
+    start_named("job");
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+    cluster.member(1).next_open_unknown = true;
+    writer->submit("r2");
+    ASSERT_TRUE(writer->wait_for(2));
+
+    cluster.member(1).holds_responses = true;
+    writer->submit("r3");
+    ASSERT_TRUE(writer->wait_for(3));
+    cluster.member(1).holds_responses = false;
+    only_producer().batches.clear();
+    writer->submit("r4");
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(cluster.log().records(), record_range(1, 4));
+}
+
+// The response to the lost open arrives after the append has timed out, so the session has no reason to try again.
+TEST_F(NamedProducer, LostReopenIsNotATakeoverAfterAPause) {
+    start_named("job");
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+    cluster.member(1).drops_responses = true;
+    writer->submit("r2");
+    ASSERT_TRUE(writer->wait_for(2));
+    ASSERT_EQ(writer->results[1].outcome, Outcome::refused);
+
+    cluster.member(1).drops_responses = false;
+    cluster.run_for(seconds(60));
+    writer->submit("r2");
+    ASSERT_TRUE(writer->wait_for(3));
+    EXPECT_EQ(cluster.log().records(), record_range(1, 2));
 }
 
 // The session has assigned the number, but knows that its batch is in no log.
@@ -218,7 +298,7 @@ TEST_F(NamedProducer, ForgottenBatchAfterATakeoverIsUnknown) {
         cluster.disconnect(1, FakeMember::Reachability::up);
         ASSERT_TRUE(writer->wait_for(2));
         EXPECT_EQ(writer->results[1].outcome, Outcome::unknown);
-        EXPECT_EQ(writer->session.appender().producer().is_contested(), has_lost_open);
+        EXPECT_EQ(writer->session.appender().producer().state(), Producer::State::fenced);
     }
 }
 
