@@ -88,6 +88,8 @@ public:
     /// Continues the rotations at `position`, which can be any text. Otherwise they start at random objects.
     void set_position(std::string_view position);
     void discard_evidence() { point_.reset(); }
+    /// Returns true if the evidence rests on a snapshot that precedes the entry `index`.
+    bool needs_snapshot_before(Index index) const { return point_ && point_->log_start < index; }
     std::optional<PointEvidence> evidence() const { return point_ ? std::optional(point_->evidence) : std::nullopt; }
 
     /// Uploads `objects` and reads them back. Errors: unavailable if the bucket returns anything else.

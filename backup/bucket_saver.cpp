@@ -665,6 +665,9 @@ Result<void> BucketSaver::delete_expired() {
     const Index base = expiry->base.object.after;
     CHECK_LE(expiry->bound.object.last, base);
 
+    // Until load() has adopted the base, the next check would report the deleted objects as lost.
+    if (checker_.needs_snapshot_before(base)) return {};
+
     // Manifests go first and in order, so that an interruption leaves none without its parts or its successor.
     std::vector<std::string> manifests;
     for (const BackupObject& manifest : catalog.manifests())

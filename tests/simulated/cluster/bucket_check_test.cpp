@@ -115,6 +115,31 @@ TEST_F(BucketCheck, ObjectsThatExpireDuringTheCheckAreNoDamage) {
     EXPECT_FALSE(objects.contains(oldest));
 }
 
+// If the listing after a save fails, the evidence still rests on the previous snapshot. The saver must not delete that
+// snapshot and then report it as lost.
+TEST_F(BucketCheck, ExpiryWaitsUntilTheEvidenceRestsOnTheBase) {
+    options.keep = seconds(1);
+    append_and_follow(5);
+    append(5);
+    admin.take_snapshot().value();
+    run_for(options.snapshot_interval);
+
+    // After the manifest is stored, the bucket interferes once in the upload, twice in the read, and then in the
+    // listing.
+    int countdown = 0;
+    bucket.on_changed = [&](const std::string& name, bool) {
+        if (name.starts_with("snapshots/") && objects.contains(name)) countdown = 5;
+    };
+    bucket.interfere = [&] {
+        --countdown;
+        bucket.failure_chance = countdown == 1 ? 1 : 0;
+    };
+    EXPECT_EQ(code_of(follow()), Errc::unavailable);
+
+    follow_for(seconds(10)).value();
+    EXPECT_EQ(stored(StoredKind::manifest).size(), 1u);
+}
+
 TEST_F(BucketCheck, SingleSavesOfALargeBackupContinueEachOthersCheck) {
     const std::vector<BackupObject> parts = save_many_parts();
     constexpr uint64_t kSaves = 8;
