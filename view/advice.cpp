@@ -187,14 +187,15 @@ Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo
             fmt::format("{} is running but not listening on {} yet: it is still reading its log", name, member.client),
             fmt::format("raftctl logs {} shows the startup progress", name)};
 
+    // The member may have opened its port between the refusal and the query for its address.
     if (refused)
-        return with_restart_hint(
-            {"member_silent",
-             name,
-             fmt::format("{} is running but not listening on {}: its address was changed after it started", name,
-                         member.client),
-             {}},
-            {name});
+        return with_restart_hint({"member_silent",
+                                  name,
+                                  fmt::format("{} is running but not listening on {}: it has just started, or its "
+                                              "address was changed after it started",
+                                              name, member.client),
+                                  {}},
+                                 {name});
 
     return with_restart_hint({"member_silent",
                               name,

@@ -679,7 +679,7 @@ TEST(Diagnosis, ReportsMemberNotListeningOnConfiguredAddress) {
               std::string::npos);
     log_tails["n3"].client_address = "127.0.0.1:7203";
     findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
-    EXPECT_NE(findings[0].message.find("changed after it started"), std::string::npos) << findings[0].message;
+    EXPECT_NE(findings[0].message.find("has just started, or its address"), std::string::npos) << findings[0].message;
     EXPECT_EQ(findings[0].hint, "raftctl restart n3");
     log_tails["n3"].client_address.clear();
     findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
