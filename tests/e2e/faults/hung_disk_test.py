@@ -13,8 +13,9 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness import kafka_wire, stopped_thread, wire
-from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until, verify
+from tests.harness.cluster import ENVIRONMENT, EXPIRING, TIMEOUT, Cluster, Load, main, until, verify
 from tests.harness.kafka import KafkaCluster
+from tests.harness.tiers import long_tier
 
 MIB = 1 << 20
 DISK = "raftd-disk"
@@ -225,6 +226,22 @@ class HungReads(unittest.TestCase):
                 response = connection.call("Fetch", [-1, 0, 1, MIB, 0, 0, -1, partitions, [], ""], errors)
             self.assertEqual(errors, set())
             self.assertEqual(kafka_wire.decode_batches(response[2][0][1][0][-1])[0], [(0, None, "old")])
+
+
+@long_tier
+class UnnoticedHungDisk(unittest.TestCase):
+    def test_wait_healthy_names_a_voter_that_does_not_catch_up(self):
+        """The election timeout is so long that no alarm is raised, so only the voter's lag reveals the problem."""
+        if reason := stopped_thread.skip_reason():
+            self.skipTest(f"NOT TESTED: hung disks (cannot stop a thread: {reason})")
+        with Cluster(3, election_timeout="60s") as cluster:
+            hung = next(name for name in cluster.names if name != cluster.wait_leader())
+            cluster.run("wait", "healthy")
+            with stopped_thread.held(cluster.pid(hung), DISK):
+                cluster.run("append", "one")
+                done = cluster.run("wait", "healthy", *EXPIRING, check=10)
+                self.assertIn(f"{hung} is not catching up", done.stderr)
+            cluster.run("wait", "healthy")
 
 
 if __name__ == "__main__":
