@@ -6,13 +6,14 @@ import contextlib
 import http.client
 import json
 import random
+import re
 import select
 import signal
 import subprocess
 import time
 import unittest
 
-from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Load, Writer, main, until, verify
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, EXPIRING, TIMEOUT, Load, Writer, main, until, verify
 from tests.harness.kafka_wire import Client, Connection
 from tests.harness.small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
 
@@ -50,6 +51,23 @@ class FullDisk(unittest.TestCase):
             raise AssertionError(f"{error}: {output}") from None
         cluster.run("wait", "healthy", "--timeout", "60s")
 
+    def let_member_catch_up(self, cluster, name):
+        """Appends wait only for a majority, so a follower can fall behind while the disks fill up. It then needs more
+        room than the others, for a snapshot or for its backlog, and gets that room until it has caught up."""
+        def has_caught_up():
+            return cluster.run("wait", "caught-up", name, *EXPIRING, check=False).returncode == 0
+
+        def lacks_room():
+            diagnosis = cluster.run("why", check=False).stdout
+            is_waiting = re.search(f"{name} is fetching a snapshot.*waiting.*space", diagnosis)
+            return is_waiting or cluster.free(name) < 3 * MIB  # a follower stops at half of its reserve
+
+        until(lambda: has_caught_up() or lacks_room(), f"{name} has caught up or lacks room")
+        if not has_caught_up():
+            cluster.free_space(name)
+            until(has_caught_up, f"{name} has caught up")
+            cluster.fill(name, leave=8 * MIB)  # about as much as the others have
+
     def demote_and_promote(self, cluster, member):
         """The members free space at different times, and a change is refused if it would stop the appends that some of
         them accept again. So a higher limit keeps all of them refusing appends meanwhile."""
@@ -58,8 +76,6 @@ class FullDisk(unittest.TestCase):
                 cluster.configure(name, "log", disk_free_min=size)
                 cluster.signal(name, signal.SIGHUP)
 
-        for name in cluster.names:
-            cluster.run("wait", "caught-up", name, "--timeout", "50s")
         set_free_min("1TiB")
         until(lambda: all("disk_full" in cluster.alarms(name) for name in cluster.names), "the alarms")
         cluster.run("member", "demote", member, "--timeout", "30s")
@@ -200,7 +216,7 @@ class FullDisk(unittest.TestCase):
         client.call("OffsetCommit", *random_commit(), group="g")
 
     def test_recovers_after_appends_fill_the_disks(self):
-        """More than a segment of data is in flight when the disks fill up, and every admitted append must fit."""
+        """More than a segment of data is in flight when the disks fill up, and a majority must have room for it."""
         for reserve in ("6MiB", "1MiB"):
             with self.subTest(reserve=reserve):
                 cluster = self.cluster(size_mib=100, reserve=reserve)
@@ -208,11 +224,18 @@ class FullDisk(unittest.TestCase):
                     cluster.fill(name, leave=(30 + 4 * number) * MIB)
                 # Archiving would free the space of records that compress well.
                 records = "".join(base64.b64encode(random.randbytes(375_000)).decode() + "\n" for _ in range(32))
-                fill = ("append", "-q", "--timeout", "2s")
-                until(lambda fill=fill, cluster=cluster, records=records:
-                      cluster.run(*fill, stdin=records, check=False).returncode == 4, "the disks are full")
+
+                def is_refused(cluster=cluster, records=records):
+                    done = cluster.run("append", "-q", "--timeout", "2s", stdin=records, check=False)
+                    return done.returncode == 4 and "disk space" in done.stderr
+
+                until(is_refused, "the disks are full")
+                # The trim follows the admitted appends, so it is committed only if a majority had room for them.
+                cluster.run("trim", "--before", 5, "--yes", "--timeout", "30s")
                 for name in cluster.names:
                     cluster.run("get", 10, "--timeout", "10s")
+                    for member in cluster.names:  # without `name`, both others are needed
+                        self.let_member_catch_up(cluster, member)
                     if name == cluster.names[1]:
                         cluster.run("trim", "--before", 9, "--yes")
                         self.demote_and_promote(cluster, name)
@@ -240,20 +263,20 @@ class FullDisk(unittest.TestCase):
                     total += file.stat().st_size
             return total
 
-        def fill_and_diagnose():
-            """Returns a refused append and the diagnosis, or None if the previous step has freed space meanwhile."""
+        def is_refusal_explained():
+            """Fills the disks. The previous step can still free space, and a slow member causes another error or a
+            missing hint, so this can take several attempts."""
             for name in cluster.names:
                 cluster.fill(name, leave=10 * MIB)
             if not all("disk_full" in cluster.alarms(name) for name in cluster.names):
-                return None
-            results = [cluster.run(*words, check=False) for words in (["append", "x", "--timeout", "1s"], ["why"])]
-            return results if all(done.returncode == 4 for done in results) else None
+                return False
+            append, why = (cluster.run(*words, check=False) for words in (["append", "x", "--timeout", "1s"], ["why"]))
+            has_hints = "audit/" in append.stderr and "raftctl trim --topic" in why.stderr
+            return append.returncode == why.returncode == 4 and has_hints
 
         def check_frees(*command, leaves_mib):
             """Each topic takes 2 MiB."""
-            append, why = until(fill_and_diagnose, "appends are refused")
-            self.assertIn("audit/", append.stderr)
-            self.assertIn("raftctl trim --topic", why.stderr)
+            until(is_refusal_explained, "append and why exit with 4 and name the topics to trim")
             cluster.run(*command, "--yes")
             # A member deletes files only after its status has stopped counting them, so look at the disks.
             until(lambda: all(stored_bytes(name) < (leaves_mib + 0.5) * MIB for name in cluster.names),
