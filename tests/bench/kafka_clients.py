@@ -259,11 +259,10 @@ def measure_first_write(cluster, options):
 
     def write(connections, producer, sequence):
         """Divides the partitions among the connections, and sends one request on each."""
-        covered = struct.pack(">hiqqqhii", 0, 0, 0, 0, producer, 0, sequence, 1) + wire.RECORD
-        batch = bytes(8) + wire.with_length(">i", struct.pack(">ibI", -1, 2, wire.crc32c(covered)) + covered)
+        batch = wire.encode_batch([(None, "ok")], (producer, 0, sequence))
         shares = (range(first, partitions, len(connections)) for first in range(len(connections)))
-        requests = [wire.request(wire.PRODUCE, 3, struct.pack(">hhiih1si", -1, -1, 30000, 1, 1, b"t", len(share))
-                                 + b"".join(struct.pack(">ii", index, len(batch)) + batch for index in share))
+        requests = [wire.kafka_request(wire.PRODUCE, 3, struct.pack(">hhiih1si", -1, -1, 30000, 1, 1, b"t", len(share))
+                                       + b"".join(struct.pack(">ii", index, len(batch)) + batch for index in share))
                     for share in shares]
         start = time.monotonic()
         for connection, request in zip(connections, requests):
