@@ -3,6 +3,7 @@
 #include "base/features.h"
 #include "state/state.h"
 
+#include "base/atomic_append.h"
 #include "base/codec.h"
 #include "tests/support/memory_store.h"
 
@@ -45,6 +46,7 @@ void fuzz_state_load(ByteReader& reader) {
 
 void fuzz_state_apply(ByteView entries) {
     state::State state(kLimits, LogPoint{}, kFirstFeatureLevel);
+    bool is_inside_append = false;
     EntryCursor cursor(entries);
     while (const EntryHeader* input_header = cursor.next()) {
         EntryHeader header = *input_header;
@@ -55,6 +57,15 @@ void fuzz_state_apply(ByteView entries) {
         state.apply(header, cursor.body());
         if (!state.check_invariants()) __builtin_trap();
         if (state.gapless_lsn() < gapless_lsn || state.gapless_index() < gapless_index) __builtin_trap();
+        is_inside_append = batches_after(header) != 0;
+    }
+
+    // A member never saves its state inside an atomic append (H31). A new leader's no-op would end this one.
+    if (is_inside_append) {
+        EntryHeader noop{};
+        noop.kind = EntryKind::noop;
+        finalize_header(noop, state.point(), Term{1}, LogTime{});
+        state.apply(noop, {});
     }
     check_round_trip(state);
 }
