@@ -47,6 +47,7 @@ def sshd(_):
                 try:
                     with tarfile.open(fileobj=sent, mode="r|") as tar:
                         tar.extractall(INBOX, numeric_owner=True)
+                    sent.read()  # Closing with the archive's padding unread would reset the connection.
                     line.sendall(b"ok")
                 except (tarfile.TarError, OSError):
                     continue  # The connection was a port scan.
