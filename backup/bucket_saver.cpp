@@ -371,7 +371,9 @@ Result<BucketSaver::Contents> BucketSaver::try_load() {
 
     saved_feature_level_ = contents.newest->current.snapshot->feature_level;
     TRY(end, checker_.adopt(contents.catalog, *contents.newest));
-    check_due_at_ = clock_.now() + options_.check_interval;
+
+    // Adoption serves as the first check. If it also postponed the later ones, frequent maintenance would prevent them.
+    if (!position_) check_due_at_ = clock_.now() + options_.check_interval;
 
     // After a gap, the log in the bucket is ahead of the newest snapshot's until the next snapshot has been saved.
     const bool is_after_gap = is_overtaken_ || contents.newest->object.after < log_start_;

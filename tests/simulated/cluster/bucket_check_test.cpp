@@ -140,6 +140,20 @@ TEST_F(BucketCheck, ExpiryWaitsUntilTheEvidenceRestsOnTheBase) {
     EXPECT_EQ(stored(StoredKind::manifest).size(), 1u);
 }
 
+// Maintenance is due more often than a check here. If it postponed the check, the failure would be reported forever.
+TEST_F(BucketCheck, FrequentMaintenanceDoesNotPostponeChecks) {
+    options.keep = seconds(1);
+    append_and_follow(5);
+    bucket.failure_chance = 1;
+    EXPECT_EQ(code_of(follow_for(seconds(4))), Errc::unavailable);
+
+    // The first call after the outage finds both maintenance and a check due.
+    bucket.failure_chance = 0;
+    run_for(seconds(2));
+    EXPECT_EQ(message_of(follow_for(seconds(10))), "");
+    EXPECT_EQ(process->restorable(), committed());
+}
+
 TEST_F(BucketCheck, SingleSavesOfALargeBackupContinueEachOthersCheck) {
     const std::vector<BackupObject> parts = save_many_parts();
     constexpr uint64_t kSaves = 8;
