@@ -586,8 +586,12 @@ void Appender::resolve_fenced(Instant now) {
 }
 
 void Appender::on_resolution(Pending& pending, const LeaderResponse& response, Instant now) {
+    // The leader accepts only consecutive numbers. After a refused batch, even an equal batch is another session's.
+    if (!producer_.may_have_predecessor(pending.sequence())) return refuse(pending, producer_.terminal_error(), now);
+
     bool is_same_batch = response.batch && response.batch->body_checksum == pending.batch.body_checksum();
     if (is_same_batch) {
+        producer_.mark_committed(pending.sequence());
         pending.result.first_lsn = response.batch->first_lsn;
         pending.result.first_position = response.batch->first_position;
         pending.result.term = response.batch->term;

@@ -45,6 +45,47 @@ TEST_F(NamedProducer, FencedSessionGetsCorrectOutcomes) {
     EXPECT_EQ(first->results[7].outcome, Outcome::refused);
 }
 
+// The other session's batch has the number and the content of a pending one, but follows a different batch. Reporting
+// it would hide the gap before it from a caller that counts its committed records.
+TEST_F(NamedProducer, FencedSessionCommitsNothingAfterAReplacedBatch) {
+    for (const AppendCode replaced : {AppendCode::unknown, AppendCode::refused}) {
+        start_named("job");
+        writer->submit("r1");
+        ASSERT_TRUE(writer->wait_for(1));
+        auto first = std::move(writer);
+        start_named("job");
+        writer->submit("other");
+        ASSERT_TRUE(writer->wait_for(1));
+        writer->submit("r3");
+        ASSERT_TRUE(writer->wait_for(2));
+
+        cluster.member(1).scripted_codes = {replaced, AppendCode::unknown};
+        first->submit_many(2, 3);
+        ASSERT_TRUE(first->wait_for(3));
+        EXPECT_EQ(first->results[1].refusal, Refusal::fenced);
+        EXPECT_EQ(first->results[2].refusal, Refusal::fenced);
+    }
+}
+
+// The older batch may be the session's own although its checksum is forgotten, so the next one must not be refused.
+TEST_F(NamedProducer, FencedSessionFindsItsBatchAfterAForgottenOne) {
+    start_named("job");
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit_many(2, 3);  // committed, but the responses are lost
+    cluster.run_for(milliseconds(5));
+    cluster.member(1).held.clear();
+    cluster.member(1).holds_responses = false;
+
+    auto& batches = cluster.log().open_producer("job", 0)->batches;
+    batches.erase(batches.begin(), std::prev(batches.end()));
+    cluster.disconnect(1, FakeMember::Reachability::up);
+    ASSERT_TRUE(writer->wait_for(3));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::unknown);
+    EXPECT_EQ(writer->results[2].outcome, Outcome::committed);
+}
+
 // The session queries its in-doubt batches one at a time, which here takes longer than the timeout. An older batch
 // that cannot be in a log must not wait for that, or no outcome could be reported in the meantime.
 TEST_F(NamedProducer, FencedSessionReportsOutcomesWhileItQueriesLaterBatches) {
