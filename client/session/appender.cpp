@@ -586,11 +586,11 @@ void Appender::resolve_fenced(Instant now) {
 }
 
 void Appender::on_resolution(Pending& pending, const LeaderResponse& response, Instant now) {
-    // The leader accepts only consecutive numbers. After a refused batch, even an equal batch is another session's.
-    if (!producer_.may_have_predecessor(pending.sequence())) return refuse(pending, producer_.terminal_error(), now);
-
-    bool is_same_batch = response.batch && response.batch->body_checksum == pending.batch.body_checksum();
-    if (is_same_batch) {
+    // Another session may have sent an equal batch. That is harmless only if the previous batch is committed, because
+    // the caller would otherwise miss the gap.
+    const bool is_equal = response.batch && response.batch->body_checksum == pending.batch.body_checksum();
+    const bool follows_committed = pending.sequence() <= producer_.committed_max() + 1;
+    if (is_equal && follows_committed) {
         producer_.mark_committed(pending.sequence());
         pending.result.first_lsn = response.batch->first_lsn;
         pending.result.first_position = response.batch->first_position;
@@ -602,8 +602,9 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
 
     // The batch can never be committed if another batch has its sequence number, or if that number was still unused
     // when the producer was fenced.
+    const bool is_replaced = response.batch && !is_equal;
     bool is_aborted = !response.error && response.producer.id == producer_.id() &&
-                      (response.batch || pending.sequence() > response.producer.last_sequence);
+                      (is_replaced || pending.sequence() > response.producer.last_sequence);
     if (is_aborted) return refuse(pending, producer_.terminal_error(), now);
 
     pending.result.error = make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");

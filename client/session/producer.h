@@ -62,10 +62,6 @@ public:
     /// Records that this session's batches up to `sequence` are committed.
     void mark_committed(uint64_t sequence);
     uint64_t committed_max() const { return committed_max_; }
-    /// Returns true if this session's batch before `sequence` is committed, or was reported as unknown.
-    bool may_have_predecessor(uint64_t sequence) const {
-        return sequence - 1 <= std::max(committed_max_, reported_unknown_max_);
-    }
     /// Records that a delayed frame or a log may still contain the batch with `sequence` and `body_checksum`.
     void mark_in_doubt(uint64_t sequence, uint64_t body_checksum) { in_doubt_[sequence] = body_checksum; }
     bool is_in_doubt(uint64_t sequence) const { return in_doubt_.lower_bound(sequence) != in_doubt_.end(); }

@@ -63,12 +63,12 @@ TEST_F(NamedProducer, FencedSessionCommitsNothingAfterAReplacedBatch) {
         first->submit_many(2, 3);
         ASSERT_TRUE(first->wait_for(3));
         EXPECT_EQ(first->results[1].refusal, Refusal::fenced);
-        EXPECT_EQ(first->results[2].refusal, Refusal::fenced);
+        EXPECT_EQ(first->results[2].outcome, Outcome::unknown);
     }
 }
 
-// The older batch may be the session's own although its checksum is forgotten, so the next one must not be refused.
-TEST_F(NamedProducer, FencedSessionFindsItsBatchAfterAForgottenOne) {
+// The forgotten batch may belong to either session, and so may the next one.
+TEST_F(NamedProducer, FencedSessionCommitsNothingAfterAForgottenBatch) {
     start_named("job");
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -83,7 +83,7 @@ TEST_F(NamedProducer, FencedSessionFindsItsBatchAfterAForgottenOne) {
     cluster.disconnect(1, FakeMember::Reachability::up);
     ASSERT_TRUE(writer->wait_for(3));
     EXPECT_EQ(writer->results[1].outcome, Outcome::unknown);
-    EXPECT_EQ(writer->results[2].outcome, Outcome::committed);
+    EXPECT_EQ(writer->results[2].outcome, Outcome::unknown);
 }
 
 // The session queries its in-doubt batches one at a time, which here takes longer than the timeout. An older batch
