@@ -4,6 +4,7 @@
 
 #include "backup/bucket_saver.h"
 #include "backup/restored_cluster.h"
+#include "base/atomic_append.h"
 #include "proto/errors.h"
 #include "sim/actors/control_client.h"
 #include "tests/support/raw_client.h"
@@ -194,8 +195,17 @@ private:
         const auto position = [&](const LogPoint& at) {
             return target.by == RestoreTarget::By::lsn ? raw(at.lsn_next) - 1 : raw(at.timestamp_ms);
         };
+
+        // An atomic append is restored as a whole or not at all (H31), so only its last batch is a point.
+        const auto is_inside_append = [&](Index index) {
+            EntryCursor cursor(as_bytes(entry(index)));
+            return batches_after(*cursor.next()) != 0;
+        };
+        if (is_inside_append(end.index)) fail_run("a restore ends inside an atomic append, with entry {}", end.index);
+
         Index next = end.index + 1;
-        while (next <= committed() && position(point(next)) == position(end)) next = next + 1;
+        while (next <= committed() && (position(point(next)) == position(end) || is_inside_append(next)))
+            next = next + 1;
         const bool ends_early =
             position(end) < target.value && (next > committed() || position(point(next)) <= target.value);
         if (position(end) > target.value || ends_early)
