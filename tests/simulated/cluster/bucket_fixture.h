@@ -117,6 +117,11 @@ struct BucketFixture : SimFixture, io::Clock {
         EntryCursor cursor(as_bytes(entry(index)));
         return point_after(*cursor.next());
     }
+    /// Returns true if the committed entry `index` belongs to an atomic append and is not its last batch.
+    bool is_inside_append(Index index) {
+        EntryCursor cursor(as_bytes(entry(index)));
+        return batches_after(*cursor.next()) != 0;
+    }
     /// Returns the objects of one kind, in the order of their names.
     std::vector<BackupObject> stored(BackupObject::Kind kind) const {
         std::vector<BackupObject> found;
@@ -197,10 +202,6 @@ private:
         };
 
         // An atomic append is restored as a whole or not at all (H31), so only its last batch is a point.
-        const auto is_inside_append = [&](Index index) {
-            EntryCursor cursor(as_bytes(entry(index)));
-            return batches_after(*cursor.next()) != 0;
-        };
         if (is_inside_append(end.index)) fail_run("a restore ends inside an atomic append, with entry {}", end.index);
 
         Index next = end.index + 1;

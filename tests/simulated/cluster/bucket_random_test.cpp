@@ -264,12 +264,20 @@ private:
                 pruned.last != pruned.after && is_in_period(periods_, later) && random_.chance(0.5))
                 target = later;
         const Result<LogPoint> end = restore(random_.chance(0.3) ? std::nullopt : std::optional(target), true);
-        // A restore refuses a point before the end of the first batch, because no record would remain.
-        const bool is_in_first_batch = target.by == By::lsn && std::ranges::any_of(periods_, [&](const auto& period) {
-                                           return target.value - period.first_lsn < knobs_.load.batch_max - 1;
-                                       });
-        if (!end && !(is_in_first_batch && end.error().code == Errc::not_found))
+        // A restore refuses a point before the end of the first append, because no record would remain.
+        const bool is_in_first_append =
+            target.by == By::lsn && std::ranges::any_of(periods_, [&](const auto& period) {
+                return period.first_lsn <= target.value && target.value < last_lsn_of_append(period.first_lsn);
+            });
+        if (!end && !(is_in_first_append && end.error().code == Errc::not_found))
             fail_run("cannot restore the point {}: {}", target.value, end.error().message);
+    }
+
+    /// Returns the last LSN of the batch or atomic append that contains `lsn`, or 0 if `lsn` is not committed.
+    uint64_t last_lsn_of_append(uint64_t lsn) {
+        for (Index index{1}; index <= committed(); index = index + 1)
+            if (raw(point(index).lsn_next) > lsn && !is_inside_append(index)) return raw(point(index).lsn_next) - 1;
+        return 0;
     }
 
     /// Returns true unless the oldest snapshot has all records and no object precedes that snapshot.
