@@ -7,19 +7,24 @@ namespace {
 
 using proto::AppendCode;
 using raftd::fakes::FakeMember;
-using NamedProducer = raftd::fakes::ProducerTest;
+
+struct NamedProducer : raftd::fakes::ProducerTest {
+    void commit_three_and_lose_two_responses() {
+        start_named("job");
+        writer->submit("r1");
+        ASSERT_TRUE(writer->wait_for(1));
+        cluster.member(1).holds_responses = true;
+        writer->submit_many(2, 3);
+        cluster.run_for(milliseconds(5));
+        cluster.member(1).held.clear();
+        cluster.member(1).holds_responses = false;
+    }
+};
 
 // H8 c: a second process uses the same name while some of the first process's in-doubt batches are committed.
 // No batch is attributed to the wrong process, and the first process can commit no further batches.
 TEST_F(NamedProducer, FencedSessionGetsCorrectOutcomes) {
-    start_named("job");
-    writer->submit("r1");
-    ASSERT_TRUE(writer->wait_for(1));
-    cluster.member(1).holds_responses = true;
-    writer->submit_many(2, 3);  // committed, but the responses are lost
-    cluster.run_for(milliseconds(5));
-    cluster.member(1).held.clear();
-    cluster.member(1).holds_responses = false;
+    commit_three_and_lose_two_responses();
     cluster.member(1).mute = true;
     writer->submit_many(4, 6);  // never arrive
     cluster.run_for(milliseconds(5));
@@ -69,15 +74,7 @@ TEST_F(NamedProducer, FencedSessionCommitsNothingAfterAReplacedBatch) {
 
 // The forgotten batch may belong to either session, and so may the next one.
 TEST_F(NamedProducer, FencedSessionCommitsNothingAfterAForgottenBatch) {
-    start_named("job");
-    writer->submit("r1");
-    ASSERT_TRUE(writer->wait_for(1));
-    cluster.member(1).holds_responses = true;
-    writer->submit_many(2, 3);  // committed, but the responses are lost
-    cluster.run_for(milliseconds(5));
-    cluster.member(1).held.clear();
-    cluster.member(1).holds_responses = false;
-
+    commit_three_and_lose_two_responses();
     auto& batches = cluster.log().open_producer("job", 0)->batches;
     batches.erase(batches.begin(), std::prev(batches.end()));
     cluster.disconnect(1, FakeMember::Reachability::up);
