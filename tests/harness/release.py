@@ -1,6 +1,6 @@
 """Builds the programs of the previous release from this repository's history, for the upgrade test.
 
-The build takes a few minutes, and is kept in build-0.4.0/ until that directory is deleted.
+The build takes a few minutes, and is kept in build-0.5.0/ until that directory is deleted.
 
 usage: python3 -m tests.harness.release    build the programs if necessary, and print their directory
 """
@@ -13,8 +13,8 @@ import sys
 
 from tests.harness.cluster import ROOT
 
-VERSION = "0.4.0"
-COMMIT = "c1f1863c8521054770931b24239cdd237ad57fe9"  # A clone may lack tags.
+VERSION = "0.5.0"
+COMMIT = "d0758cbc5c1bd8184b27680824f9b9cf19569467"  # A clone may lack tags.
 DIRECTORY = ROOT / f"build-{VERSION}"
 SOURCE, PROGRAMS = DIRECTORY / "source", DIRECTORY / "bin"
 NAMES = ("raftd", "raftctl", "raftgate")
