@@ -306,9 +306,6 @@ bool BucketSaver::is_maintenance_due() const {
     // uploaded must not hold up expiry, because the bucket may be full.
     if (raw(position_->index) < member_.snapshot_index() && !problems_.contains(Task::log)) return false;
 
-    // Until the bucket has a manifest of a raised level, version 0.4.0 would restore entries that it may misread.
-    if (member_.snapshot_feature_level() > saved_feature_level_) return true;
-
     return clock_.now() >= maintenance_due_at_ || log_bytes_ >= options_.snapshot_log_bytes;
 }
 
@@ -369,7 +366,6 @@ Result<BucketSaver::Contents> BucketSaver::try_load() {
         return contents;
     }
 
-    saved_feature_level_ = contents.newest->current.snapshot->feature_level;
     TRY(end, checker_.adopt(contents.catalog, *contents.newest));
 
     // Adoption serves as the first check. If it also postponed the later ones, frequent maintenance would prevent them.

@@ -177,8 +177,6 @@ private:
     Index log_start_{};
     bool is_overtaken_ = false;  // The cluster has removed the entry after `position_`.
 
-    uint32_t saved_feature_level_ = 0;  // This is the level of the newest manifest in the bucket.
-
     std::optional<Index> empty_at_;  // Up to this commit index, the log has nothing to save.
     Index caught_up_at_{};           // No later entry was committed before `caught_up_ms_`.
     uint64_t caught_up_ms_ = 0;

@@ -27,19 +27,6 @@ std::string describe_member_state(const pb::Erasure& erasure, const std::string&
 
 }  // namespace
 
-pb::Erasure client::erasure_of(const pb::RetentionInfo& response) {
-    if (response.has_erasure()) return response.erasure();
-
-    pb::Erasure erasure;
-    erasure.set_state(pb::Erasure::BLOCKED);
-    erasure.set_wait_ms(proto::kWaitForOperatorMs);
-    pb::Erasure::Obstacle& obstacle = *erasure.add_obstacles();
-    obstacle.set_kind(proto::kObstacleMemberTooOld);
-    obstacle.set_message("the leader runs version 0.4.0, which erases the records but cannot confirm it");
-    obstacle.set_hint("upgrade all members, and repeat the erasure");
-    return erasure;
-}
-
 Result<pb::RetentionInfo> client::await_erasure(Client& client, pb::EraseRequest request, Duration timeout,
                                                 const std::function<void(const pb::Erasure&)>& on_waiting) {
     Client::Impl& impl = *Internals::of(client);
@@ -49,19 +36,16 @@ Result<pb::RetentionInfo> client::await_erasure(Client& client, pb::EraseRequest
         pb::Request message;
         *message.mutable_erase() = request;
         TRY(response, impl.call_retention(message));
-        pb::RetentionInfo info = *response;
-        *info.mutable_erasure() = erasure_of(*response);
-        const pb::Erasure& erasure = info.erasure();
+        const pb::Erasure& erasure = response->erasure();
 
         // The timeout starts again whenever the erasure makes progress.
         if (progress != erasure.progress()) deadline = impl.now() + timeout;
         progress = erasure.progress();
         const bool is_futile = erasure.wait_ms() > static_cast<uint64_t>(timeout.ms());
         const bool must_stop = is_futile || impl.now() >= deadline || impl.is_canceled();
-        if (erasure.state() == pb::Erasure::DONE || must_stop) return info;
+        if (erasure.state() == pb::Erasure::DONE || must_stop) return *response;
 
         *request.mutable_ticket() = erasure.ticket();
-        request.set_before(erasure.ticket().before());
         if (on_waiting) on_waiting(erasure);
         const auto scope = impl.use_check.enter();
         impl.pump_until(kErasurePollInterval, [] { return false; });

@@ -11,13 +11,9 @@
 
 namespace raftd::client {
 
-/// Returns the erasure in the response to an EraseRequest. If the leader is too old to report one, returns a blocked
-/// erasure without a ticket.
-pb::Erasure erasure_of(const pb::RetentionInfo& response);
-
 /// Sends `request`, and waits until the erasure is done, has made no progress for `timeout`, or is not expected to make
-/// any within that time. Calls `on_waiting`, if set, before each pause. Returns the last response, in which `erasure`
-/// is always set. Fails if a request fails.
+/// any within that time. Calls `on_waiting`, if set, before each pause. Returns the last response, or fails
+/// if a request fails.
 Result<pb::RetentionInfo> await_erasure(Client& client, pb::EraseRequest request, Duration timeout,
                                         const std::function<void(const pb::Erasure&)>& on_waiting = {});
 

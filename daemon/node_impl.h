@@ -95,7 +95,7 @@ struct Node::Impl {
                                    applier,    snapshot_files, installer,
                                    disk,       appends,        follower_latencies,
                                    cursor_lag, limits,         backup_requests,
-                                   gateways,   eraser,         tails};
+                                   gateways,   tails};
     RequestRouter router{
         context,
         replica,

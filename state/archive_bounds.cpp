@@ -17,7 +17,7 @@ constexpr uint64_t kEarlyArchivesFree = 32, kEarlyArchiveDelayMs = 100;
 bool requests_boundary(const pb::Request& request) {
     // The records before a jump of the clocks could otherwise expire only together with later ones.
     if (request.note_clock().has_open()) return true;
-    // The programs of version 0.4.0 look for a newer feature level only in manifests, so one must follow soon.
+    // Stored logs have a boundary at each raise. The manifest that follows also stops an outdated program at its start.
     if (request.has_raise_feature()) return true;
     return request.has_take_snapshot() || request.keep().has_clean() || request.keep().has_end_purge();
 }

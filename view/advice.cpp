@@ -4,7 +4,6 @@
 #include <set>
 #include <utility>
 
-#include "base/features.h"
 #include "base/format.h"
 #include "base/uuid.h"
 #include "view/backup.h"
@@ -168,8 +167,6 @@ std::string access_denied_hint(Reason reason) {
 
 Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo& process) {
     const std::string &name = member.name, &failure = member.failure;
-    if (member.reason == Reason::too_old)
-        return {"member_silent", name, name + " " + failure, too_old_error(name).hint};
     if (!process.client_address.empty() && process.client_address != member.client)
         return {
             "other_address", name,

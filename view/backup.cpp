@@ -70,7 +70,7 @@ const pb::BackupPoint* find_newer_backup(const ClusterView& view, std::pair<uint
     }
     if (furthest == nullptr) return nullptr;
 
-    // A backup has only committed entries, so a higher index suffices if a saver of version 0.4.0 has omitted the term.
+    // A backup has only committed entries, so a log that ends before the backup lacks some, whatever its last term.
     const auto [term, index] = log_end;
     return furthest->term() > term || furthest->index() > index ? furthest : nullptr;
 }

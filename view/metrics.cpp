@@ -200,7 +200,7 @@ void MetricsBuilder::add_identity() {
         info.samples.push_back({{{"cluster", view_.name}, {"cluster_id", to_hex(*view_.id)}}, 1});
     families_.push_back(std::move(info));
 
-    std::set<std::string> replaced_ids;  // members of version 0.4.0 report none
+    std::set<std::string> replaced_ids;
     for (const MemberView* member : members_)
         if (member->status)
             for (const pb::Id128& id : member->status->replaced_clusters())

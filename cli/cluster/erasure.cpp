@@ -55,7 +55,7 @@ std::string describe_erasure(const pb::RetentionInfo& info, const pb::Erasure& e
 
 Result<ErasureReport> query_erasure(ClusterConnection& connection) {
     TRY(info, query_leader(connection, UINT64_MAX));
-    const pb::Erasure erasure = client::erasure_of(info);
+    const pb::Erasure& erasure = info.erasure();
 
     Json json = Json::object()
                     .add("complete", erasure.state() == pb::Erasure::DONE)

@@ -62,15 +62,12 @@ std::optional<Error> explain_atomic_refusal(const EncodedBatch& batch, const pro
                                             AppendReceipt& receipt) {
     if (!batch.is_atomic) return std::nullopt;
 
-    // A member of version 0.4.0 does not know the flag, and names no draft. join() has excluded the other causes.
-    const bool is_old_member = item.code == AppendCode::bad_batch && item.term == 0;
-    if (is_old_member || item.code == AppendCode::needs_feature) {
+    if (item.code == AppendCode::needs_feature) {
         receipt.refusal = Refusal::needs_feature;
-        const Errc code = classify_append_code(AppendCode::needs_feature).errc;
-        const std::string need = "an atomic append needs feature level " + std::to_string(kAtomicAppendLevel);
-        if (!is_old_member) return error(code, need + ", but the cluster has a lower one", "raftctl feature raise");
-        return error(code, need + ", but a member rejected the request as version 0.4.0 does",
-                     "upgrade all members, and then run raftctl feature raise");
+        return error(classify_append_code(item.code).errc,
+                     "an atomic append needs feature level " + std::to_string(kAtomicAppendLevel) +
+                         ", but the cluster has a lower one",
+                     "raftctl feature raise");
     }
 
     receipt.refused_topic = find_refused_topic(batch, item);

@@ -332,11 +332,6 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
         case pb::HelloReject::CERTIFICATE_REVOKED:
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
         case pb::HelloReject::VERSION:
-            if (reject.version() < proto::kProtocolVersion) {
-                mark_rejected(link, Errc::too_new, "runs version 0.3.0 or earlier, which this client does not support");
-                link.reason = Reason::too_old;
-                return;
-            }
             return mark_rejected(link, Errc::too_new, "refused the handshake: the client " + reject.message());
         case pb::HelloReject::WRONG_NODE:
             link.id = NodeId{};

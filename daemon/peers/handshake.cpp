@@ -14,13 +14,6 @@
 namespace raftd::daemon {
 namespace {
 
-/// The message follows the name of the other side.
-HandshakeError too_old_refusal() {
-    return {HandshakeError::Code::version,
-            "runs version 0.3.0 or earlier, which cannot work with version 0.4.0 or later",
-            "use the same version on both sides; a cluster cannot be upgraded from 0.3.0 or earlier"};
-}
-
 /// Sets the fields that identify this member in a Hello or HelloAccept message.
 template <class Message>
 void encode_identity(const Context& context, bool to_member, Message& hello) {
@@ -100,9 +93,6 @@ std::optional<HelloInfo> decode_hello_accept(ByteView payload) {
 std::optional<HandshakeError> decode_hello_reject(ByteView payload) {
     pb::HelloReject reject;
     if (!proto::decode_payload(payload, reject)) return std::nullopt;
-
-    if (reject.code() == pb::HelloReject::VERSION && reject.version() < proto::kProtocolVersion)
-        return too_old_refusal();
 
     using Code = HandshakeError::Code;
     const bool is_known = pb::HelloReject::Code_IsValid(reject.code());
@@ -296,8 +286,7 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
     using Code = HandshakeError::Code;
     const auto& self = context.dir.identity;
 
-    if (remote.version_max < proto::kProtocolVersion) return too_old_refusal();
-    if (remote.version_min > proto::kProtocolVersion)
+    if (remote.version_max < proto::kProtocolVersion || remote.version_min > proto::kProtocolVersion)
         return HandshakeError{
             Code::version,
             fmt::format("supports protocol versions {} to {}, but this member supports only version {}",
@@ -351,14 +340,15 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
 }
 
 std::optional<HandshakeError> check_feature_level(const Context& context, NodeId peer, FeatureLevels levels) {
-    if (levels.supported >= levels.required) return std::nullopt;
+    const uint32_t required = required_feature_level(levels.applied);
+    if (levels.supported >= required) return std::nullopt;
 
     // Both sides show this text, so it names the outdated one.
     const std::string name = name_of(context, peer);
     return HandshakeError{
         HandshakeError::Code::version,
-        fmt::format("the raftd of {} supports only the feature levels up to {}, and the cluster has level {}", name,
-                    levels.supported, levels.required),
+        fmt::format("the raftd of {} supports only the feature levels up to {}, and the cluster needs level {}", name,
+                    levels.supported, required),
         fmt::format("upgrade {} to the version that the other members run, and restart it", name)};
 }
 

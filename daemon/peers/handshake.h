@@ -89,7 +89,7 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
                                              const std::optional<Principal>& principal);
 /// The highest feature level that a peer supports, and the level that this member has applied.
 struct FeatureLevels {
-    uint32_t supported, required;
+    uint32_t supported, applied;
 };
 /// Returns the reason for rejecting the member `peer` if it is too old for the cluster. Such a member would store and
 /// replicate entries that it does not understand, and could split an atomic append (H31).

@@ -17,10 +17,7 @@ constexpr uint32_t kRefusalsMin = 5;
 }  // namespace
 
 void OldMembers::on_distrusted(const io::Distrusted& caller) {
-    // A member of version 0.4.0 does not say which cluster it wants.
-    const snapshot::Genesis& genesis = context_.dir.genesis;
-    const bool may_be_old = caller.cluster ? genesis.replaces(*caller.cluster) : !genesis.replaced_clusters.empty();
-    if (!may_be_old) return;
+    if (!caller.cluster || !context_.dir.genesis.replaces(*caller.cluster)) return;
 
     if (context_.now >= refusals_since_ + kRefusalWindow) {
         refusals_since_ = context_.now;

@@ -59,12 +59,10 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
 template <class Fixed, class Make>
 bool decode_fixed(const io::Frame& frame, PeerMessage& result, Make make) {
     Fixed fixed;
-    constexpr bool kHasTrailer = requires { fixed.trailer; };
-    constexpr size_t kOptionalBytes = kHasTrailer ? sizeof(proto::Trailer) - proto::kShortTrailerBytes : 0;
-    if (!proto::read_fixed(frame.bytes.view(), fixed, sizeof fixed - kOptionalBytes)) return false;
+    if (!proto::read_fixed(frame.bytes.view(), fixed)) return false;
 
     result.message = make(fixed);
-    if constexpr (kHasTrailer) result.trailer = fixed.trailer;
+    if constexpr (requires { fixed.trailer; }) result.trailer = fixed.trailer;
     return true;
 }
 

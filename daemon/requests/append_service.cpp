@@ -106,9 +106,6 @@ void AppendService::process(ClientConn& conn, const io::Frame& frame, const prot
     std::optional<AppendRefusal> refusal =
         code ? AppendRefusal{unknown_if_pending(*code, append.draft)} : read_drafts(append, body);
     if (!refusal) return admit(conn, frame, append);
-
-    // Clients recognize a member of version 0.4.0 by a `bad_batch` that names no draft.
-    if (is_atomic(append) && refusal->code == AppendCode::bad_batch && refusal->draft == 0) refusal->draft = UINT32_MAX;
     refuse(conn, frame.stream, *refusal, sequenced);
 }
 
@@ -254,8 +251,7 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
     const auto reject = [&](const AppendRefusal& refusal) { refuse(conn, frame.stream, refusal, sequenced); };
 
-    // Members of version 0.4.0 could split an atomic append. Until this leader has applied an entry of its own term,
-    // its state may lack a raise that is already committed.
+    // Until this leader has applied an entry of its own term, its state may lack a raise that is already committed.
     if (is_atomic(append) && state_.feature_level() < kAtomicAppendLevel) {
         if (state_.point().term != replica_.core().term()) return reject({AppendCode::retry});
         return reject({.code = AppendCode::needs_feature, .depends_on = state_.applied()});

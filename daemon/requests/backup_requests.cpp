@@ -177,8 +177,9 @@ void BackupRequests::fill_status(pb::Status& status) const {
 
 void BackupRequests::handle_read_entries(const Requester& from, const pb::Request& request) {
     // An outdated saver would add entries to a backup whose manifests let its own version restore them.
-    const uint32_t level = feature_level_of_caller(request.read_entries().feature_level());
-    if (level < state_.feature_level()) return send_error(clients_, from, outdated_program_error("saver", level));
+    const uint32_t level = request.read_entries().feature_level();
+    if (level < required_feature_level(state_.feature_level()))
+        return send_error(clients_, from, outdated_program_error("saver"));
 
     std::optional<Shares::Claim> slot = entry_read_slots_.try_claim(from.client());
     // Read nothing for a client that has not received the previous responses yet.
@@ -198,7 +199,6 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
     if (state_.has_plan()) log.set_round(state_.cleaning().plan()->round);
     if (const SharedManifest& current = files_.current()) {
         log.set_snapshot_index(raw(current->at.index));
-        log.set_snapshot_feature_level(current->feature_level);
         log.set_finished_round(current->cleaning.finished);
     }
 
@@ -215,7 +215,7 @@ void BackupRequests::handle_read_entries(const Requester& from, const pb::Reques
         // A raise of the feature level is committed before this member applies it, so the entries themselves must be
         // checked for an older saver.
         if (level < feature_level_max() && !state::check_supported(result.entries.view(), level))
-            return send_error(clients_, to, outdated_program_error("saver", level));
+            return send_error(clients_, to, outdated_program_error("saver"));
 
         response.mutable_log_entries()->set_is_trimmed(result.code == wal::ReadCode::discarded);
         if (result.code == wal::ReadCode::ok)

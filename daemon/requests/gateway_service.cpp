@@ -238,9 +238,9 @@ Result<void> GatewayService::check_available(const GatewayInfo& row) const {
 void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& request) {
     if (!check_ready(from)) return;
     const pb::GatewayHeartbeat& params = request.gateway_heartbeat();
-    const uint32_t level = feature_level_of_caller(params.feature_level());
-    if (level < std::max(state_.feature_level(), proposed_level_))
-        return send_error(clients_, from, outdated_program_error("gateway", level));
+    const uint32_t level = params.feature_level();
+    if (level < required_feature_level(std::max(state_.feature_level(), proposed_level_)))
+        return send_error(clients_, from, outdated_program_error("gateway"));
 
     const Result<GatewayInfo> row = make_row(*clients_.find(from.conn), params.gateway());
     if (!row) return send_error(clients_, from, row.error());

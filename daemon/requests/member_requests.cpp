@@ -4,6 +4,7 @@
 #include <set>
 
 #include "base/check.h"
+#include "base/features.h"
 #include "base/format.h"
 #include "conf/member_address.h"
 #include "conf/units.h"
@@ -385,13 +386,14 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
     }
 
     // An outdated member would store the log and could become a voter before it exits at the entry of the raise.
-    if (probe.remote && probe.remote->feature_level < state_.feature_level()) {
+    const uint32_t required_level = required_feature_level(state_.feature_level());
+    if (probe.remote && probe.remote->feature_level < required_level) {
         const PendingChange failed = *std::exchange(pending_, std::nullopt);
         return refuse(failed.from,
                       error(Errc::conflict,
-                            fmt::format("{} supports only the feature levels up to {}, but the cluster has level {}; "
+                            fmt::format("{} supports only the feature levels up to {}, but the cluster needs level {}; "
                                         "the membership was not changed",
-                                        name_of(failed, probe.id), probe.remote->feature_level, state_.feature_level()),
+                                        name_of(failed, probe.id), probe.remote->feature_level, required_level),
                             "start the new member with the version that the other members run"));
     }
 

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "daemon/peers/handshake.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -14,15 +13,11 @@ Duration ProgressReporter::interval() const {
 }
 
 void ProgressReporter::report_to(ClientConn& conn) {
-    if (context_.now < conn.progress_sent_at + interval()) return;
+    if (!conn.accepts_progress || context_.now < conn.progress_sent_at + interval()) return;
     conn.progress_sent_at = context_.now;
-    if (conn.accepts_progress) {
-        const proto::Progress fixed{sizeof fixed, 0};
-        clients_.send(conn.id, proto::make_frame(proto::FrameType::progress, 0, proto::fixed_bytes(fixed)));
-    } else if (conn.waiting_appends != 0) {
-        // Any frame keeps a client of 0.4.0 from abandoning a connection on which its pings are not read.
-        clients_.send(conn.id, encode_hello_accept(context_, context_.dir.identity.id, false));
-    }
+
+    const proto::Progress fixed{sizeof fixed, 0};
+    clients_.send(conn.id, proto::make_frame(proto::FrameType::progress, 0, proto::fixed_bytes(fixed)));
 }
 
 void ProgressReporter::on_receiving(ClientConn& conn) {

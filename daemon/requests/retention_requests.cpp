@@ -207,13 +207,8 @@ void RetentionRequests::propose_topic_trim(const Requester& from, TopicId id, co
         if (effects.topic_retention->is_rejected) return send_error(clients_, to, explain_invalid_trim(id, cut.before));
 
         pb::Response response = make_retention_response(state_);
-        pb::RetentionInfo& info = *response.mutable_retained();
-        describe_erasure(state::loss_end_of(*state_.topics().describe(id), state_.trim_point()), info);
-        // A limited client must not learn about the holds and checkpoints of the entire log.
-        if (to.permissions().is_limited()) {
-            info.clear_blocking_hold();
-            info.clear_blocking_checkpoint();
-        }
+        describe_erasure(state::loss_end_of(*state_.topics().describe(id), state_.trim_point()),
+                         *response.mutable_retained());
         send_response(clients_, to, response);
     });
 }
@@ -327,17 +322,13 @@ pb::Erasure RetentionRequests::judge_dead_records(Lsn before) const {
     return nothing;
 }
 
-/// Sets `erase_before`, and the fields that name what keeps the dead records before that LSN on disk, if anything.
+/// Sets `erase_before`, and without a plan the LSN before which to trim so that the dead records leave the disks.
 void RetentionRequests::describe_erasure(Lsn before, pb::RetentionInfo& info) const {
     info.set_erase_before(raw(before));
-    const LogObstacles obstacles = find_log_obstacles(state_, before);
-    if (state_.has_plan()) {
-        // A checkpoint takes precedence, because waiting does not remove it.
-        if (obstacles.checkpoints.empty()) return info.set_blocking_hold(obstacles.hold);
-        return describe_checkpoint(state_, obstacles.checkpoints.front(), *info.mutable_blocking_checkpoint());
-    }
+    if (state_.has_plan()) return;
 
     // A checkpoint keeps its archives until a trim passes the record that follows the checkpoint.
+    const LogObstacles obstacles = find_log_obstacles(state_, before);
     Lsn end = obstacles.archive_end;
     for (const uint64_t id : obstacles.checkpoints)
         end = std::max(end, state_.retention().checkpoints().all().at(id).upto + 2);

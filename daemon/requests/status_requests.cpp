@@ -178,7 +178,7 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
                                const SnapshotFiles& files, const SnapshotInstaller& installer, const DiskMonitor& disk,
                                const AppendService& appends, const FollowerLatencies& followers, CursorLag& cursor_lag,
                                const LimitMonitor& limits, const BackupRequests& backups,
-                               const GatewayService& gateways, const Eraser& eraser, const TailService& tails)
+                               const GatewayService& gateways, const TailService& tails)
     : Component(context),
       replica_(replica),
       wal_(wal),
@@ -195,7 +195,6 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
       limits_(limits),
       backups_(backups),
       gateways_(gateways),
-      eraser_(eraser),
       tails_(tails) {}
 
 void StatusRequests::end_turn() {
@@ -385,7 +384,6 @@ void StatusRequests::fill_files(pb::Status& status) const {
     status.set_kept_files(reader_.kept_files().size());
     status.set_kept_file_bytes(reader_.kept_file_bytes());
     status.set_finished_round(reader_.finished_round());
-    status.set_erased_index(raw(eraser_.erased_index()));
     if (const auto& snapshot = files_.current()) {
         status.set_snapshot_lsn(raw(snapshot->at.lsn_next) - 1);
         status.set_state_file_bytes(snapshot->state.bytes);

@@ -13,7 +13,7 @@
 #include "daemon/requests/gateway_service.h"
 #include "daemon/requests/record_sizes.h"
 #include "daemon/requests/responses.h"
-#include "daemon/retention/eraser.h"
+#include "daemon/storage/snapshot_installer.h"
 #include "daemon/tails/tail_service.h"
 
 namespace raftd::pb {
@@ -30,8 +30,7 @@ public:
                    const LogReader& reader, const Applier& applier, const SnapshotFiles& files,
                    const SnapshotInstaller& installer, const DiskMonitor& disk, const AppendService& appends,
                    const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                   const BackupRequests& backups, const GatewayService& gateways, const Eraser& eraser,
-                   const TailService& tails);
+                   const BackupRequests& backups, const GatewayService& gateways, const TailService& tails);
     /// Responds with the leader and this member's progress, in constant time.
     void handle_ping(const Requester& from, const pb::Request& request);
     /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
@@ -72,7 +71,6 @@ private:
     const LimitMonitor& limits_;
     const BackupRequests& backups_;
     const GatewayService& gateways_;
-    const Eraser& eraser_;
     const TailService& tails_;
     DiskForecast forecast_;
     EarlierRecords earlier_records_;

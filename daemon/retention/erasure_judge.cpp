@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "base/features.h"
 #include "base/format.h"
 #include "proto/erasure.h"
 
@@ -15,12 +14,6 @@ constexpr size_t kPurgesMax = 3;
 ObstacleText describe_down(const std::string& name) {
     return {proto::kObstacleMemberDown, name, fmt::format("member {} does not respond to the leader", name),
             "start the member, which then erases the records, or remove it and destroy its data directory"};
-}
-
-ObstacleText describe_too_old(const std::string& name) {
-    return {proto::kObstacleMemberTooOld, name,
-            fmt::format("member {} runs version 0.4.0, which erases the records but cannot confirm it", name),
-            "upgrade all members, and repeat the erasure"};
 }
 
 ObstacleText describe_diverged(const std::string& name) {
@@ -162,7 +155,6 @@ ErasureJudge::Verdict ErasureJudge::judge(const pb::ErasureTicket& ticket, Detai
 
     // A client keeps waiting while any member is erasing. The exceptions are a checkpoint, an upload and a diverged
     // member, which need an operator in any case.
-    if (has_obstacle(erasure, proto::kObstacleMemberTooOld)) wait_ms = proto::kWaitForOperatorMs;
     if (!is_any_working) erasure.set_wait_ms(wait_ms);
     for (const char* kind : {proto::kObstacleCheckpoint, proto::kObstacleUpload, proto::kObstacleMemberDiverged})
         if (has_obstacle(erasure, kind)) erasure.set_wait_ms(proto::kWaitForOperatorMs);
@@ -203,8 +195,6 @@ ErasureJudge::Report ErasureJudge::report_of(NodeId id, const raft::Status& stat
     const Duration patience = context_.progress_timeout();
     const bool is_silent = follower == status.followers.end() || context_.now - follower->last_contact > patience;
     if (!peers_.is_connected(id) || is_silent) return {.obstacle = describe_down(name), .is_known = false};
-    if (peers_.feature_level(id) == kFirstFeatureLevel && report.erased == Index{})
-        return {.obstacle = describe_too_old(name), .is_known = false};
 
     const proto::Trailer trailer = peers_.trailer(id).value_or(proto::Trailer{});
     report.progress = trailer.erasure_progress;

@@ -28,8 +28,8 @@ groups:
           group by (namespace, job, instance) (
           raftd_cluster_info and on (namespace, job, cluster, cluster_id) fresh:raftd_replaced_cluster_info)
       - record: ignored:raftd_up
-        # A target reports no ID if it has version 0.4.0, or if no member responds. It then counts only if it reaches
-        # the members that the recovered cluster reaches.
+        # A target reports no ID if no member responds. It then counts only if it reaches the members that the
+        # recovered cluster reaches.
         labels: {reason: unidentified}
         expr: >-
           group by (namespace, job, instance) (
@@ -100,11 +100,6 @@ groups:
           (raftd_backup_timestamp_seconds * on (namespace, job, cluster, instance) group_left (cluster_id)
           raftd_cluster_info or on (namespace, job, cluster, instance) raftd_backup_timestamp_seconds)
           unless on (namespace, job, instance) ignored:raftd_up
-      - record: recovered:raftd_up
-        # Lists the targets that are known to belong to a recovered cluster.
-        expr: >-
-          group by (namespace, job, instance) (
-          current:raftd_up == 1 and on (namespace, job, cluster) fresh:raftd_replaced_cluster_info)
 
       - alert: RaftdNoMetrics
         # The first part detects the loss of one installation while others are still monitored.
@@ -211,16 +206,12 @@ groups:
           runbook_url: runbook.md#the-clusters-identity-has-changed
       - alert: RaftdOldMember
         # If the new cluster stops reporting, the old one is no longer ignored and ends the other alerts, so this rule
-        # remembers the recovery for a day. The last part is for version 0.4.0. Its offset lets the other machines
-        # notice the first member that is upgraded.
+        # remembers the recovery for a day.
         expr: >-
           group by (namespace, job, cluster) (
           (current:raftd_alarm{name="old_member"}
           or raftd_cluster_info
-          and on (namespace, job, cluster, cluster_id) last_over_time(fresh:raftd_replaced_cluster_info[1d])
-          or raftd_up == 1
-          and on (namespace, job, cluster) last_over_time(fresh:raftd_replaced_cluster_info[1d] offset 5m)
-          unless on (namespace, job, instance) (raftd_cluster_info or last_over_time(recovered:raftd_up[25h])))
+          and on (namespace, job, cluster, cluster_id) last_over_time(fresh:raftd_replaced_cluster_info[1d]))
           unless on (namespace, job, instance) ignored:raftd_up{reason="stale"})
         labels: {severity: critical}
         annotations:

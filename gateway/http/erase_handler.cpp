@@ -1,7 +1,6 @@
 // Implements POST /v1/erase. The gateway keeps no state about an erasure and draws no conclusions: it converts the
 // leader's ticket to text and back, so a client can ask any gateway. See daemon/retention/erasure_judge.h.
 #include "base/format.h"
-#include "client/erasure.h"
 #include "gateway/http/control_handler.h"
 #include "proto/erasure.h"
 #include "view/erasure.h"
@@ -46,14 +45,13 @@ private:
         const std::optional<pb::ErasureTicket> ticket = parse_ticket(text.substr(signer_->prefix().size()));
         if (!ticket) return bad_request("invalid value for `ticket`", "pass `new` or the `ticket` from a response");
         *erase.mutable_ticket() = *ticket;
-        erase.set_before(ticket->before());
         return start_change(request);
     }
 
     bool respond_success(LeaderResponse response, Instant /*now*/) override {
         if (!request_.has("ticket")) return respond_no_content();
 
-        const pb::Erasure erasure = client::erasure_of(response.message->retained());
+        const pb::Erasure& erasure = response.message->retained().erasure();
         std::optional<std::string> ticket;
         if (erasure.has_ticket()) ticket = signer_->prefix() + format_ticket(erasure.ticket());
         const bool needs_operator = erasure.wait_ms() == proto::kWaitForOperatorMs;

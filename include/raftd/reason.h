@@ -24,8 +24,8 @@ enum class Reason : uint32_t {
     topic_exists = 11,       // a topic with the name already exists
     cursor_limit = 12,       // the cluster cannot hold more cursors
     rule_limit = 13,         // the cluster cannot hold more retention rules
-    too_old = 14,  // with Errc::too_new: the data or the other program is from a version that is no longer supported
-    gap = 16,      // a read of the entire log has met an LSN whose record was deleted from its topic
+    too_old = 14,            // with Errc::too_new: the data is from a version that is no longer supported
+    gap = 16,                // a read of the entire log has met an LSN whose record was deleted from its topic
 
     // Appends and conditional changes
     condition_failed = 20,      // the next LSN or position is not the expected one

@@ -8,10 +8,9 @@ namespace raftd {
 
 uint32_t feature_level_max() { return RAFTD_FEATURE_LEVEL; }
 
-Error outdated_program_error(std::string_view program, uint32_t supported) {
+Error outdated_program_error(std::string_view program) {
     return error(Errc::too_new,
-                 "the cluster's feature level was raised, and this " + std::string(program) +
-                     " supports only the levels up to " + std::to_string(supported),
+                 "this " + std::string(program) + " is too old for the members' version or the cluster's feature level",
                  "install the version that the members run, and start the " + std::string(program) + " again");
 }
 

@@ -10,21 +10,24 @@
 
 namespace raftd {
 
-/// The feature level of version 0.4.0, which is the oldest version that this one can read or connect to.
+/// The feature level of version 0.4.0, which is the oldest version whose data this one can read.
 inline constexpr uint32_t kFirstFeatureLevel = 4;
+/// The feature level of the previous release, which is the oldest version that can run next to this one.
+inline constexpr uint32_t kPreviousFeatureLevel = 5;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.
 uint32_t feature_level_max();
 
-/// Returns the highest level that a gateway or a saver supports, given the field `feature_level` of its request.
-/// Version 0.4.0 does not send that field.
-constexpr uint32_t feature_level_of_caller(uint32_t field) { return field == 0 ? kFirstFeatureLevel : field; }
+/// Returns the level that a member, gateway or saver must support to work with a cluster that has `cluster_level`.
+constexpr uint32_t required_feature_level(uint32_t cluster_level) {
+    return cluster_level > kPreviousFeatureLevel ? cluster_level : kPreviousFeatureLevel;
+}
 
-/// Returns the error for a `program`, such as "gateway", that supports only the levels up to `supported`.
-Error outdated_program_error(std::string_view program, uint32_t supported);
+/// Returns the error for a `program`, such as "gateway", that is too old for the cluster.
+Error outdated_program_error(std::string_view program);
 
-/// Returns the error for data or a program from before kFirstFeatureLevel. `subject` is, for example, "the backup".
+/// Returns the error for data from before kFirstFeatureLevel. `subject` is, for example, "the backup".
 Error too_old_error(std::string_view subject);
 
 }  // namespace raftd

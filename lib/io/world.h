@@ -66,7 +66,7 @@ struct Receiving {
 struct Distrusted {
     ConnId conn;
     std::string peer;
-    /// The cluster that the caller asked for. Empty if it named none, like a member of version 0.4.0.
+    /// The cluster that the caller asked for. Empty if it named none.
     std::optional<ClusterId> cluster{};
 };
 /// Reports that the time requested with Clock::wake_at() has been reached.

@@ -58,7 +58,7 @@ constexpr uint64_t small_writer_bytes(uint64_t batch_bytes_max) {
 /// `too_large` for an append without a producer, which do not affect later appends.
 inline constexpr uint32_t kAppendResume = 1;
 /// Marks an atomic append (base/atomic_append.h). The body is then a list of drafts, and AppendRequest::draft is their
-/// make_atomic_header() with the producer's fields. Members of version 0.4.0 refuse the flag with `bad_batch`.
+/// make_atomic_header() with the producer's fields.
 inline constexpr uint32_t kAppendAtomic = 2;
 
 /// Appends one batch. The frame's `stream` identifies the request. The body directly follows `draft`, so that

@@ -19,7 +19,6 @@ inline constexpr char kObstacleCompactionOff[] = "compaction_off";    // a topic
 inline constexpr char kObstacleMemberDown[] = "member_down";          // a member
 inline constexpr char kObstacleMemberBlocked[] = "member_blocked";    // a member
 inline constexpr char kObstacleMemberDiverged[] = "member_diverged";  // a member
-inline constexpr char kObstacleMemberTooOld[] = "member_too_old";     // a member
 
 /// The value of pb::Erasure::wait_ms if only an operator can remove an obstacle.
 inline constexpr uint64_t kWaitForOperatorMs = UINT64_MAX;

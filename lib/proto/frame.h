@@ -86,18 +86,16 @@ Slice make_message_frame(FrameType type, uint32_t stream, ByteView message);
 /// size prefix is invalid.
 ByteView extract_message(ByteView payload);
 
-/// Copies the fixed part of `payload` into `fixed`, ignoring any extra fields from a newer sender. An older sender may
-/// omit the fields after `size_min` bytes, which are then zero. Returns false if the fixed part is too short or its
-/// size exceeds the payload.
+/// Copies the fixed part of `payload` into `fixed`, ignoring any extra fields from a newer sender. Returns false if the
+/// fixed part is too short or its size exceeds the payload.
 template <class Fixed>
-bool read_fixed(ByteView payload, Fixed& fixed, size_t size_min = sizeof(Fixed)) {
+bool read_fixed(ByteView payload, Fixed& fixed) {
     uint32_t size = 0;
-    if (payload.size() < size_min) return false;
+    if (payload.size() < sizeof(Fixed)) return false;
     std::memcpy(&size, payload.data(), 4);
-    if (size < size_min || size > payload.size()) return false;
+    if (size < sizeof(Fixed) || size > payload.size()) return false;
 
-    if (size < sizeof(Fixed)) fixed = {};
-    std::memcpy(&fixed, payload.data(), size < sizeof(Fixed) ? size_min : sizeof(Fixed));
+    std::memcpy(&fixed, payload.data(), sizeof(Fixed));
     return true;
 }
 /// Returns the size in bytes of the fixed part of `payload`. `payload` must have at least 4 bytes.

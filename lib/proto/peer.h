@@ -22,12 +22,9 @@ struct Trailer {
     uint64_t state_digest = 0;      // digest of the replicated state at archive_end; 0 if unknown
     uint64_t finished_round = 0;    // the last round of cleaning that the sender has finished
     uint64_t kept_digest = 0;       // digest of its kept files at the end of that round
-    // Version 0.4.0 does not send the following fields, which then read as 0.
     uint64_t erased_index = 0;      // the entry of the last purge that the sender has completed; can fall to 0
     uint64_t erasure_progress = 0;  // changes while the sender rewrites or drops its files for a purge
 };
-/// The size of the trailer of version 0.4.0. A trailer is always the last field of its message.
-inline constexpr uint32_t kShortTrailerBytes = 80;
 inline constexpr uint32_t kTrailerDiskFull = 1;     // free space is below disk_free_min
 inline constexpr uint32_t kTrailerDiskStalled = 2;  // the unsynced writes have made no progress for disk_stall_max
 inline constexpr uint32_t kTrailerCorrupt = 4;

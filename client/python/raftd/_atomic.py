@@ -1,8 +1,7 @@
 """Appends whose records choose their own topics, or that have conditions on other topics (decision 0071).
 
 Such an append is one request in the format `jsonl`. Its conditions and topic IDs are lines without data. They follow
-the records, so that the line number in an error is the record's number. A gateway of version 0.4.0 refuses these lines,
-and also records with different topics."""
+the records, so that the line number in an error is the record's number."""
 
 import dataclasses
 import json

@@ -112,8 +112,6 @@ class CheckpointMethods:
         for deleted, found in enumerate(selected):
             query = {"id": found["id"]} if found["complete"] else {"id": found["id"], "incomplete": "true"}
             status, document, lost = gateways.call("DELETE", path, query, Deadline(self._timeout))
-            if status == 400 and not lost:  # A gateway of version 0.4.0 refuses these parameters.
-                status, document, lost = gateways.call("DELETE", path, None, Deadline(self._timeout))
             if document.get("error", {}).get("code") != "not_found":  # Another client may have been faster.
                 settle("DELETE", status, document, lost + deleted)
 

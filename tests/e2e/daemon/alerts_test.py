@@ -117,12 +117,11 @@ def between(first, last, samples):
 STALE = {'node_textfile_mtime_seconds{file="/var/lib/x/raftd.prom"}': 0}
 # The cluster `a` is a recovery from n1, and has replaced the cluster `old`, in which n2 is left.
 RECOVERED = {'raftd_replaced_cluster_info{cluster_id="old"}': 1}
-OLD_0_4 = HEALTHY | {'raftd_cluster_info{cluster_id="a"}': None, 'raftd_up{member="n1"}': 0,
-                     'raftd_connected{member="n1"}': 0, 'raftd_gateway_up{member="n1"}': 0,
-                     'raftd_up{member="n2"}': 1, 'raftd_connected{member="n2"}': 1}
-OLD = OLD_0_4 | {'raftd_cluster_info{cluster_id="old"}': 1}
+OLD = HEALTHY | {'raftd_cluster_info{cluster_id="a"}': None, 'raftd_cluster_info{cluster_id="old"}': 1,
+                 'raftd_up{member="n1"}': 0, 'raftd_connected{member="n1"}': 0, 'raftd_gateway_up{member="n1"}': 0,
+                 'raftd_up{member="n2"}': 1, 'raftd_connected{member="n2"}': 1}
 FINDS_NEW_CLUSTER = {'raftd_wrong_cluster{member="n1"}': 1}
-STOPPED_0_4 = {"up": 1, 'raftd_up{member="n1"}': 0, 'raftd_up{member="n2"}': 0, 'raftd_connected{member="n1"}': 0,
+STOPPED_OLD = {"up": 1, 'raftd_up{member="n1"}': 0, 'raftd_up{member="n2"}': 0, 'raftd_connected{member="n1"}': 0,
                'raftd_connected{member="n2"}': 0, "raftd_accepts_appends": 0, "raftgate_lease_missing": 1}
 # The machine m1 reports until the second step, and Prometheus cannot scrape it afterward.
 VANISHES = SILENT | between(0, 1, {series: value for series, value in HEALTHY.items()
@@ -222,9 +221,8 @@ class Rules(unittest.TestCase):
             # A cluster in which no member responds cannot say what it has replaced.
             if name in ("RaftdNoMetrics", "RaftdNeverScraped", "RaftdNobodyAnswers"):
                 continue
-            for version, old in (("0.5", OLD), ("0.4", OLD_0_4)):
-                with self.subTest(name, version=version):
-                    self.check(RECOVERED | changes | on_machine("old", old), {"70m": {name, "RaftdOldMember"}})
+            with self.subTest(name):
+                self.check(RECOVERED | changes | on_machine("old", OLD), {"70m": {name, "RaftdOldMember"}})
 
     def test_old_cluster_causes_no_other_alert(self):
         for name, changes in INCIDENTS:
@@ -232,11 +230,11 @@ class Rules(unittest.TestCase):
                             "RaftdIdentityChanged"):
                 with self.subTest(name):
                     self.check(RECOVERED | on_machine("old", OLD | changes), {"70m": ["RaftdOldMember"]})
-        self.check(RECOVERED | on_machine("old", STOPPED_0_4), {"70m": []})
+        self.check(RECOVERED | on_machine("old", STOPPED_OLD), {"70m": []})
 
     def test_old_machine_does_not_replace_missing_metrics(self):
         # Prometheus has never seen the new cluster. The old machine returns after 10 minutes.
-        returns = {"stopped": STOPPED_0_4 | FINDS_NEW_CLUSTER, "running": OLD | FINDS_NEW_CLUSTER}
+        returns = {"stopped": STOPPED_OLD | FINDS_NEW_CLUSTER, "running": OLD | FINDS_NEW_CLUSTER}
         for state, old in returns.items():
             with self.subTest(state):
                 old = between(10, FOREVER, old | {"raftd_backup_timestamp_seconds": None})
@@ -247,13 +245,11 @@ class Rules(unittest.TestCase):
 
     def test_old_cluster_pages_for_a_day_after_the_new_one_has_vanished(self):
         # An undone recovery looks the same, so the page must end. The old cluster has all its members again.
-        for version, old in (("0.5", OLD), ("0.4", OLD_0_4)):
-            with self.subTest(version):
-                old = old | dict.fromkeys(('raftd_up{member="n1"}', 'raftd_connected{member="n1"}',
-                                           'raftd_gateway_up{member="n1"}'), 1)
-                new = VANISHES | between(0, 1, RECOVERED) | {'raftd_cluster_info{cluster_id="a"}': None}
-                self.check(new | on_machine("old", between(6, FOREVER, old)),
-                           {"25m": ["RaftdNoMetrics"], "30m": ["RaftdOldMember"], "23h": ["RaftdOldMember"], "25h": []})
+        old = OLD | dict.fromkeys(('raftd_up{member="n1"}', 'raftd_connected{member="n1"}',
+                                   'raftd_gateway_up{member="n1"}'), 1)
+        new = VANISHES | between(0, 1, RECOVERED) | {'raftd_cluster_info{cluster_id="a"}': None}
+        self.check(new | on_machine("old", between(6, FOREVER, old)),
+                   {"25m": ["RaftdNoMetrics"], "30m": ["RaftdOldMember"], "23h": ["RaftdOldMember"], "25h": []})
 
     def test_backups_of_the_old_cluster_do_not_count(self):
         # The old cluster took a backup before Prometheus could scrape the new one.
@@ -268,13 +264,6 @@ class Rules(unittest.TestCase):
     def test_one_wrong_address_hides_no_metrics(self):
         self.check({'raftd_wrong_cluster{member="n2"}': 1, "raftd_disk_full_seconds": 3600},
                    {"70m": ["RaftdDiskFullSoon"]})
-
-    def test_machine_of_version_0_4_in_a_recovered_cluster_counts(self):
-        # The upgraded member n1 is down from the tenth minute.
-        older = HEALTHY | {'raftd_cluster_info{cluster_id="a"}': None, 'raftd_up{member="n2"}': 1,
-                           'raftd_up{member="n1"}': "0 1x9 0x30", "raftd_disk_full_seconds": 3600}
-        self.check(between(0, 10, RECOVERED) | on_machine("m2", older),
-                   {"0m": []} | {f"{minute}m": ["RaftdDiskFullSoon"] for minute in range(3, 12)}, "1m")
 
     def test_outage_pages_once_from_its_start(self):
         for name, changes in INCIDENTS:

@@ -164,7 +164,7 @@ class Transfers(unittest.TestCase):
     def open_bank(self):
         if reason := small_disk.mount_skip_reason() or (not REQUIRED and SKIP_REASON):
             self.skipTest(f"NOT TESTED: atomic appends under faults ({reason})")
-        release.build_release()
+        release.PREVIOUS.build()
         hosts = self.enterContext(namespaces.Hosts(["n1", "n2", "n3"]))
         self.enterContext(self.enterContext(StubServer()).configured())
         bank = self.enterContext(Bank(hosts))
@@ -237,8 +237,8 @@ class Transfers(unittest.TestCase):
     def test_transfers_stay_whole_through_faults(self):
         bank = self.open_bank()
         saver = self.enterContext(Saver(bank))
-        old_reader = self.enterContext(Follower(bank, "old-reader", release.PROGRAMS / "raftctl", "tail", "-f",
-                                                "--from", "1", "-o", "jsonl"))
+        old_reader = self.enterContext(Follower(bank, "old-reader", release.PREVIOUS.programs / "raftctl", "tail",
+                                                "-f", "--from", "1", "-o", "jsonl"))
         kcat = self.enterContext(Follower(bank, "kcat", "kcat", "-b", bank.bootstrap(), "-CEuq", "-t", ACCOUNTS[0],
                                           "-o", "beginning", "-X", "isolation.level=read_committed",
                                           "-f", r"%p %o %s\n"))

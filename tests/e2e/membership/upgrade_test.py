@@ -1,4 +1,4 @@
-"""Follows the documented rolling upgrade from the real programs of version 0.4.0, under load. Without this test, a
+"""Follows the documented rolling upgrade from the real programs of version 0.5.0, under load. Without this test, a
 changed message or format could break the upgrade, since the other tests run only programs from the current sources."""
 
 import collections
@@ -22,8 +22,8 @@ from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, Saver, document
 from tests.harness.tiers import long_tier
 
-OLD, NEW = release.PROGRAMS, BUILD
-OLD_LEVEL, NEW_LEVEL = 4, 5
+OLD, NEW = release.PREVIOUS.programs, BUILD
+OLD_LEVEL, NEW_LEVEL = 5, 6
 RAFTD_TOO_NEW = 24
 STANDALONE = f"127.0.0.1:{BASE_PORT + 280}"
 # More than a member keeps in memory and in segments, so that a member that misses it needs a snapshot.
@@ -36,7 +36,7 @@ with raftd.Log(sys.argv[1], token=sys.argv[2] or None, ca=sys.argv[3] or None) a
 
 
 def setUpModule():
-    release.build_release()
+    release.PREVIOUS.build()
 
 
 def using(programs):
@@ -89,64 +89,26 @@ class RollingUpgrade(unittest.TestCase):
     def test_with_tls(self):
         self.check_upgrade(flags=["--tls"])
 
-    def test_erasure_is_confirmed_only_after_the_upgrade(self):
-        """Also runs both sizes of the responses' trailer in both directions, without which nothing would commit."""
-        def delete_and_erase(version, check=0):
-            self.new("append", "--topic", "customer", "SECRET")
-            done = version("topic", "delete", "customer", "--erase", "--yes", "--timeout", f"{TIMEOUT}s", check=check)
-            until(lambda: not any(search(cluster, name, "SECRET") for name in cluster.names), "the erasure")
-            return done.stderr
-
+    def test_a_leader_of_either_version_confirms_an_erasure(self):
         with using(OLD):
             self.cluster = cluster = self.enterContext(Cluster(2))
         self.upgrade("n1")
-        for leader, culprit in ("n2", "the leader"), ("n1", "member n2"):
+        for leader, version in itertools.product(cluster.names, (self.old, self.new)):
             self.new("transfer-leader", leader)
-            self.assertIn(f"{culprit} runs version 0.4.0", delete_and_erase(self.new, check=7))
-            delete_and_erase(self.old)
-
-        self.upgrade("n2")
-        delete_and_erase(self.new)
-        delete_and_erase(self.old)
-
-    def test_atomic_appends_are_refused_as_a_whole_until_the_raise(self):
-        def append(expect=None):
-            with raftd.Log(cluster.url()) as log:
-                return log.append(raftd.NewRecord("1", topic="a"), raftd.NewRecord("2", topic="a" if expect else "b"),
-                                  expect=expect)
-
-        def assert_refused(message):
-            for expect in None, {"other": 1}:
-                self.assertRaisesRegex(raftd.Refused, message, append, expect)
-
-        with using(OLD):
-            self.cluster = cluster = self.enterContext(Cluster(1))
-        self.old("topic", "create", "other")
-        assert_refused("line [23]: ")
-        self.upgrade("n1")
-        assert_refused("raftctl feature raise")
-
-        self.new("feature", "raise")
-        self.assertEqual(append(), raftd.Committed(1, 2, 2))
+            self.new("append", "--topic", "customer", "SECRET")
+            version("topic", "delete", "customer", "--erase", "--yes", "--timeout", f"{TIMEOUT}s")
+            self.assertFalse(any(search(cluster, name, "SECRET") for name in cluster.names))
 
     def test_both_versions_expire_and_compact_alike(self):
-        """Level 5 adds position marks to the state and keeps a topic's last tombstone. Neither may begin earlier."""
         self.start_old_cluster(flags=[])
         self.old("retention", "set", "--topic", "short", "--compact", "--age", "1s", "--yes")
         self.upgrade("n1")
         for leader in "n1", "n2":
             self.new("transfer-leader", leader)
-            self.expire_and_compact(f"table-{leader}", survivors=[4])
+            self.expire_and_compact(f"table-{leader}", survivors=[4, 6])
             until(self.have_same_files, "the members have finished a round with the same files")
             self.new("verify", "--deep")
             self.assertNotIn("state_mismatch", "".join(map(self.log_of, self.cluster.names)))
-
-        self.upgrade("n2")
-        self.upgrade("n3")
-        self.new("feature", "raise")
-        self.expire_and_compact("table", survivors=[4, 6])
-        self.old("tail", "--topic", "table", "--from", 2, "--strict", check=6)
-        self.assertEqual(self.old("tail", "--topic", "table", "--from", 3, "--strict").stdout, "new\n\n")
 
     def upgrade(self, name):
         self.old("stop", name)
@@ -376,7 +338,7 @@ class RollingUpgrade(unittest.TestCase):
 
     def check_old_saver_fails(self):
         self.assertEqual(self.old_saver.wait(), 1)
-        self.assertIn("feature level was raised", self.old_saver.errors())
+        self.assertIn("saver is too old", self.old_saver.errors())
         self.old_objects = dict(self.server.objects)
         self.assertIn("feature level", self.old("snapshot", "save", "--into", LOCATION, check=1).stderr)
         self.assertEqual(self.server.objects, self.old_objects)
@@ -384,7 +346,7 @@ class RollingUpgrade(unittest.TestCase):
 
     def check_old_gateway_is_refused(self):
         gateway, _, log = self.start_old_gateway()
-        until(lambda: "feature level was raised" in log(), "the old gateway logs its refusal")
+        until(lambda: "gateway is too old" in log(), "the old gateway logs its refusal")
         self.assertNotIn(STANDALONE, self.gateway_levels())
         gateway.kill()
 
@@ -394,7 +356,8 @@ class RollingUpgrade(unittest.TestCase):
         self.assertEqual(self.old("get", lsn).stdout, "from the old raftctl")
         url = self.cluster.url().replace("http:", "https:" if self.token else "http:")
         done = subprocess.run([sys.executable, "-B", "-c", PYTHON_CLIENT, url, self.token, self.ca], text=True,
-                              cwd=release.SOURCE / "client/python", stdout=subprocess.PIPE, timeout=TIMEOUT, check=True)
+                              cwd=release.PREVIOUS.source / "client/python", stdout=subprocess.PIPE, timeout=TIMEOUT,
+                              check=True)
         self.assertEqual(done.stdout, "from the old Python client\n")
 
     def check_old_member_is_refused(self):
@@ -467,6 +430,46 @@ class RollingUpgrade(unittest.TestCase):
         reported = {record: lsn for record, lsn in self.acknowledged().items() if lsn <= self.old_saver.lsn}
         for version in self.old, self.new:
             self.assert_has_once(self.restore(version, LOCATION), reported)
+
+
+@long_tier
+class StoppedUpgrade(unittest.TestCase):
+    """Upgrades from the oldest supported release, whose programs cannot run next to the current ones."""
+
+    def test_all_members_stop_first(self):
+        release.OLDEST.build()
+        oldest = release.OLDEST.programs
+        with using(oldest):
+            cluster = self.enterContext(Cluster(3))
+            cluster.run("append", "--producer", "job", stdin="archived\n")
+            cluster.run("snapshot", "take")
+            cluster.run("append", "--topic", "orders", "recent")
+            cluster.run("cursor", "set", "reader", 2)
+            cluster.run("stop")
+
+        # Programs that were overlooked are refused, and do not keep the others from running.
+        cluster.run("start", "n1", "n2")
+        with using(oldest):
+            cluster.run("start", "n3", check=None)
+            self.assertIn("saver is too old", self.save(cluster).stderr)
+        until(lambda: "upgrade n3 to the version" in cluster.run("why", check=None).stderr, "why names the old member")
+        until(lambda: "gateway is too old" in (cluster.dir / "n3/raftgate.log").read_text(), "the gateway is refused")
+        cluster.run("stop", "n3")
+        cluster.run("start")
+
+        with raftd.Log(cluster.url()) as log, self.assertRaisesRegex(raftd.Refused, "raftctl feature raise"):
+            log.append(raftd.NewRecord("1", topic="a"), raftd.NewRecord("2", topic="b"))
+        self.assertEqual(cluster.run("feature", "raise").stdout, f"feature level {NEW_LEVEL}\n")
+        cluster.run("append", "--producer", "job", "--resume", stdin="archived\nresumed\n")
+        cluster.run("verify", "--deep")
+        for name in cluster.names:
+            self.assertEqual(cluster.run("tail", "--member", name).stdout.split(), ["archived", "recent", "resumed"])
+        self.assertEqual([cursor["name"] for cursor in document(cluster, "cursor", "list")["cursors"]], ["reader"])
+
+    @staticmethod
+    def save(cluster):
+        with StubServer() as server, server.configured():
+            return cluster.run("snapshot", "save", "--into", LOCATION, check=1)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 """Extracts from the sources the numbers and layouts that appear in frames and in the replicated state, as one line per
-field, enumerator or flag. A later version may add lines, but changing one breaks the protocol or the stored data."""
+field, enumerator or flag. A later version may add lines, but changing one breaks the protocol or the stored data. It
+may also drop a field of a message that is never stored, if it reserves the field's number."""
 
 import re
 
@@ -47,6 +48,8 @@ def describe_protobuf(code):
             scopes.append(statement.split()[1])
         elif end == "}":
             scopes.pop()
+        elif statement.split()[:1] == ["reserved"]:
+            yield from (f"pb.{'.'.join(scopes)} reserves {number}" for number in re.findall(r"\d+", statement))
         elif scopes and "=" in statement:
             *kind, name, _, number = statement.split()
             yield " ".join([f"pb.{'.'.join(scopes)}.{name} = {number}" + (":" if kind else ""), *kind])
@@ -71,3 +74,10 @@ def describe_definitions():
             for name in names:
                 lines += describe(read_code(path), name)
     return lines
+
+
+def find_changed_definitions(frozen):
+    """Returns the `frozen` lines that the current sources contradict."""
+    current = set(describe_definitions())
+    return [line for line in frozen
+            if not {line, re.sub(r"^(pb\.[\w.]+)\.\w+ = (\d+):.*", r"\1 reserves \2", line)} & current]

@@ -1,5 +1,5 @@
-"""Tests that the current version reads the data and speaks the protocol of every release since 0.4.0, and refuses those
-of 0.3.0. freeze.py creates the fixtures and lists their contents."""
+"""Tests that the current version reads the data of every release since 0.4.0, and refuses that of 0.3.0.
+freeze.py creates the fixtures and lists their contents."""
 
 import contextlib
 import json
@@ -15,7 +15,7 @@ import unittest
 
 from client.python import raftd
 from tests.e2e.storage import freeze
-from tests.e2e.storage.definitions import describe_definitions, state_keys
+from tests.e2e.storage.definitions import find_changed_definitions, state_keys
 from tests.e2e.storage.freeze import (ARCHIVED_ORDERS, DAY_S, EARLY, FROZEN, JOB, LATE, LEDGER, RECENT_ORDERS,
                                       STATE, TRIMMED_COUNT, address_of, connect_kafka, own_clock, request_as_shop)
 from tests.harness import wire
@@ -136,7 +136,7 @@ class OldVersion(unittest.TestCase):
     def test_a_client_is_refused(self):
         with Cluster(1, gateways=0) as cluster:
             _, rejection = exchange(address_of(cluster, "client"), wire.hello(version=2))
-            self.assertIn(b"runs version 0.3.0 or earlier", rejection)
+            self.assertIn(b"supports protocol versions 2 to 2", rejection)
 
 
 class Releases(unittest.TestCase):
@@ -151,10 +151,10 @@ class Releases(unittest.TestCase):
 
     @fast_tier
     def test_no_frozen_definition_has_changed(self):
-        current, files = set(describe_definitions()), list(FROZEN.glob("definitions-*.txt"))
+        files = list(FROZEN.glob("definitions-*.txt"))
         self.assertTrue(files)
         for file in files:
-            self.assertEqual([line for line in file.read_text().splitlines() if line not in current], [], file.name)
+            self.assertEqual(find_changed_definitions(file.read_text().splitlines()), [], file.name)
 
 
 @requires_kcat

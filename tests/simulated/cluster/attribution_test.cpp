@@ -57,7 +57,6 @@ TEST_F(SimAttribution, AppendsAndCommandsCountForTheirCredentialOnEveryPath) {
     EXPECT_EQ(list_writers(observe()), "reader=8 shop=6 web=4 direct=2 ");
 }
 
-// A gateway of version 0.4.0 does not say whose appends it sends.
 TEST_F(SimAttribution, AppendsOfAGatewayThatDoesNotReportCountAsItsOwn) {
     connect_native({cluster.id(), {}, Permissions::all(), "old", true});
     ASSERT_EQ(append(sim::AppendDraft::of({std::string(20'000, 'd')})).code, proto::AppendCode::committed);

@@ -611,24 +611,6 @@ TEST_F(BucketBackup, FailingTaskIsReportedAndStopsNoOther) {
 
 // The requests that a member serves
 
-// Version 0.4.0 finds a newer level only in a manifest, and would otherwise restore the later entries for an hour.
-TEST(BucketFeatureLevel, SaverUploadsAManifestSoonAfterARaise) {
-    ClusterOptions cluster_options = no_log_kept();
-    cluster_options.feature_level = kFirstFeatureLevel;
-    BucketCluster fixture(cluster_options);
-    fixture.options.snapshot_interval = seconds(3600);
-    fixture.append(3);
-    fixture.follow_for(seconds(30)).value();
-    ASSERT_EQ(fixture.stored(StoredKind::manifest).size(), 1u);
-
-    pb::Request request;
-    request.mutable_raise_feature();
-    ASSERT_TRUE(fixture.admin.call(request).value().features().raised());
-    fixture.follow_for(seconds(30)).value();
-    EXPECT_EQ(fixture.stored(StoredKind::manifest).size(), 2u);
-    EXPECT_EQ(fixture.open_reader()->select({}).value().backup.snapshot().feature_level, feature_level_max());
-}
-
 // No member can commit such an entry, so the test stores it as a newer saver would.
 TEST_F(BucketBackup, LogThatRaisesTheFeatureLevelTooFarIsRefused) {
     append(3);

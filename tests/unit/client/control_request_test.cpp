@@ -227,11 +227,8 @@ TEST_F(ClientErasure, WaitsForAsLongAsThereIsProgress) {
     EXPECT_TRUE(open(cluster, options).erase({.wait = true}));
 }
 
-// A leader of version 0.4.0 would take each repetition for a new request.
-TEST_F(ClientErasure, IsUnconfirmedAndNotRepeatedIfTheLeaderIsTooOld) {
+TEST_F(ClientErasure, TakesOptionsOnlyIfItWaits) {
     responses.emplace_back().mutable_retained();
-    EXPECT_EQ(open(cluster, options).erase({.wait = true}).error().code, Errc::conflict);
-    EXPECT_EQ(attempts, 1u);
     EXPECT_TRUE(open(cluster, options).erase());
     EXPECT_EQ(open(cluster, options).erase({.superseded = false}).error().code, Errc::bad_input);
 }

@@ -54,20 +54,6 @@ TEST_F(SequencedAppend, CommitsInOrderExactlyOnce) {
     EXPECT_EQ(cluster.log().records().size(), 20u);
 }
 
-// A member of version 0.4.0 calls the unknown flag malformed, which would send the user looking for a bug.
-TEST_F(SequencedAppend, AtomicAppendToAnOldMemberAdvisesAnUpgrade) {
-    std::vector<EncodedBatch> parts(2, EncodedBatch::encode(as_bytes("x")));
-    parts[0].topic_id = TopicId{1024};
-    cluster.member(1).scripted_codes = {AppendCode::bad_batch};
-    ASSERT_NE(appender->submit(EncodedBatch::join(parts).value(), {producer, 1, 1}, cluster.now()), 0u);
-    end_turn(cluster.now());
-
-    const AppendReceipt& result = wait_for_result(1);
-    ASSERT_EQ(result.refusal, Refusal::needs_feature);
-    EXPECT_EQ(result.error->hint, "upgrade all members, and then run raftctl feature raise");
-    EXPECT_EQ(result.topics.at(0).id(), TopicId{1024});
-}
-
 // A gateway cancels a batch when its client disconnects, which can be sooner than the silence timeout.
 TEST_F(SequencedAppend, LeavesPausedLeaderEvenIfEachBatchIsCanceled) {
     cluster.election_timeout_ms = 1000;

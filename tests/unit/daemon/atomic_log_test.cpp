@@ -41,7 +41,7 @@ struct AtomicLogTest : testing::Test {
     Index read_entries(uint64_t after) {
         pb::Request request;
         request.mutable_read_entries()->set_after(after);
-        request.mutable_read_entries()->set_feature_level(kAtomicAppendLevel);
+        request.mutable_read_entries()->set_feature_level(feature_level_max());
         const std::string entries = harness.rpc(request).log_entries().entries();
         Index last{};
         for (EntryCursor cursor(as_bytes(entries)); const EntryHeader* header = cursor.next();)

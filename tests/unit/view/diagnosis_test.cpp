@@ -245,15 +245,6 @@ TEST(Diagnosis, ReportsPausedMember) {
               "member_silent n3");
 }
 
-TEST(Diagnosis, DoesNotRecommendRestartingAnUnsupportedVersion) {
-    LogTails log_tails = {{"n3", {true, true, {}}}};
-    const auto findings = diagnose_responses(
-        {status_from(1, "leader"), status_from(2, "follower"), failure_from(3, "runs version 0.3.0", Reason::too_old)},
-        log_tails);
-    EXPECT_EQ(findings.front().message, "n3 runs version 0.3.0");
-    EXPECT_TRUE(findings.front().hint.starts_with("keep using that version")) << findings.front().hint;
-}
-
 TEST(Diagnosis, ReportsUnexpectedExit) {
     LogTails log_tails = {{"n3", {true, false, {"the disk failed to sync (exit code 20)", ""}}}};
     auto findings =

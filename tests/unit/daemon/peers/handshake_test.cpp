@@ -31,9 +31,9 @@ struct HandshakeTest : testing::Test {
         hello.set_genesis(snapshot::genesis_hash(harness.genesis));
         return hello;
     }
-    /// Returns a Hello or a HelloAccept of member `id` that is valid except that it comes from version 0.4.0.
+    /// Returns a Hello or a HelloAccept of member `id` that is valid except that it supports only `level`.
     template <class Greeting>
-    Greeting make_outdated(Greeting greeting, uint64_t id) const {
+    Greeting make_outdated(Greeting greeting, uint64_t id, uint32_t level = kPreviousFeatureLevel) const {
         proto::set_id(*greeting.mutable_cluster_id(), harness.genesis.cluster_id);
         proto::set_id(*greeting.mutable_incarnation(),
                       snapshot::genesis_incarnation(harness.genesis.cluster_id, NodeId{id}));
@@ -41,7 +41,7 @@ struct HandshakeTest : testing::Test {
         greeting.set_node_id(id);
         greeting.set_boot(1);
         greeting.set_boot_nonce(make_peer(id).nonce());
-        greeting.set_features(kFirstFeatureLevel);
+        greeting.set_features(level);
         return greeting;
     }
     static pb::HelloReject make_reject(int code) {
@@ -128,7 +128,7 @@ TEST_F(HandshakeTest, RejectionIncludesReason) {
     older.set_version_min(1), older.set_version_max(2);
     const pb::HelloReject too_old = reject_for(older, open_inbound());
     EXPECT_EQ(too_old.code(), pb::HelloReject::VERSION);
-    EXPECT_TRUE(too_old.message().starts_with("runs version 0.3.0 or earlier")) << too_old.message();
+    EXPECT_TRUE(too_old.message().starts_with("supports protocol versions 1 to 2")) << too_old.message();
     no_cluster.clear_cluster_id();
     EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(), "a member's handshake must include a cluster ID");
     wrong_cluster.mutable_cluster_id()->set_low(99);
@@ -163,6 +163,13 @@ TEST_F(HandshakeTest, RefusesOutdatedMemberInBothDirections) {
     harness.append_records(1);
     harness.connect(harness.peer(2));
     EXPECT_TRUE(harness.run_until([&] { return harness.peer(2).linked; }));
+}
+
+TEST_F(HandshakeTest, RefusesMemberFromBeforeThePreviousRelease) {
+    harness.genesis.feature_level = kFirstFeatureLevel;
+    harness.start();
+    const pb::Hello hello = make_outdated(client_hello(), 2, kPreviousFeatureLevel - 1);
+    EXPECT_EQ(reject_for(hello, open_inbound()).code(), pb::HelloReject::VERSION);
 }
 
 // A member that was downgraded after the leader had proposed the raise would otherwise keep its connections.

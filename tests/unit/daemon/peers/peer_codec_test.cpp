@@ -62,26 +62,6 @@ TEST(PeerCodec, RoundTripsEveryMessage) {
     EXPECT_EQ(offer.last_included, (EntryId{Term{4}, Index{9}}));
 }
 
-// Otherwise, an upgraded leader would reject every response of a member of version 0.4.0.
-TEST(PeerCodec, AcceptsTheShortTrailerAndNothingShorter) {
-    const proto::Trailer trailer{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 8, 9};
-    const auto decode_without = [&](const msg::Any& message, uint32_t omitted) {
-        const io::Frame whole = make_test_frame(encode_peer_message(message, 0, 0, trailer));
-        std::string payload(as_text(whole.bytes.view()));
-        const auto size = static_cast<uint32_t>(payload.size() - omitted);
-        payload.resize(size);
-        std::memcpy(payload.data(), &size, sizeof size);
-        const auto type = static_cast<proto::FrameType>(whole.type);
-        return decode_peer_message(make_test_frame(proto::make_frame(type, 0, as_bytes(payload))));
-    };
-    for (const msg::Any& message : std::vector<msg::Any>{msg::AppendAck{}, msg::AppendReject{}, msg::VoteResponse{}}) {
-        EXPECT_EQ(decode_without(message, 0).value().trailer->erased_index, 8u);
-        const proto::Trailer old = decode_without(message, 16).value().trailer.value();
-        EXPECT_EQ(std::tuple(old.kept_digest, old.erased_index, old.erasure_progress), std::tuple(7u, 0u, 0u));
-        EXPECT_FALSE(decode_without(message, 17));
-    }
-}
-
 TEST(PeerCodec, AppendCarriesItsEntries) {
     std::string entries = encode_entries_after({Index{10}, Term{3}, 77, Lsn{5}, LogTime{0}}, 3);
     msg::AppendEntries append{Term{4}, {Term{3}, Index{10}}, Index{13}, Index{9}, 2};

@@ -220,14 +220,15 @@ TEST_F(RecoveredCluster, AnOldKeyGetsOnlyTheNewsOfTheReplacement) {
     EXPECT_EQ(alarms(), "old_member peer=played");
 }
 
-TEST_F(RecoveredCluster, OnlyRepeatedDistrustByAPossibleOldMemberRaisesTheAlarm) {
+TEST_F(RecoveredCluster, OnlyRepeatedDistrustByAnOldMemberRaisesTheAlarm) {
     distrust(10, harness.genesis.cluster_id);
-    distrust(4, std::nullopt);
+    distrust(10, std::nullopt);
+    distrust(4, kOldCluster);
     harness.run_for(seconds(21));
     distrust(4, kOldCluster);
     EXPECT_EQ(alarms(), "");
 
-    distrust(1, std::nullopt);
+    distrust(1, kOldCluster);
     EXPECT_EQ(alarms(), "old_member peer=10.0.0.2 verified=false");
 }
 

@@ -168,7 +168,7 @@ TEST_F(AtomicRequestsTest, MalformedRequestIsRefused) {
         SCOPED_TRACE(at);
         AppendDraft request = atomic_of({batch_for(a, 1), batch_for(b)});
         changes[at](request);
-        expect_refused(request, AppendCode::bad_batch, UINT32_MAX);  // 0 would be taken for version 0.4.0
+        expect_refused(request, AppendCode::bad_batch, 0);
     }
 
     const auto kafka = rpc("open_producer { name: 'k' is_proxied: true initial_records: 0 }").producer();

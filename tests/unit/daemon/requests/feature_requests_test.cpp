@@ -1,5 +1,5 @@
-// Tests the raise of the feature level next to gateways and savers of version 0.4.0, which send no level. Without these
-// tests, such a gateway could coordinate groups, and such a saver could copy entries that it does not understand.
+// Tests the raise of the feature level next to gateways and savers of the previous release. Without these tests,
+// such a gateway could coordinate groups, and such a saver could copy entries that it does not understand.
 #include "base/features.h"
 #include "tests/unit/daemon/request_fixture.h"
 
@@ -7,8 +7,6 @@ namespace raftd::sim {
 namespace {
 
 struct FeatureRequestsTest : RequestFixture, testing::Test {
-    static constexpr uint32_t kUnsent = 0;
-
     void SetUp() override {
         harness.genesis.feature_level = kFirstFeatureLevel;
         start_as_leader();
@@ -24,18 +22,26 @@ struct FeatureRequestsTest : RequestFixture, testing::Test {
 };
 
 TEST_F(FeatureRequestsTest, LiveOutdatedGatewayPreventsTheRaise) {
-    ASSERT_TRUE(heartbeat(kUnsent).has_gateway_lease());
-    EXPECT_EQ(rpc("features {}").features().gateways(0).level_max(), kFirstFeatureLevel);
-    EXPECT_TRUE(is_error(raise(), Errc::conflict, "by gateway n1 (older version, level 4);"));
+    ASSERT_TRUE(heartbeat(kPreviousFeatureLevel).has_gateway_lease());
+    EXPECT_EQ(rpc("features {}").features().gateways(0).level_max(), kPreviousFeatureLevel);
+    EXPECT_EQ(raise().features().level(), kPreviousFeatureLevel);
+    EXPECT_TRUE(is_error(raise(), Errc::conflict, "by gateway n1 (older version, level 5);"));
 
     harness.run_for(seconds(5));  // The lease expires.
     EXPECT_TRUE(raise().features().raised());
-    EXPECT_TRUE(is_error(heartbeat(kUnsent), Errc::too_new, "only the levels up to 4"));
+    EXPECT_TRUE(is_error(heartbeat(kPreviousFeatureLevel), Errc::too_new, "this gateway is too old"));
     EXPECT_TRUE(heartbeat(feature_level_max()).has_gateway_lease());
 }
 
+TEST_F(FeatureRequestsTest, ProgramsFromBeforeThePreviousReleaseAreRefused) {
+    for (const uint32_t level : {0u, kPreviousFeatureLevel - 1}) {
+        EXPECT_TRUE(is_error(heartbeat(level), Errc::too_new, "this gateway is too old"));
+        EXPECT_TRUE(is_error(read_entries(Index{}, level), Errc::too_new, "this saver is too old"));
+    }
+}
+
 TEST_F(FeatureRequestsTest, LevelOfAGatewayStaysOutOfTheLog) {
-    ASSERT_TRUE(heartbeat(kUnsent).has_gateway_lease());
+    ASSERT_TRUE(heartbeat(kPreviousFeatureLevel).has_gateway_lease());
     const Index before = last();
     ASSERT_TRUE(heartbeat(feature_level_max()).has_gateway_lease());
     EXPECT_EQ(last(), before);
@@ -54,7 +60,7 @@ TEST_F(FeatureRequestsTest, OutdatedGatewayCannotRegisterBeforeTheRaiseIsApplied
     hold_acks(true);
     const uint32_t raising = post("raise_feature {}");
     run_turn();
-    const uint32_t registering = post("gateway_heartbeat { gateway { name: 'n1' incarnation: 1 } }");
+    const uint32_t registering = post("gateway_heartbeat { gateway { name: 'n1' incarnation: 1 } feature_level: 5 }");
     run_turn();
     hold_acks(false);
     EXPECT_TRUE(wait_for_response(raising).features().raised());
@@ -62,10 +68,10 @@ TEST_F(FeatureRequestsTest, OutdatedGatewayCannotRegisterBeforeTheRaiseIsApplied
 }
 
 TEST_F(FeatureRequestsTest, OutdatedSaverReadsOnlyUntilTheRaise) {
-    EXPECT_NE(read_entries(Index{}, kUnsent).log_entries().entries(), "");
+    EXPECT_NE(read_entries(Index{}, kPreviousFeatureLevel).log_entries().entries(), "");
     ASSERT_TRUE(raise().features().raised());
     for (const Index after : {Index{}, last()})
-        EXPECT_TRUE(is_error(read_entries(after, kUnsent), Errc::too_new, "this saver"));
+        EXPECT_TRUE(is_error(read_entries(after, kPreviousFeatureLevel), Errc::too_new, "this saver"));
     EXPECT_NE(read_entries(Index{}, feature_level_max()).log_entries().entries(), "");
 }
 
@@ -73,7 +79,6 @@ TEST_F(FeatureRequestsTest, RaiseLeadsToAManifestOfTheNewLevel) {
     ASSERT_TRUE(raise().features().raised());
     ASSERT_TRUE(harness.run_until([&] { return harness.node().snapshot() != nullptr; }));
     EXPECT_EQ(harness.node().snapshot()->feature_level, feature_level_max());
-    EXPECT_EQ(read_entries(last(), feature_level_max()).log_entries().snapshot_feature_level(), feature_level_max());
 }
 
 }  // namespace

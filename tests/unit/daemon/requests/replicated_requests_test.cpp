@@ -144,15 +144,22 @@ TEST_F(ReplicatedRequestsTest, ErasureNamesItsObstacleUntilThatIsRemoved) {
     ASSERT_EQ(upload.retained().checkpoints_size(), 1);
     ASSERT_FALSE(rpc("take_snapshot {}").has_error());
     const uint64_t id = upload.retained().checkpoints(0).id();
-    EXPECT_EQ(rpc("trim { before: 3 }").retained().blocking_checkpoint().id(), id);
+    const auto obstacles = [&] {
+        const pb::Response response = rpc("retention { before: 3 }");
+        std::string text;
+        for (const auto& each : response.retained().erasure().obstacles()) text += each.kind() + "=" + each.subject();
+        return text;
+    };
+    ASSERT_TRUE(rpc("trim { before: 3 }").has_retained());
+    EXPECT_NE(obstacles().find("upload=4"), std::string::npos) << obstacles();
     const std::string deletion = fmt::format("delete_checkpoint {{ id: {} }}", id);
     EXPECT_TRUE(rpc(deletion).has_retained());
     EXPECT_TRUE(is_error(rpc(deletion), Errc::not_found, "does not exist"));
     const pb::Response erasure = rpc("erase {}");
     EXPECT_EQ(erasure.retained().erase_before(), 3u);
-    EXPECT_EQ(erasure.retained().blocking_hold(), "c");
+    EXPECT_EQ(obstacles(), "hold=c");
     ASSERT_TRUE(rpc("change_cursor { op: REMOVE name: 'c' }").has_retained());
-    EXPECT_EQ(rpc("retention { before: 3 }").retained().blocking_hold(), "");
+    EXPECT_EQ(obstacles(), "");
 }
 
 TEST_F(ReplicatedRequestsTest, RejectedRetentionRequestsReportReason) {
