@@ -43,7 +43,7 @@ jobs:
         with:
           fetch-depth: 0  # The upgrade test builds an earlier commit, and the mutants depend on the last one.
           persist-credentials: false
-      - name: Fast tier and CI tier
+      - name: Linters, fast tier and CI tier
         if: github.event_name != 'schedule' && !inputs.long
         run: .ci/run
       - name: All tiers
