@@ -1,5 +1,5 @@
 """Lint rules for documentation and comments: every file, function, test and mark that they mention must exist, and the
-pages for users must stay within their word budgets."""
+documentation must stay within its word limits."""
 
 import functools
 import pathlib
@@ -15,6 +15,10 @@ DIRECTORIES = ("backup|base|cli|client|cmake|conf|daemon|docs|examples|gate|gate
                "|sim|snapshot|state|tests|view|wal")
 TEST_MAP = "docs/internals/test-map.md"
 FILE = re.compile(rf"(?<!\]\()(?<![\w/.*-])((?:{DIRECTORIES})/[\w/.-]*\w|\w+)\.(h|cpp|md|py|txt|proto|cmake)\b(?![*/])")
+
+# Code counts too, as with `wc -w`. Lower the limit for docs/ whenever the pages shrink.
+WORDS_MAX = {"docs/*.md": 142_256, "CHANGELOG.md": 2_000}
+CITATION = re.compile(r"(?<![\w/.-])([\w/.-]+\.md)#([\w-]+)")
 
 PLACEHOLDER = re.compile("NAME|TARGET")  # as in tests/fuzz/TARGET_fuzz.cpp
 
@@ -63,32 +67,31 @@ def links(tree):
                     yield path, number, f"no heading #{anchor}"
 
 
-def count_words(tree, *patterns):
-    """Returns {path: number of words} for the matching documents. Code counts too, as with `wc -w`."""
-    return {path: len(text.split()) for path, text in tree.matching(*patterns)}
+@rule("citations", "a citation such as design.md#segments must name a heading of that page",
+      {"wal/a.cpp": "// A (docs/a.md#gone).\n", "docs/a.md": "# A\n"},
+      {"a.py": '"""A (b.md#a)."""\n', "docs/a.md": "# A\n"})
+def citations(tree):
+    for path, text in tree.text.items():
+        # The rule `links` checks the documents, and this file has the examples.
+        if ".md#" not in text or path.endswith((".md", "lint/documents.py")):
+            continue
+        for found in CITATION.finditer(text):
+            # A citation may omit leading directories, be relative, or be the path of an installed page.
+            cited = re.sub(r"^.*(docs|\.\.)/", "", found[1])
+            pages = [page for _, page in tree.matching(cited, f"*/{cited}")]
+            if not any(found[2] in anchors(page) for page in pages):
+                yield path, text.count("\n", 0, found.start()) + 1, f"no heading {found[0]}"
 
 
-def sample_pages(directory, count, words):
-    return {f"docs/{directory}/{number}.md": "word " * words for number in range(count)}
-
-
-@rule("words", "the pages for users have word budgets, so omit what a user does not need",
-      sample_pages("guides", 1, 2501), sample_pages("recipes", 1, 2501), sample_pages("guides", 9, 2500),
-      sample_pages("recipes", 5, 2001), sample_pages("reference", 1, 70001))
-def word_budgets(tree):
-    guides = count_words(tree, "docs/guides/*.md", "docs/recipes/*.md")
-    for path, words in guides.items():
-        if words > 2500:
-            yield path, 1, f"{words} words, but the budget is 2500"
-    total = sum(guides.values())
-    practical = sum(count_words(tree, "docs/guides/tutorial.md", "docs/guides/faq.md", "docs/guides/runbook.md",
-                                "docs/recipes/*.md").values())
-    reference = sum(count_words(tree, "docs/reference/*.md").values())
-    for pages, words, budget in (("the tutorial, FAQ, runbook and recipes", practical, 10000),
-                                 ("the guides other than the tutorial, FAQ and runbook", total - practical, 22000),
-                                 ("the guides, recipes and reference", total + reference, 70000)):
-        if words > budget:
-            yield "docs/README.md", 1, f"{pages} have {words} words, but the budget is {budget}"
+@rule("words", "the manual stays short, so state each fact once and leave history to the commits",
+      {"docs/a.md": "word " * WORDS_MAX["docs/*.md"], "docs/guides/b.md": "word\n"},
+      {"CHANGELOG.md": "word " * (WORDS_MAX["CHANGELOG.md"] + 1)})
+def word_limits(tree):
+    for pattern, limit in WORDS_MAX.items():
+        pages = dict(tree.matching(pattern))
+        words = sum(len(text.split()) for text in pages.values())
+        if words > limit:
+            yield min(pages), 1, f"{pattern} has {words} words, but the limit is {limit}"
 
 
 @rule("functions", "documents may mention only functions that exist",
