@@ -166,10 +166,10 @@ class RollingUpgrade(unittest.TestCase):
         self.check_old_member_is_refused()
         with Saver(self.cluster) as saver:  # continues the backup of the old saver
             self.progress()
-            self.check_old_restore_is_refused()
             self.stop_load()
             saver.wait_for(max(self.acknowledged().values()))
             saver.stop()
+        self.check_old_restore_is_refused()
         self.check_cluster()
         self.check_backups()
 
@@ -376,8 +376,6 @@ class RollingUpgrade(unittest.TestCase):
         self.new("start", "n3")
 
     def check_old_restore_is_refused(self):
-        until(lambda: f"feature level {NEW_LEVEL}" in self.old("snapshot", "verify", LOCATION, check=False).stderr,
-              "the new saver uploads a manifest of the new level")
         refused = self.old("snapshot", "restore", LOCATION, "../refused", check=1)
         self.assertIn(f"feature level {NEW_LEVEL}", refused.stderr)
         self.assertFalse((self.cluster.work / "refused").exists())
