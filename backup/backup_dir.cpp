@@ -184,8 +184,8 @@ Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
         genesis_index_ = current->genesis.at.index;
     }
 
-    // Every archive is verified, because a corrupt one that is reused would stay in all later backups (decision 0031).
-    // The save downloads the corrupt ones again.
+    // Every archive is verified, because a corrupt one that is reused would stay in all later backups
+    // (design.md#backup-files). The save downloads the corrupt ones again.
     int err = 0;
     for (const std::string& name : files_.list(dir_, err)) {
         if (!snapshot::is_archive_name(name)) continue;

@@ -3,7 +3,7 @@
 //
 // A save adds the missing files and then renames CURRENT, so the directory contains the previous backup or the
 // new backup at every moment. File access is blocking and goes through io::Files, so tests can simulate a power
-// loss at any call. See docs/decisions/0031-incremental-backups.md for the design.
+// loss at any call. See docs/internals/design.md#backup-files for the design.
 #pragma once
 
 #include <functional>

@@ -272,7 +272,7 @@ Result<void> BucketChecker::read_in_batches(std::span<const BackupObject* const>
 Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
     TRY_VOID(bucket_.put(objects));
 
-    // A server or a proxy can acknowledge what it has not stored, so only a read proves the upload (decision 0059).
+    // A server or proxy can acknowledge what it has not stored, so only a read proves the upload (design.md#evidence).
     std::vector<ObjectInfo> infos;
     for (const Bucket::Upload& object : objects) infos.push_back({object.name, object.content.size()});
     TRY(contents, bucket_.get(infos));

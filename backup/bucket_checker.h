@@ -1,5 +1,5 @@
 // Reads back what a saver relies on, and issues the evidence without which the saver can neither report a point nor
-// delete an object (docs/decisions/0059-backup-evidence.md).
+// delete an object (docs/internals/design.md#evidence).
 //
 // Every upload is read back before the next one depends on it. A stored manifest therefore proves that its parts were
 // intact once, and a new process need not download them all. All calls block. Not thread-safe. Read next:

@@ -1,4 +1,4 @@
-// The objects of a backup in a bucket (docs/decisions/0050-bucket-backups.md; docs/internals/formats.md).
+// The objects of a backup in a bucket (design.md#buckets; docs/internals/formats.md).
 //
 //     files/FILE/SINCE-HISTORY-HASH                    a part of a snapshot's file
 //     snapshots/AFTER-LAST-LSN-TIME-HISTORY-HASH       a manifest, which lists the parts of one snapshot

@@ -1,5 +1,5 @@
 // Saves a cluster's snapshots and log to a bucket, and deletes the objects that are no longer needed
-// (P7; docs/decisions/0050-bucket-backups.md).
+// (P7; docs/internals/design.md#buckets).
 //
 // A saver keeps no state outside the bucket and takes no lock. It can be killed at any time, and several savers can
 // share a bucket. It reports and deletes only with the evidence of backup/bucket_checker.h.

@@ -108,7 +108,7 @@ Result<S3Credentials> explain(const Result<S3Credentials>& fetched, const char* 
 Result<S3Credentials> fetch_s3_credentials(S3Process& process, const std::string& region, const CredentialSender& send,
                                            Duration timeout) {
     // The first source that is configured is the only one that is tried. Falling back, or skipping an unsupported
-    // setting, would access the bucket under an identity that the operator did not choose (decision 0060).
+    // setting, would access the bucket under an identity that the operator did not choose (design.md#aws-credentials).
     S3Credentials key{variable_or("AWS_ACCESS_KEY_ID"), variable_or("AWS_SECRET_ACCESS_KEY"),
                       variable_or("AWS_SESSION_TOKEN")};
     if (!key.id.empty() || !key.secret.empty())

@@ -30,7 +30,7 @@ add_custom_command(OUTPUT ${asio_object} DEPENDS raftd_asio raftd_client_asio CO
     COMMAND ${CMAKE_OBJCOPY} --wildcard --keep-global-symbol=*5raftd* ${asio_object})
 
 # libraftd.a and libraftd.so contain the same objects. The shared library has the full version in its file name and in
-# its symbol versions (docs/decisions/0020-shared-library.md).
+# its symbol versions (docs/internals/design.md#libraries).
 set(objects "")
 foreach(library raftd_base raftd_raft raftd_io raftd_pb raftd_proto raftd_sha256 raftd_client)
     list(APPEND objects $<TARGET_OBJECTS:${library}>)
@@ -99,7 +99,7 @@ foreach(library raftd_archive raftd_shared)
     raftd_install_objcopy(${library} ${libdir} --strip-debug)
 endforeach()
 
-# The programs for the archive that scripts/package builds (docs/decisions/0072-download.md). They are linked from the
+# The programs for the archive that scripts/package builds (design.md#the-archive). They are linked from the
 # same objects, but contain OpenSSL and find their other libraries in ../lib.
 foreach(program raftd raftctl raftgate)
     add_executable(portable_${program} EXCLUDE_FROM_ALL $<TARGET_OBJECTS:${program}>)

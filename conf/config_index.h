@@ -1,5 +1,5 @@
 // A cluster.toml without `config_index` comes from a template or from version control, and does not say which
-// membership it was derived from. See docs/decisions/0016-declarative-membership.md.
+// membership it was derived from. See docs/internals/design.md#the-cluster-file.
 #pragma once
 
 #include "conf/settings.h"

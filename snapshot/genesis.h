@@ -40,7 +40,7 @@ struct Genesis {
     LogTime timestamp_ms{};
     ContentHash content_hash{};
     /// The clusters that this one has replaced through one or more recoveries, oldest first. Their members stop when
-    /// they reach this cluster (docs/decisions/0054-replaced-clusters.md). Always empty after `snapshot restore`.
+    /// they reach this cluster (docs/internals/design.md#replaced-clusters). Always empty after `snapshot restore`.
     std::vector<ClusterId> replaced_clusters{};
     /// The default retention policy before the first entry. Omitted from the encoding if it has no limit.
     state::RetentionPolicy retention{};

@@ -1,4 +1,4 @@
-// The periods in which log time did not follow a steady clock (docs/decisions/0008-log-time.md). They are part of the
+// The periods in which log time did not follow a steady clock (docs/internals/design.md#log-time). They are part of the
 // replicated state, so that no restart, election or restore makes a jump of the clocks look like elapsed time.
 //
 // The leader opens a period before any entry carries a doubtful time, and settles it once the clocks agree again.

@@ -1,5 +1,5 @@
 // The latest deletions of topics that had records. A reader of a pattern omits deleted topics, so only this part of the
-// replicated state can tell it that a deletion has overtaken it (docs/decisions/0053-deletions-under-patterns.md).
+// replicated state can tell it that a deletion has overtaken it (docs/internals/design.md#deleted-topics).
 // Performs no I/O. Not thread-safe. Read next: daemon/tails/pattern_tail.h.
 #pragma once
 

@@ -1,5 +1,5 @@
 // Who has filled the tables of the replicated state that limited credentials share
-// (docs/decisions/0057-table-shares.md). Each entry of such a table records its *owner*: a hash of the name of the
+// (docs/internals/design.md#table-shares). Each entry of such a table records its *owner*: a hash of the name of the
 // limited credential that added it, or 0. The state only counts, and the leader enforces the shares. Performs no I/O.
 // Not thread-safe. Read next: daemon/requests/table_shares.h.
 #pragma once

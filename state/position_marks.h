@@ -1,5 +1,5 @@
 // Tells readers where a topic starts after an expiry or a trim of the log, both of which raise only the LSN of its
-// floor (docs/decisions/0068-position-marks.md). The marks are part of the replicated state from feature level 5 on.
+// floor (docs/internals/design.md#position-marks). The marks are part of the replicated state from feature level 5 on.
 // They decide only whether a reader has lost records, never which records are live. Performs no I/O. Not thread-safe.
 #pragma once
 

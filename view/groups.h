@@ -1,6 +1,6 @@
 // Describes Kafka consumer groups for raftctl and the HTTP API. Everything comes from the replicated state, so no
 // gateway has to run. That state has a group's committed offsets and the number of its members. Only the coordinator
-// knows the members' names and assignments (docs/decisions/0039-gateways-agree-through-raft.md).
+// knows the members' names and assignments (docs/internals/design.md#agreement).
 #pragma once
 
 #include <map>

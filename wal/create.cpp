@@ -85,7 +85,7 @@ Result<void> create_first_segment(io::Files& files, const Options& options) {
         return segment_create_error(path, file.error());
     }
 
-    // Zero the whole file, so that appends overwrite existing blocks and their syncs stay cheap (decision 0002).
+    // Zero the whole file, so that appends overwrite existing blocks and their syncs stay cheap (design.md#segments).
     uint64_t bytes = round_up_to_block(options.first_segment_bytes);
     io::FileResult result = files.fill_zeros(file.id(), 0, bytes);
     if (result.error == 0) {

@@ -8,7 +8,7 @@
 
 namespace raftd::wal {
 
-/// Returns the file size for the segment after `segment` (decision 0030). The size doubles if `newest_sealed` is
+/// Returns the file size for the segment after `segment` (design.md#segments). The size doubles if `newest_sealed` is
 /// more than half full, and otherwise stays the same, so that truncations do not enlarge an almost empty log.
 /// `newest_sealed` is null if the log has no sealed segment. The result is at least
 /// Options::first_segment_bytes, but never more than Options::segment_bytes.

@@ -1,7 +1,7 @@
 // `raftctl tls revoke`, `revoked` and `unrevoke` manage the revoked keys of client certificates.
 //
 // A name stands for the keys that the CA has recorded for it, so no clock decides which certificates are revoked.
-// Read next: cli/cluster/token_table.h and docs/decisions/0058-revoked-keys.md.
+// Read next: cli/cluster/token_table.h and docs/internals/design.md#revocation.
 #include <set>
 
 #include "base/format.h"

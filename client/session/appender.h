@@ -8,7 +8,7 @@
 // same sequence number until its outcome is known or the timeout expires, and is committed at most once.
 // Without a producer, such a batch is never resent.
 //
-// Automatic batching (docs/decisions/0029-automatic-batching.md): just before a batch is first sent, it absorbs
+// Automatic batching (docs/internals/design.md#batching): just before a batch is first sent, it absorbs
 // the batches that wait after it. The absorbed batches keep their slots in the window, and receive their share of
 // the result when the caller collects it. An atomic append counts as one batch, and is never combined.
 #pragma once

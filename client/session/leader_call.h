@@ -2,7 +2,7 @@
 // switching members when a connection is lost. A change that would be harmful if it arrived late is sent with
 // a precondition (lib/proto/control.proto), which the call obtains and renews.
 //
-// This class alone decides what a lost attempt means (docs/decisions/0066). After an attempt that may have taken
+// This class alone decides what a lost attempt means (design.md#lost-attempts). After an attempt that may have taken
 // effect, a removal that finds its target gone succeeds, and every other failure has the code `unknown`. Any other
 // error therefore proves that no attempt ever takes effect.
 #pragma once

@@ -5,7 +5,7 @@
 // as an error (H24). TailRequest::window_bytes bounds the unconsumed data.
 //
 // A tail moves to another member if its member stops responding, receives no new entries, or keeps the tail waiting
-// while it catches up (docs/decisions/0038-paused-processes.md).
+// while it catches up (docs/internals/design.md#pauses).
 //
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
 // and detects gaps by position. A tail of a pattern does the same for each matching topic. Its own positions are LSNs,

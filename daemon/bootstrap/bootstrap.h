@@ -4,7 +4,7 @@
 // Guarantee: unless every initial member has lost its volume, at most one cluster ever starts. A cluster starts only
 // after a volume of each initial member has pledged itself to that cluster, and a volume changes its pledge only in
 // favor of a cluster that has already started. A restored cluster starts earlier, with only the first member, and the
-// guarantee holds once another initial member has found it. See docs/decisions/0044-bootstrap.md, and
+// guarantee holds once another initial member has found it. See docs/internals/design.md#bootstrap, and
 // daemon/requests/join_service.h for the side of the running members.
 #pragma once
 

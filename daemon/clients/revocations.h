@@ -2,7 +2,7 @@
 //
 // Each member enforces the revocations that it has applied. The state on disk can be older than the one that the member
 // had before a restart, so no revocable certificate is admitted until the member has applied that far again.
-// Read next: docs/decisions/0058-revoked-keys.md.
+// Read next: docs/internals/design.md#revocation.
 #pragma once
 
 #include "daemon/clients/clients.h"

@@ -2,7 +2,7 @@
 //
 // The leader opens a period in that history when the clocks jump or disagree (daemon/log_clock.h). Once they agree,
 // the leader settles the period with the size of the jump. If it fails first, the next leader does. Nothing expires in
-// between. Loop thread only. See also state/clock_history.h and docs/decisions/0008-log-time.md.
+// between. Loop thread only. See also state/clock_history.h and docs/internals/design.md#log-time.
 #pragma once
 
 #include <deque>

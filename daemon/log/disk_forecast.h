@@ -1,7 +1,7 @@
 // Forecasts when a member's disk will be full, from samples on the monotonic clock. Performs no I/O and uses constant
 // memory. The further ahead a forecast looks, the longer the growth must have been observed.
 //
-// Read next: docs/decisions/0062-disk-forecast.md.
+// Read next: docs/internals/design.md#disk-forecast.
 #pragma once
 
 #include <deque>

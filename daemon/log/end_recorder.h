@@ -1,5 +1,5 @@
 // Records the durable end of the log in `boots` shortly after it changes and at shutdown. The write runs in a
-// background job, so no append waits for it (decision 0025). Loop thread only.
+// background job, so no append waits for it (docs/internals/design.md#durable-end). Loop thread only.
 #pragma once
 
 #include "daemon/context.h"

@@ -1,4 +1,4 @@
-// Finds the parts of the log that contain a topic's records (docs/decisions/0032-topics.md).
+// Finds the parts of the log that contain a topic's records (docs/internals/design.md#topics).
 //
 // Archives and kept files contain their own index. For the applied entries that are not archived yet, this class keeps
 // rows in memory and rebuilds them in the background after a restart. If no rows cover a part of the log, a search

@@ -1,5 +1,5 @@
 // Remembers where members of a cluster that a recovery has replaced were seen, for the alarm `old_member`
-// (docs/decisions/0054-replaced-clusters.md). With the cluster's own CA, only the host of such a member is known,
+// (docs/internals/design.md#replaced-clusters). With the cluster's own CA, only the host of such a member is known,
 // because nothing that it sends is read. Loop thread only. peers.cpp tells these members to stop.
 #pragma once
 

@@ -2,7 +2,7 @@
 // dials. The other member dials at its start and as a fallback, because the first member's configuration may be too
 // old to have its address. Unknown members are accepted, because the local configuration may be the outdated one
 // (H7). A peer's latest boot is made durable before its handshake completes (H6). A member stops for good if it dials
-// a peer and finds a cluster that has replaced its own (docs/decisions/0054-replaced-clusters.md). Loop thread only.
+// a peer and finds a cluster that has replaced its own (docs/internals/design.md#replaced-clusters). Loop thread only.
 #pragma once
 
 #include <map>

@@ -3,7 +3,7 @@
 // their connections are not read. Overload therefore reaches the writers as backpressure.
 //
 // Small writers have a lane of their own, so that they wait only for what is in the log
-// (docs/decisions/0061-small-writers.md). Loop thread only. daemon/requests/append_service.h is the only user.
+// (docs/internals/design.md#small-writers). Loop thread only. daemon/requests/append_service.h is the only user.
 #pragma once
 
 #include <array>

@@ -1,4 +1,4 @@
-// Keeps each limited credential within its share of the replicated tables (docs/decisions/0057-table-shares.md).
+// Keeps each limited credential within its share of the replicated tables (docs/internals/design.md#table-shares).
 //
 // PendingRequests passes every command of a client through admit(), so no request can bypass the shares. A share
 // covers the applied entries and everything that the owner's unapplied commands can add. A command that adds nothing,

@@ -1,6 +1,6 @@
 // Limits the disk space of the write-ahead log (H5): decides when an archive should end early, and drops the segments
 // that the current snapshot covers, except for the last `wal_keep_bytes`. An idle log shrinks to its active and its
-// preallocated segment (docs/decisions/0017-recycle-segments.md).
+// preallocated segment (docs/internals/design.md#segments).
 //
 // Loop thread only. See also daemon/storage/snapshotter.h.
 #pragma once

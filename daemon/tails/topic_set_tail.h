@@ -1,4 +1,4 @@
-// A tail of a set of topics (docs/decisions/0051-topic-sets.md) reads the union of its topics' ranges once, and treats
+// A tail of a set of topics (design.md#topic-sets) reads the union of its topics' ranges once, and treats
 // each topic like a tail of that topic alone. It reads from a given position of each topic to the end that the topic
 // has at the time of the seek, or to a later end if compaction passes that one, and never follows. The first topic that
 // fails ends the tail. Loop thread only.

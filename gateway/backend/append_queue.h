@@ -7,7 +7,7 @@
 // ID, so no session waits for a lookup.
 //
 // The batches of small writers have their own session and connections, so that they neither wait behind large batches
-// nor share their rejections (docs/decisions/0061-small-writers.md).
+// nor share their rejections (docs/internals/design.md#small-writers).
 //
 // A batch can combine the records of several callers, so the leader charges all appends to the gateway. The windows are
 // therefore small enough to fit into the gateway's share of the leader's queue, and the callers share each lane here.

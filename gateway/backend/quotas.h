@@ -1,8 +1,8 @@
 // Divides the gateway's connections, memory and time among its callers, independently of the protocol. A caller is an
 // authenticated name, or a client address on a gateway without authentication.
 //
-// There is one rule (decision 0040): everything that a connection makes the gateway hold is charged to its caller until
-// it is released, and only a caller above its share waits. Middleware applies the rule to HTTP requests, and
+// There is one rule (design.md#fairness): everything that a connection makes the gateway hold is charged to its caller
+// until it is released, and only a caller above its share waits. Middleware applies the rule to HTTP requests, and
 // kafka::Connection to Kafka requests. The shares are those of lib/base/shares.h; this file adds the quotas from the
 // settings, the order of waiting requests, and time. Single-threaded.
 #pragma once

@@ -4,7 +4,7 @@
 // One heartbeat is always in flight. The leader responds after about a second, or as soon as a table changes, and each
 // response renews the gateway's lease. Without a lease, the copy may be arbitrarily old. The heartbeats have
 // their own connection, so that they never wait behind the requests and records of the gateway's callers.
-// Read next: daemon/requests/gateway_service.h and docs/decisions/0039-gateways-agree-through-raft.md.
+// Read next: daemon/requests/gateway_service.h and docs/internals/design.md#agreement.
 #pragma once
 
 #include <functional>

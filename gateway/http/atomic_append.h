@@ -1,4 +1,4 @@
-// The parts of POST /v1/records for an atomic append with several topics (docs/decisions/0071-atomic-appends.md).
+// The parts of POST /v1/records for an atomic append with several topics (docs/internals/design.md#atomic-appends).
 //
 // AtomicParts collects the batches and conditions while the body arrives. AtomicTopics then does for all topics what
 // TopicSelector does for one. The handler in append_handler.cpp submits the result like a single batch.

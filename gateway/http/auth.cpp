@@ -185,7 +185,7 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
         parsed.caller = std::make_shared<const Principal>(*request.principal);
     }
 
-    // Both the caller and the gateway need the permission (decision 0021).
+    // Both the caller and the gateway need the permission (docs/internals/design.md#authentication).
     const Principal& principal = *parsed.caller;
     const Permission needed = required_permission(parsed, auth.self, principal);
     const std::string permission_name(name_of(needed));

@@ -1,5 +1,5 @@
 // Reads the records of the partitions that a consumer is catching up on, in one pass over the log, and sorts them into
-// a record batch per partition (docs/decisions/0051-topic-sets.md). The batches are filled between fetches as well, so
+// a record batch per partition (design.md#topic-sets). The batches are filled between fetches as well, so
 // that encoding overlaps with the consumer's work. gateway/kafka/backlog_planner.h chooses the partitions.
 // Single-threaded.
 #pragma once

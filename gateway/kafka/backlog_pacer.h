@@ -1,4 +1,4 @@
-// Keeps consumers that catch up together at about the same place in the log (docs/decisions/0051-topic-sets.md).
+// Keeps consumers that catch up together at about the same place in the log (docs/internals/design.md#topic-sets).
 //
 // While the gateway's memory is contended, connections take turns to open a Backlog. If each turn filled a response, a
 // consumer of a few interleaved partitions would pass more of the log than a member caches (snapshot/archive_cache.h),

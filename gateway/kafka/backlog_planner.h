@@ -1,5 +1,5 @@
 // Decides which partitions a connection's Backlog reads, and when the Backlog is replaced
-// (docs/decisions/0051-topic-sets.md). The decisions affect only the order and the cost of reading, because every new
+// (docs/internals/design.md#topic-sets). The decisions affect only the order and the cost of reading, because every new
 // Backlog starts at the positions that the client requests next. Single-threaded.
 //
 // Read next: fetch_requests.cpp, which applies the decisions.

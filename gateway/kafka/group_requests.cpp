@@ -501,7 +501,7 @@ void list_groups(Exchange& exchange, const std::vector<std::string>& states) {
 void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request) {
     if (request.is_for_transaction) {
         exchange.log_rejection("kafka_unsupported", "transactions are not supported");
-        // Only this code makes both the Java client and librdkafka give up and show the message (decision 0049).
+        // Only this code makes both the Java client and librdkafka give up and show the message (design.md#kafka).
         return exchange.respond(
             FindCoordinatorResponse{ErrorCode::cluster_authorization_failed,
                                     "transactions are not supported by raftd; remove transactional.id"});

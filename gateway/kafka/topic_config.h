@@ -1,5 +1,5 @@
 // Kafka's topic settings, which it calls configs. One table decides how each is validated, stored, enforced and
-// described (docs/decisions/0056-kafka-settings.md).
+// described (docs/internals/design.md#kafka).
 //
 // The members enforce the settings about retention and compaction, which are fields of pb::TopicSettings. They store
 // the others as text, and the gateway enforces those. Performs no I/O.

@@ -1,5 +1,5 @@
 // Machine-readable causes of errors. Code that must distinguish two errors with the same Errc compares their
-// reasons and never searches their messages (docs/decisions/0027-error-reasons.md).
+// reasons and never searches their messages (docs/internals/design.md#errors).
 #pragma once
 
 #include <cstdint>

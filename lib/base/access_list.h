@@ -1,5 +1,5 @@
 // Maps the host names in a certificate from another certificate authority (CA) to an identity and permissions. Such a
-// CA signs for anyone, so nothing else in the certificate grants anything (docs/decisions/0045-external-ca.md).
+// CA signs for anyone, so nothing else in the certificate grants anything (docs/internals/design.md#other-cas).
 //
 // Read next: lib/io/asio/tls_keys.cpp, which applies the list during the handshake.
 #pragma once

@@ -1,4 +1,4 @@
-// Atomic appends to several topics (H31, docs/decisions/0071-atomic-appends.md). Pure.
+// Atomic appends to several topics (H31, docs/internals/design.md#atomic-appends). Pure.
 //
 // An atomic append is a series of ordinary batches that is never split. Every batch but the last has no producer, and
 // its `sequence` counts the batches that follow. An entry that no batch of the same append follows is an *end*, and

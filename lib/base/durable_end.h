@@ -1,5 +1,5 @@
 // A record of how far a member's write-ahead log has been synced. It is stored outside the log, so that
-// startup can tell a corrupt or rolled-back end of the log from a torn write (decision 0025).
+// startup can tell a corrupt or rolled-back end of the log from a torn write (docs/internals/design.md#durable-end).
 #pragma once
 
 #include "base/entry.h"

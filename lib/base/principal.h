@@ -40,7 +40,7 @@ inline constexpr size_t kGrantsMax = 16;
 Result<Grant> parse_grant(std::string_view text);
 
 /// What a client may do. A client has either plain permissions, which apply to the entire cluster, or grants. A client
-/// with grants is called limited (docs/decisions/0047-grants.md).
+/// with grants is called limited (docs/internals/design.md#grants).
 struct Permissions {
     bool read = false;    // read records, status, events, checkpoints and backups
     bool append = false;  // append records; does not imply `read`

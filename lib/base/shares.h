@@ -1,5 +1,5 @@
-// Divides what clients compete for (decision 0040). Shares limits what a client holds, FairQueue decides whose work is
-// next, and both tell Delays which client keeps the others waiting. docs/internals/shares.md lists every use.
+// Divides what clients compete for (design.md#fairness). Shares limits what a client holds, FairQueue decides whose
+// work is next, and both tell Delays which client keeps the others waiting. docs/internals/shares.md lists every use.
 // Single-threaded.
 #pragma once
 

@@ -1,4 +1,4 @@
-// The two kinds of calendar time (docs/decisions/0008-log-time.md). Both count milliseconds since the Unix epoch, but
+// The two kinds of calendar time (docs/internals/design.md#log-time). Both count milliseconds since the Unix epoch, but
 // they can differ by any amount, so the types cannot be compared or assigned to each other. Wire formats store plain
 // integers. These values can be used on any thread.
 #pragma once

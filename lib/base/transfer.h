@@ -1,4 +1,4 @@
-// The rules for slow transfers (docs/decisions/0064-slow-is-not-dead.md). A timeout measures the time without progress,
+// The rules for slow transfers (docs/internals/design.md#timeouts). A timeout measures the time without progress,
 // a transfer below kTransferRateMin makes none, and the bytes in flight follow the rate at which they complete. Time is
 // an input, so the simulator runs the same code. Single-threaded.
 #pragma once

@@ -47,7 +47,7 @@ enum class AppendCode : uint32_t {
 inline constexpr uint32_t kProducerInFlightMax = 1024;
 
 /// Returns the most bytes of batches that a small writer has in flight, which is 64 KiB by default. The leader and the
-/// gateways keep such a writer from waiting behind bulk writers (docs/decisions/0061-small-writers.md).
+/// gateways keep such a writer from waiting behind bulk writers (docs/internals/design.md#small-writers).
 constexpr uint64_t small_writer_bytes(uint64_t batch_bytes_max) {
     return std::min<uint64_t>(batch_bytes_max, 1u << 20) / 16;
 }

@@ -1,7 +1,7 @@
 // The rules for proxied producers that gateways and members share. A proxied producer stands for a gateway's client
 // that numbers its own records and may encode a batch differently in each retry, so the checksum of the body cannot
 // identify a retry. The gateway instead puts a content tag in the upper half of the batch's sequence field, and the
-// members store that tag with the result. See docs/decisions/0041-producer-properties.md. All functions are pure.
+// members store that tag with the result. See docs/internals/design.md#proxied-producers. All functions are pure.
 #pragma once
 
 #include <cstdint>

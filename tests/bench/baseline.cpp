@@ -6,7 +6,7 @@
 //
 // By default, the baseline overwrites the same file repeatedly, which many disks do twice as fast as writing
 // new blocks. With --keep 1, it keeps all data until it exits. A small append that is alone in flight is written
-// with direct I/O, as in raftd (docs/decisions/0022-direct-io.md).
+// with direct I/O, as in raftd (docs/internals/design.md#direct-io).
 //
 // usage: bench_baseline --dir DIR [--keep 1] [options of bench_load]
 // Starts the three members, runs one load and prints the result as JSON.

@@ -1,4 +1,4 @@
-"""Combines appends into one batch, and gives each of them its own outcome (decision 0029).
+"""Combines appends into one batch, and gives each of them its own outcome (docs/internals/design.md#batching).
 
 A caller never sends the records of another caller, so interrupting or canceling a call cannot affect other calls. A
 thread that is the only caller sends its append itself. Otherwise _lanes.py chooses the batch and a worker thread."""

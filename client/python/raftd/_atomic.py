@@ -1,4 +1,4 @@
-"""Appends whose records choose their own topics, or that have conditions on other topics (decision 0071).
+"""Appends whose records choose their own topics, or that have conditions on other topics (design.md#atomic-appends).
 
 Such an append is one request in the format `jsonl`. Its conditions and topic IDs are lines without data. They follow
 the records, so that the line number in an error is the record's number."""

@@ -1,7 +1,8 @@
 """A call that may have to wait for other calls, and the rules for its timeout.
 
 The timeout starts with the call. It starts again when a call that it waits for gets a final response, so that a queue
-can drain over a slow link, but all of its calls end after about one timeout if the cluster is down (decision 0064)."""
+can drain over a slow link, but all of its calls end after about one timeout if the cluster is down
+(design.md#timeouts)."""
 
 import concurrent.futures
 from collections.abc import Sequence

@@ -194,7 +194,7 @@ def refusal_from(document) -> Refused:
 
 def settle(method, status, document, lost):
     """Returns the document of a change that has succeeded, or raises its error. `lost` attempts may have taken effect
-    without a response. The rule is that of the C++ client (docs/decisions/0066)."""
+    without a response. The rule is that of the C++ client (docs/internals/design.md#lost-attempts)."""
     if status < 300:
         return document
     refusal = refusal_from(document)

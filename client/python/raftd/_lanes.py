@@ -1,4 +1,4 @@
-"""Sends the appends of different topics concurrently, and those of one topic in order (decision 0070).
+"""Sends the appends of different topics concurrently, and those of one topic in order (docs/internals/design.md#lanes).
 
 A lane is a producer with at most one batch in flight. Callers only add their calls to a deque. Worker threads do all
 the scheduling, because no KeyboardInterrupt can leave their changes incomplete. _appends.py sends each batch."""

@@ -1,6 +1,6 @@
 // Direct I/O (O_DIRECT) through an aligned bounce buffer. This costs one copy, as the page cache does, but
 // the caller's data needs no alignment and the disk receives it in one request instead of page by page
-// (docs/decisions/0022-direct-io.md).
+// (docs/internals/design.md#direct-io).
 #pragma once
 
 #include <span>

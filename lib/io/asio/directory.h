@@ -1,6 +1,6 @@
 // A path is not an identity: another directory can take it at any time. A process therefore holds its directories
 // open, reaches their files only through those descriptors, locks the directories themselves, and stops if a path no
-// longer leads to the directory that it opened (docs/decisions/0052-held-directories.md).
+// longer leads to the directory that it opened (docs/internals/design.md#directories).
 #pragma once
 
 #include <sys/types.h>

@@ -137,7 +137,7 @@ def layers(tree):
                 yield path, number, f"including {included[1]} violates the order in SUBDIRECTORIES"
 
 
-@rule("public", "include/ is installed unchanged and must stay small and self-contained (docs/decisions/0019)",
+@rule("public", "include/ is installed unchanged and must stay small and self-contained (design.md#libraries)",
       {"include/raftd/a.h": '// A.\n#pragma once\n#include "base/check.h"\n'})
 def public_headers(tree):
     headers = [(path, lines) for path, lines in tree.code() if path.startswith("include/")]
@@ -200,7 +200,7 @@ word_rule("foreign", "raftctl may run as root among another user's symbolic link
           r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::(take|acquire))\b",
           inside=["cli/*", "backup/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
 
-word_rule("paths", "a member changes files only through the directories that it holds open (docs/decisions/0052)",
+word_rule("paths", "a member changes files only through the directories that it holds open (design.md#directories)",
           {"wal/a.cpp": "// A.\nvoid f(const char* p) { ::unlink(p); }\n"},
           r"\b(ofstream|fopen|AT_FDCWD)\b|(?<!\w)::(unlink|rename|mkdir|rmdir|link|symlink|truncate|opendir)\("
           r"|(?<!\w)::open\(.*O_(CREAT|TRUNC|RDWR)"
@@ -217,7 +217,7 @@ word_rule("callers", "a handler charges its caller for what it asks of a member 
           r"(\.|->)(open_leader_call|leader_call|open_member_call|open_tail)\(",
           inside=["gateway/http/*", "gateway/kafka/*"])
 
-word_rule("attempts", "only LeaderCall decides what a lost attempt means (docs/decisions/0066)",
+word_rule("attempts", "only LeaderCall decides what a lost attempt means (docs/internals/design.md#lost-attempts)",
           {"gateway/http/a.cpp": "// A.\nbool f() { return call.take_lost_attempts() != 0; }\n"},
           r"\b(take_lost_attempts|is_in_doubt)\(\)",
           # A producer counts the epochs that its own attempts may have raised.
@@ -268,12 +268,12 @@ def file_names(tree):
                 yield path, number, found.group(0)
 
 
-word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twice (docs/decisions/0003)",
+word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twice (design.md#coroutines)",
           {"cli/a.cpp": "// A.\nauto f() { co_await g([v] { h(v); }); }\n"},
           r"\bco_(await|return|yield)\b")
 
 
-@rule("message-text", "messages may be reworded, so compare Error::reason or another field (docs/decisions/0027)",
+@rule("message-text", "messages may be reworded, so compare Error::reason or another field (design.md#errors)",
       {"gateway/a.cpp": '// A.\nbool f(const Error& e) { return e.message.ends_with("limit"); }\n'})
 def message_text(tree):
     """Finds searches in messages. The comment `lint: allow message-text` exempts the rest of its paragraph."""

@@ -1,5 +1,5 @@
 // Runs savers on a weak bucket while the simulator's operators and faults act on the cluster, and checks the guarantees
-// of docs/decisions/0050-bucket-backups.md after every change to the bucket.
+// of docs/internals/design.md#buckets after every change to the bucket.
 //
 // RAFTD_SEEDS="FIRST COUNT" selects the seeds of the long runs, and RAFTD_TRACE=1 prints every event.
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-// A member detects that its log has lost synced entries or votes (P5, decision 0025).
+// A member detects that its log has lost synced entries or votes (P5, docs/internals/design.md#durable-end).
 #include "sim/actors/bit_rot.h"
 #include "tests/support/sim_fixture.h"
 

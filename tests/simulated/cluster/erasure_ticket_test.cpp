@@ -1,4 +1,4 @@
-// Tests the leader's answer about an erasure (docs/decisions/0067-erasure-tickets.md) across elections and obstacles.
+// Tests the leader's answer about an erasure (docs/internals/design.md#erasure-tickets) across elections and obstacles.
 #include "tests/simulated/cluster/topic_retention_fixture.h"
 
 namespace raftd::sim {

@@ -1,4 +1,4 @@
-// Tests consumers that catch up on many interleaved partitions (docs/decisions/0051-topic-sets.md). Each record must
+// Tests consumers that catch up on many interleaved partitions (docs/internals/design.md#topic-sets). Each record must
 // arrive once and in order. However a client arranges its fetches, the members must not read the log once per
 // partition, and no partition may wait for long.
 #include <numeric>

@@ -1,5 +1,5 @@
-// Checks the outcome of every command after a lost attempt (docs/decisions/0066): success means that the goal holds,
-// and a refusal means that no attempt ever takes effect.
+// Checks the outcome of every command after a lost attempt (design.md#lost-attempts): success means that the goal
+// holds, and a refusal means that no attempt ever takes effect.
 #include <cstring>
 
 #include "client/admin.h"

@@ -1,5 +1,5 @@
-// Tests that each queue and buffer of a member is divided among the clients (decision 0040). Without these tests, one
-// certificate could keep the others waiting, for example by opening more connections.
+// Tests that each queue and buffer of a member is divided among the clients (design.md#fairness). Without these tests,
+// one certificate could keep the others waiting, for example by opening more connections.
 #include "daemon/clients/clients.h"
 #include "daemon/requests/deferred_refusals.h"
 #include "daemon/tails/disk_queue.h"
