@@ -22,7 +22,7 @@ std::vector<std::string> listen_addresses(const NodeSettings& settings, const Me
 
 /// Fails with Errc::bad_input unless `settings` allow a member to listen on all of `addresses`.
 inline Result<void> check_exposure(const NodeSettings& settings, const std::vector<std::string>& addresses) {
-    if (!settings.tls.dir.empty() || settings.listen_exposure == "unencrypted") return {};
+    if (!settings.tls.dir.empty() || settings.is_exposed()) return {};
     for (const std::string& address : addresses)
         if (!is_loopback(address))
             return error(Errc::bad_input,

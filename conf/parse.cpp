@@ -92,6 +92,15 @@ public:
             return report_error(toml_quote(*text) + " is not an address like \"0.0.0.0:7101\"");
         field(settings_) = *text;
     }
+    void operator()(ListField field) const {
+        if (!node_.is_array()) return report_error(describe_wrong_type());
+        for (const toml::node& item : *node_.as_array()) {
+            const std::optional<int64_t> number = item.value_exact<int64_t>();
+            const std::string text = number ? std::to_string(*number) : item.value_or(std::string());
+            if (text.empty()) return report_error("each item must be a name in quotes or a number");
+            field(settings_).push_back(text);
+        }
+    }
 
 private:
     void report_error(const std::string& message) const {

@@ -75,6 +75,7 @@ struct NodeSettings {
     std::string data_dir;                      // absolute after loading
     std::string listen_peer, listen_client;    // if empty, the addresses in cluster.toml
     std::string listen_exposure = "loopback";  // "unencrypted" allows remote access without TLS
+    std::vector<std::string> listen_users;     // further local users who are served without TLS
     RaftSettings raft;
     LogSettings log;
     SnapshotSettings snapshot;
@@ -82,6 +83,8 @@ struct NodeSettings {
     TlsSettings tls;
     LoggingSettings logging;
     DebugSettings debug;
+
+    bool is_exposed() const { return listen_exposure == "unencrypted"; }
 };
 
 /// One `[[member]]` block of cluster.toml.

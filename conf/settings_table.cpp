@@ -30,6 +30,9 @@ constexpr Setting kTable[] = {
      "loopback|unencrypted", false,
      "\"unencrypted\" accepts remote connections without TLS, so anyone who can reach the ports can read and "
      "append records"},
+    {"listen", "users", ListField{[](S& s) -> std::vector<std::string>& { return s.listen_users; }}, 0, 0, "", false,
+     "without TLS, the local users whom the member and its gateway serve on loopback addresses, besides their own "
+     "user, root and the owner of this file: names, numeric IDs, or \"*\" for everyone. They have all permissions"},
 
     {"raft", "heartbeat_interval", DurationField{[](S& s) -> Duration& { return s.raft.heartbeat_interval; }}, kMs,
      10 * kSecond, "", false, "maximum interval between messages from the leader to each member"},
@@ -157,6 +160,11 @@ std::string format_setting_value(const Setting& setting, const NodeSettings& set
         std::string operator()(CountField field) const { return std::to_string(field(settings)); }
         std::string operator()(BoolField field) const { return field(settings) ? "true" : "false"; }
         std::string operator()(StringField field) const { return toml_quote(field(settings)); }
+        std::string operator()(ListField field) const {
+            std::string items;
+            for (const std::string& item : field(settings)) items += (items.empty() ? "" : ", ") + toml_quote(item);
+            return "[" + items + "]";
+        }
     };
     return std::visit(Formatter{copy}, setting.field);
 }
@@ -181,6 +189,7 @@ std::string describe_syntax(const Setting& setting) {
     if (std::holds_alternative<BytesField>(setting.field)) return "a size in quotes, like " + example;
     if (std::holds_alternative<CountField>(setting.field)) return "an integer, like " + example;
     if (std::holds_alternative<BoolField>(setting.field)) return "true or false, without quotes";
+    if (std::holds_alternative<ListField>(setting.field)) return R"(a list like ["alice", "bob"])";
     return setting.choices.empty() ? "a string in quotes"
                                    : fmt::format("one of {}, in quotes", describe_choices(setting.choices));
 }
@@ -188,6 +197,7 @@ std::string describe_syntax(const Setting& setting) {
 ValueType value_type_of(const Setting& setting) {
     if (std::holds_alternative<CountField>(setting.field) || std::holds_alternative<BoolField>(setting.field))
         return ValueType::bare;
+    if (std::holds_alternative<ListField>(setting.field)) return ValueType::list;
     return setting.key.ends_with("dir") ? ValueType::path : ValueType::text;
 }
 

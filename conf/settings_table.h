@@ -19,13 +19,14 @@ using BytesField = uint64_t& (*)(NodeSettings&);
 using CountField = uint32_t& (*)(NodeSettings&);
 using BoolField = bool& (*)(NodeSettings&);
 using StringField = std::string& (*)(NodeSettings&);
+using ListField = std::vector<std::string>& (*)(NodeSettings&);
 
 /// Describes one setting of raftd.toml: its name, field, allowed values and documentation.
 struct Setting {
     std::string_view section;  // empty for a top-level setting
     std::string_view key;
-    std::variant<DurationField, BytesField, CountField, BoolField, StringField> field;
-    uint64_t min = 0, max = 0;  // nanoseconds, bytes or a count; both 0 for booleans and strings
+    std::variant<DurationField, BytesField, CountField, BoolField, StringField, ListField> field;
+    uint64_t min = 0, max = 0;  // nanoseconds, bytes or a count; both 0 for other types
     std::string_view choices;   // allowed strings, separated by '|'; empty allows any string
     bool is_required = false;
     std::string_view description;

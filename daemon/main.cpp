@@ -487,6 +487,18 @@ snapshot::LevelDbFactory make_store_factory(const io::asio::Directory& data_dir)
     return {path, hold};
 }
 
+/// Returns who may connect without a certificate.
+Result<io::asio::AccessRules> load_access(const Arguments& arguments, const conf::NodeSettings& settings) {
+    if (!settings.tls.dir.empty()) return io::asio::AccessRules();
+    return io::asio::load_access_rules(settings.listen_users, arguments.config, settings.is_exposed());
+}
+
+/// Fails if `node` has no valid addresses, or could not tell its users from strangers there.
+Result<void> check_listeners(const daemon::Node& node, const io::asio::LoopOptions& options) {
+    TRY(addresses, node.listen_addresses());
+    return options.tls ? Result<void>() : io::asio::check_enforceable(options.access, addresses);
+}
+
 /// Locks the data directory, sets up the event loop and the node, runs them, and returns the exit code.
 int run_member(const Arguments& arguments, const conf::NodeSettings& settings, io::asio::LogFile& log) {
     // Claim the data directory before anything in it is read or written.
@@ -511,6 +523,10 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     options.tls = credentials->keys;
     if (options.tls) options.replaced_tls = load_replaced_keys(settings.tls.dir, options.tls->principal().cluster, log);
     options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
+
+    auto access = load_access(arguments, settings);
+    if (!access) return report_failure(log, "start_failed", access.error());
+    options.access = std::move(*access);
 
     snapshot::LevelDbFactory store = make_store_factory(**data_dir);  // must outlive the loop's workers
     io::asio::Loop loop(options, log);
@@ -538,6 +554,8 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
 
     auto node = daemon::Node::open(loop.world(), node_options);
     if (!node) return report_failure(log, "start_failed", node.error());
+    if (auto checked = check_listeners(**node, options); !checked)
+        return report_failure(log, "start_failed", checked.error());
 
     crash_context.node = node->get();
     log_setting_warnings(settings, log);

@@ -99,10 +99,13 @@ void Node::Impl::drain_log() {
     reader.deliver_results();
 }
 
-/// Closes a TCP connection that has no certificate although TLS is configured, and returns true if it did.
+/// Closes a connection that has no certificate, if it was accepted without being admitted or uses TCP although TLS is
+/// configured. Returns true if it did.
 /// The network layer already enforces this. The second check keeps a mistake there from exposing the log.
 bool Node::Impl::reject_unauthenticated(const io::Opened& opened) {
-    if (opened.principal || options.settings.tls.dir.empty() || opened.peer.starts_with("unix:")) return false;
+    const bool needs_tls = !options.settings.tls.dir.empty() && !opened.peer.starts_with("unix:");
+    const bool is_stranger = opened.accepted && !opened.admission.is_granted;
+    if (opened.principal || (!needs_tls && !is_stranger)) return false;
     context.log(LogLevel::error, "certificate_missing")("address", opened.peer);
     context.world.network.close(opened.conn);
     if (!opened.accepted) peers.on_closed({opened.conn, io::CloseReason::protocol});

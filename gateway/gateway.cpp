@@ -43,9 +43,13 @@ io::HttpHeaders dashboard_headers() {
             {"X-Content-Type-Options", "nosniff"}};
 }
 
-bool is_health_check(const io::HttpRequest& request) {
-    const std::string_view target = strip_authority(request.target), path = target.substr(0, target.find('?'));
-    return path == "/healthz" || path == "/readyz";
+/// Returns the name under which an authorized request counts against the quotas.
+const std::string& quota_name(const io::HttpRequest& request, const ParsedRequest& parsed) {
+    // Users who are not admitted have the same address as the others, but must not use up their share with /metrics.
+    static const std::string kStrangers = "other users";
+    if (parsed.credential_id != 0) return parsed.caller->name;
+    if (request.principal) return request.principal->name;
+    return request.admission.refusal.empty() ? request.peer : kStrangers;
 }
 
 /// Returns true if a member is connected, responds to pings and receives new entries.
@@ -255,14 +259,19 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
     if (http_error) return http_error;
 
     if (!auth_) http_error = check_host_and_origin(request, settings_);
+    if (!auth_ && !http_error && request.admission.is_granted) parsed.caller = kTrustedCaller;
+
     // Every request needs an allowed host or a credential, except for health checks, which load balancers send with an
     // arbitrary Host header or with none.
-    if (is_health_check(request)) {
-        if (http_error || auth_) parsed.caller = kAnonymousCaller;
-        return parse_request(request.method, strip_authority(request.target), parsed);
-    }
+    const std::string_view target = strip_authority(request.target), path = target.substr(0, target.find('?'));
+    if (path == "/healthz" || path == "/readyz") return parse_request(request.method, target, parsed);
 
-    if (!http_error) http_error = parse_request(request.method, strip_authority(request.target), parsed);
+    // Without TLS, there is no credential that a monitoring system could present.
+    if (!auth_ && !request.admission.is_granted && path != "/metrics")
+        return HttpError{403, error(Errc::denied, Reason::user_denied, "the gateway " + request.admission.refusal,
+                                    "add the user there, and restart the gateway")};
+
+    if (!http_error) http_error = parse_request(request.method, target, parsed);
     if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, arrived_at);
     if (!http_error) http_error = check_headers(request, parsed);
     return http_error;
@@ -296,8 +305,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     if (is_cors_allowed && request.method == "OPTIONS") return http_.respond(id, {204, preflight_headers(request)}, {});
     if (http_error) return send_error(http_, id, *http_error);
 
-    const std::string& peer_name = request.principal ? request.principal->name : request.peer;
-    const std::string& caller = parsed.credential_id == 0 ? peer_name : parsed.caller->name;
+    const std::string& caller = quota_name(request, parsed);
     const bool is_stream = parsed.route->operation == Operation::watch || parsed.flag("follow") || is_event_stream;
     // A request counts against its caller's quotas, unless its route needs no permission, as with health checks.
     if (parsed.route->permission) http_error = http_.admit(id, caller, is_stream);

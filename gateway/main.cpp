@@ -6,6 +6,7 @@
 #include <cstdio>
 #include <filesystem>
 #include <optional>
+#include <sstream>
 
 #include "base/format.h"
 #include "base/layout.h"
@@ -57,6 +58,7 @@ struct Arguments {
     uint64_t broker_id = 0;
     std::optional<conf::MemberSpec> member;  // set with --config
     std::string exposure;
+    std::vector<std::string> users;  // see conf::NodeSettings::listen_users
     bool shares_files = false, logs_to_stderr = false;
     bool is_done = false;      // the help or the version was printed
     bool is_disabled = false;  // the member is configured without a gateway
@@ -74,6 +76,7 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     arguments.access = std::move(access);
     arguments.cluster = (member_dir / settings.cluster).lexically_normal().string();
     if (arguments.exposure.empty()) arguments.exposure = settings.listen_exposure;
+    arguments.users.insert(arguments.users.end(), settings.listen_users.begin(), settings.listen_users.end());
     if (arguments.shares_files) return arguments;
 
     TRY(spec, conf::load_cluster_spec(arguments.cluster));
@@ -138,6 +141,14 @@ void add_listener_options(conf::ArgumentParser& parser, Arguments& arguments) {
                       [&arguments](const std::string& mode) {
                           arguments.exposure = mode;
                           return mode == "unencrypted" || mode == "loopback";
+                      });
+    parser.add_option("--users LIST",
+                      "without TLS: also serve these local users on loopback addresses, with all\n"
+                      "permissions: comma-separated names or IDs, or `*` for everyone",
+                      [&arguments](const std::string& list) {
+                          std::istringstream names(list);
+                          for (std::string name; std::getline(names, name, ',');) arguments.users.push_back(name);
+                          return true;
                       });
     parser.add_option("--host NAME", "also accept requests with this Host header; may be repeated",
                       add_to(arguments.hosts));
@@ -330,11 +341,22 @@ Result<std::vector<std::string>> listen_addresses(const Arguments& arguments, co
     return addresses;
 }
 
-io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
+/// Returns who may call the gateway without a credential. The members see only the gateway's own user, so they cannot
+/// refuse a stranger who comes through the gateway.
+Result<io::asio::AccessRules> load_access(const Arguments& arguments, const conf::GatewaySettings& settings,
+                                          const std::vector<std::string>& addresses) {
+    if (!arguments.tls_dir.empty()) return io::asio::AccessRules();
+    TRY(rules, io::asio::load_access_rules(arguments.users, arguments.config, settings.is_exposed));
+    TRY_VOID(io::asio::check_enforceable(rules, addresses));
+    return rules;
+}
+
+io::asio::HttpOptions http_options(const conf::GatewaySettings& settings, const io::asio::AccessRules& access) {
     const Error plaintext_error = error(Errc::bad_input, "this port requires TLS", "use https:// instead of http://");
     return {.connections_max = static_cast<uint32_t>(settings.connections_max),
             .body_timeout = settings.body_timeout,
-            .tls_required_body = format_error_body({400, plaintext_error})};
+            .tls_required_body = format_error_body({400, plaintext_error}),
+            .access = access};
 }
 
 /// Returns the ID of the member that cluster.toml now places in the gateway's directory, or 0 if there is none.
@@ -540,6 +562,8 @@ int run(const Arguments& arguments, const Directories& directories) {
     if (!options) return report_fatal(options.error());
     const auto addresses = listen_addresses(arguments, options->settings);
     if (!addresses) return report_fatal(addresses.error());
+    const auto access = load_access(arguments, options->settings, *addresses);
+    if (!access) return report_fatal(access.error());
     if (auto files = io::asio::raise_descriptor_limit(); !files) return report_fatal(files.error());
 
     const io::asio::LogFileOptions log_options = gateway_log_options(arguments, directories);
@@ -558,7 +582,7 @@ int run(const Arguments& arguments, const Directories& directories) {
     loop_options.signals = loop_options.trims_heap = true;
     loop_options.tls = *keys;
     io::asio::Loop loop(loop_options, log);
-    io::asio::HttpServer http(loop, http_options(options->settings));
+    io::asio::HttpServer http(loop, http_options(options->settings, *access));
     CertificateReloader certificate(http, options->settings, log);
     if (auto started = certificate.start(requires_auth); !started) return report_fatal(started.error());
     if (requires_auth) {

@@ -12,6 +12,7 @@
 #include "conf/gateway.h"
 #include "conf/load.h"
 #include "conf/settings_table.h"
+#include "io/asio/access_rules.h"
 #include "snapshot/datadir/data_dir.h"
 #include "snapshot/datadir/identity.h"
 
@@ -134,6 +135,9 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     conf::NodeSettings settings = conf::parse_node_settings(text, path, problems);
     if (!problems.empty()) return problems;
     for (const std::string& warning : conf::find_warnings(settings)) warnings.push_back({path, warning, ""});
+    // This is no error, because the file may be meant for another machine.
+    if (const auto access = io::asio::load_access_rules(settings.listen_users, path, false); !access)
+        warnings.push_back({path, "listen.users: " + access.error().message, ""});
 
     std::string cluster_file = conf::resolve_relative_to_file(path, settings.cluster);
     auto spec = conf::load_complete_cluster_spec(cluster_file);

@@ -26,6 +26,7 @@
 #include "cli/membership/member_edit.h"
 #include "cli/run/supervisor.h"
 #include "cli/run/volume.h"
+#include "conf/exposure.h"
 #include "conf/load.h"
 #include "daemon/bootstrap/bootstrap.h"
 #include "daemon/bootstrap/member_keys.h"
@@ -204,6 +205,13 @@ Result<bool> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
 
     io::asio::LoopOptions options;
     options.tls = std::move(keys);
+    if (options.tls == nullptr) {
+        const conf::NodeSettings& node = settings.node;
+        TRY(access, io::asio::load_access_rules(node.listen_users, volume.member().config_file(), node.is_exposed()));
+        TRY_VOID(io::asio::check_enforceable(access, {conf::listen_addresses(node, settings.self).front()}));
+        options.access = std::move(access);
+    }
+
     io::asio::Loop loop(options, supervisor);
     daemon::Bootstrap bootstrap(loop.world(), {.member_dir = volume.member().dir,
                                                .cluster_name = settings.cluster_name,

@@ -183,6 +183,7 @@ Result<void> update_listen_ports(DirectoryBuilder& builder, const fs::path& dir,
 conf::NodeSettings inherit_shared_settings(const conf::NodeSettings& model, const conf::MemberSpec& member) {
     conf::NodeSettings settings;
     settings.raft = model.raft;
+    settings.listen_users = model.listen_users;
     settings.log.record_bytes_max = model.log.record_bytes_max;
     settings.log.buffer_bytes = std::max(settings.log.buffer_bytes, 2 * model.log.record_bytes_max);  // the minimum
 

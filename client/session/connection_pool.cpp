@@ -331,6 +331,10 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
                                  reject.message().empty() ? "did not report its cluster ID" : reject.message());
         case pb::HelloReject::CERTIFICATE_REVOKED:
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
+        case pb::HelloReject::USER_DENIED:
+            mark_rejected(link, Errc::denied, reject.message());
+            link.reason = Reason::user_denied;
+            return;
         case pb::HelloReject::VERSION:
             return mark_rejected(link, Errc::too_new, "refused the handshake: the client " + reject.message());
         case pb::HelloReject::WRONG_NODE:
@@ -508,6 +512,8 @@ std::optional<Error> ConnectionPool::fatal_error() const {
     const bool denied = std::ranges::any_of(links_, [](const Link& link) { return link.error == Errc::denied; });
     // Members that were reachable before may come back, but a certificate rejection is permanent.
     bool all_rejected = true, is_unreachable = options_.fail_fast && (!has_connected_ || denied);
+    // A user whom the running members refuse does not wait for the stopped ones.
+    is_unreachable |= !has_connected_ && std::ranges::count(links_, Reason::user_denied, &Link::reason) != 0;
     for (const Link& link : links_) {
         if (link.state != State::rejected && !is_unused_address(link)) all_rejected = false;
         if (link.state != State::rejected && link.refused_connects < kFailFastRefusals) is_unreachable = false;
@@ -521,7 +527,7 @@ std::optional<Error> ConnectionPool::fatal_error() const {
 
 Error ConnectionPool::make_connect_error(Errc code) const {
     for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired, Reason::peer_certificate_expired,
-                                Reason::tls_unsupported})
+                                Reason::tls_unsupported, Reason::user_denied})
         if (std::ranges::find(links_, reason, &Link::reason) != links_.end()) return error(code, reason, summary());
 
     const Reason first = links_.empty() ? Reason::none : links_.front().reason;

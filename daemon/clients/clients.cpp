@@ -100,7 +100,7 @@ void Clients::on_opened(const io::Opened& opened) {
     conn->peer = opened.peer;
     conn->principal = opened.principal;
     conn->caller = std::make_shared<Principal>(
-        opened.principal.value_or(Principal{.cluster = {}, .permissions = Permissions::all()}));
+        opened.principal.value_or(Principal{.cluster = {}, .permissions = opened.admission.permissions()}));
     conn->is_admin_socket = opened.kind == io::ConnClass::admin;
     conn->last_active_at = context_.now;
     context_.world.network.assign(conn->id, conn->client);

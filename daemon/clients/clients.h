@@ -28,10 +28,9 @@ struct ClientConn {
     Shares::Claim appends;  // empty; each pending append derives its claim from this one, which needs no lookup
     io::ConnId id{};
     std::string peer;
-    /// The authenticated identity. If empty, the listener does not authenticate and the client has all
-    /// permissions.
+    /// The authenticated identity. It is empty if the listener has admitted the client without a certificate.
     std::optional<Principal> principal;
-    /// `principal`, or an unnamed identity with all permissions. Never null.
+    /// `principal`, or an unnamed identity with the permissions of the client's admission. Never null.
     std::shared_ptr<const Principal> caller;
     /// If the client has a member's certificate from another CA, the Unix time from which it expires soon.
     int64_t member_certificate_warning_s = INT64_MAX;

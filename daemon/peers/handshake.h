@@ -27,6 +27,7 @@ struct HandshakeError {
         tls_required,
         cluster_replaced,  // a recovery has replaced the sender's cluster with the rejecting member's
         certificate_revoked,
+        user_denied,
     };
     Code code = Code::other;
     std::string message, hint;

@@ -112,14 +112,14 @@ inline bool has_body(const Route& route) {
 /// Returns the allowed values of a parameter, or an empty span if `type` is not an enumeration.
 std::span<const std::string_view> choices_of(ParamType type);
 
-/// The callers that are not authenticated: every caller of a gateway without TLS, and otherwise those of public routes.
+/// The callers that are not authenticated: one whom a gateway without TLS has admitted, and any other.
 inline const auto kTrustedCaller = std::make_shared<const Principal>(Principal{{}, {}, Permissions::all()});
 inline const auto kAnonymousCaller = std::make_shared<const Principal>();
 
 /// A request that has been matched to a route and whose parameters have been validated.
 struct ParsedRequest {
     const Route* route = nullptr;
-    std::shared_ptr<const Principal> caller = kTrustedCaller;  // never null
+    std::shared_ptr<const Principal> caller = kAnonymousCaller;  // never null
     uint64_t credential_id = 0;  // the conf::Token::id() or Principal::key_id that authenticated `caller`, or 0
     std::string path_param;      // the decoded value of the path's placeholder, if any
     std::map<std::string, std::string, std::less<>> params;

@@ -1,9 +1,9 @@
 // Authenticates and authorizes HTTP requests.
 //
 // With TLS, a caller authenticates with a client certificate or a bearer token. Without TLS, the gateway
-// listens only on loopback or on a trusted network, and grants all permissions. Scripts on other websites can reach
-// both through a browser, so the gateway checks the Host header (against DNS rebinding) and the Origin header (against
-// cross-site request forgery).
+// grants all permissions to the local users that it admits, or to everyone on a trusted network. Scripts on other
+// websites can reach both through a browser, so the gateway checks the Host header (against DNS rebinding) and the
+// Origin header (against cross-site request forgery).
 #pragma once
 
 #include <span>

@@ -127,8 +127,7 @@ private:
         if (cluster.refusal_name.empty())
             return respond_json(view::Json::object().add("ready", true).add("state", view::to_string(cluster.state)));
 
-        // With TLS, /readyz needs no authentication, so the details are limited to callers with read
-        // permission.
+        // Anyone can request /readyz, so the details are limited to callers with read permission.
         const std::string message =
             request_.permissions().read ? view::format_summary(cluster) : "the cluster is not accepting appends";
         return respond_error(error(Errc::unavailable, cluster.refusal(), message, "GET /v1/why"));

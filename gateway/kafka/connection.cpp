@@ -2,13 +2,14 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "gateway/kafka/brokers.h"
 #include "io/http.h"
 
 namespace raftd::gateway::kafka {
 namespace {
 
-constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2, kOffsetCommitKey = 8, kHeartbeatKey = 12;
-constexpr int16_t kJoinGroupKey = 11, kLeaveGroupKey = 13, kSyncGroupKey = 14;
+constexpr int16_t kProduceKey = 0, kFetchKey = 1, kListOffsetsKey = 2, kMetadataKey = 3, kOffsetCommitKey = 8;
+constexpr int16_t kHeartbeatKey = 12, kJoinGroupKey = 11, kLeaveGroupKey = 13, kSyncGroupKey = 14;
 constexpr int16_t kSaslHandshakeKey = 17, kDeleteRecordsKey = 21, kSaslAuthenticateKey = 36;
 constexpr int32_t kKafkaRequestBytesMax = 16 << 20, kUnauthenticatedRequestBytesMax = 64 << 10;
 constexpr size_t kPrefixBytes = 14;  // the size, and a header with an empty client ID
@@ -121,7 +122,7 @@ std::span<const Connection::Api> Connection::apis() {
         {{kProduceKey, 0, 9}, with_request(handle_produce), kChecksGrants},
         {{kFetchKey, 4, 12}, with_request(handle_fetch), kChecksGrants},
         {{kListOffsetsKey, 1, 6}, with_request(handle_list_offsets), kChecksGrants},
-        {{3, 0, 9}, with_request(handle_metadata), kChecksGrants},
+        {{kMetadataKey, 0, 9}, with_request(handle_metadata), kChecksGrants},
         {{kOffsetCommitKey, 2, 8}, with_request(handle_offset_commit), kChecksGrants},
         {{9, 1, 6}, with_request(handle_offset_fetch), kChecksGrants},
         {{10, 0, 3}, with_request(handle_find_coordinator), kChecksGrants},
@@ -165,15 +166,16 @@ Connection::Connection(Services& services, io::Stream& streams, const io::Stream
       streams_(streams),
       id_(opened.id),
       peer_(opened.peer),
+      refusal_(backend_.auth || opened.admission.is_granted ? "" : "the gateway " + opened.admission.refusal),
       origin_{listener, backend_.registration.table().epoch()},
       http_address_(http_address),
       counts_(counts),
       client_(std::make_unique<Client>(backend_, "")),
       opened_at_(backend_.clock.now()),
       active_at_(opened_at_) {
-    if (!backend_.auth)
-        authenticate(peer_, Permissions::all());
-    else if (opened.principal)
+    if (!backend_.auth && opened.admission.is_granted)
+        authenticate(peer_, opened.admission.permissions());
+    else if (backend_.auth && opened.principal)
         authenticate_certificate(*opened.principal);
 }
 
@@ -480,6 +482,8 @@ bool Connection::check_prefix(Exchange& exchange, int32_t size) {
     } else if (!is_supported) {
         exchange.disconnect("kafka_unsupported",
                             fmt::format("version {} of API key {} is not supported", version, key));
+    } else if (!refusal_.empty()) {
+        if (!is_handshake_request(key) && key != kMetadataKey) exchange.disconnect("kafka_authentication", refusal_);
     } else if (!is_authenticated_ && !is_handshake_request(key)) {
         exchange.disconnect(
             "kafka_authentication",
@@ -508,6 +512,7 @@ void Connection::dispatch(Exchange& exchange) {
 
     if (!can_serve(key))
         return exchange.disconnect("kafka_unavailable", "the gateway has no lease from the cluster's leader");
+    if (!is_authenticated_ && key == kMetadataKey) return with_request(&Connection::refuse_metadata)(*this, exchange);
     if (client_->permissions.is_limited() && !find_api(key)->checks_grants)
         return exchange.disconnect("kafka_unsupported",
                                    "clients that are limited to patterns cannot send this request");
@@ -545,7 +550,7 @@ void Connection::handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRe
 }
 
 // The message is an authorization ID, a user name and a password, separated by null bytes (RFC 4616). Only the password
-// matters. A gateway without TLS accepts any password, because it grants all permissions anyway.
+// matters. A gateway without TLS ignores the password, because it has already decided by the client's user.
 void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request) {
     const std::string_view fields = request.message.data, password = fields.substr(fields.rfind('\0') + 1);
     const bool allows_stale = services_.coordinator.is_handing_over();  // the client can then only get errors
@@ -557,6 +562,8 @@ void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenti
     Failure failure;
     if (!follows_handshake)
         failure = {ErrorCode::illegal_sasl_state, "SaslAuthenticate must directly follow SaslHandshake"};
+    else if (!refusal_.empty())
+        failure = {ErrorCode::sasl_authentication_failed, refusal_};
     else if (!token && token.error().code != Errc::denied)  // clients would not retry after an authentication error
         return exchange.disconnect("kafka_unavailable", token.error().message);
     else if (!token)
@@ -566,6 +573,16 @@ void Connection::handle_sasl_authenticate(Exchange& exchange, const SaslAuthenti
     exchange.respond(SaslAuthenticateResponse{failure.code, failure.message});
     if (failure.message) return exchange.close_afterward("kafka_authentication", *failure.message);
     if (backend_.auth) new_identity_ = *token;
+}
+
+// Clients retry after a disconnect until they time out, but report this error at once. The protocol has no room for a
+// message here. The Java client ignores a response without brokers.
+void Connection::refuse_metadata(Exchange& exchange, const MetadataRequest& request) {
+    MetadataResponse response{Brokers(backend_.registration, origin_.listener).all()};
+    for (const std::string& name : request.topics.value_or(std::vector<std::string>()))
+        response.topics.push_back({ErrorCode::topic_authorization_failed, name});
+    exchange.respond(std::move(response));
+    exchange.close_afterward("kafka_authentication", refusal_);
 }
 
 void Connection::check_timeouts(Instant now) {

@@ -70,6 +70,7 @@ private:
     void handle_api_versions(Exchange& exchange);
     void handle_sasl_handshake(Exchange& exchange, const SaslHandshakeRequest& request);
     void handle_sasl_authenticate(Exchange& exchange, const SaslAuthenticateRequest& request);
+    void refuse_metadata(Exchange& exchange, const MetadataRequest& request);
     void check_timeouts(Instant now);
     void send_response(Exchange& exchange);
     void account_for_output(Instant now);
@@ -84,6 +85,7 @@ private:
     io::Stream& streams_;
     const io::StreamId id_;
     const std::string peer_;
+    const std::string refusal_;  // why a gateway without TLS does not serve the client; otherwise empty
     const Origin origin_;
     const std::string& http_address_;
     RequestCounts& counts_;

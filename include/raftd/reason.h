@@ -66,6 +66,7 @@ enum class Reason : uint32_t {
     peer_certificate_expired = 85,    // this side rejected the peer's certificate because it has expired
     certificate_rejected = 86,        // the peer rejected this side's certificate
     certificate_expired = 87,         // the peer rejected this side's certificate because it has expired
+    user_denied = 88,                 // the peer has no TLS, and does not serve this process's user
 
     // Files and processes
     permission_denied = 100,      // a system call failed with EACCES

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/principal.h"
+#include "io/admission.h"
 
 namespace raftd::io {
 
@@ -38,6 +39,7 @@ struct HttpRequest {
     HttpParseError parse_error = HttpParseError::none;  // if set, other fields may be missing
     std::optional<Principal> principal = {};            // from the TLS client certificate, if any
     std::string peer = {};  // the client's IP address, or the /64 network of an IPv6 address
+    Admission admission = {};
 
     /// Returns the value of the first header called `name` (lowercase), or an empty string if there is none.
     std::string_view header(std::string_view name) const {

@@ -9,6 +9,7 @@
 
 #include "base/principal.h"
 #include "base/result.h"
+#include "io/admission.h"
 
 namespace raftd::io {
 
@@ -29,6 +30,7 @@ struct StreamEvent {
     std::string peer = {};                    // for `opened`; see HttpRequest::peer
     std::optional<Principal> principal = {};  // for `opened`; from the TLS client certificate, if any
     uint32_t listener = 0;                    // for `opened`; the index of the address that accepted the connection
+    Admission admission = {};                 // for `opened`
 };
 
 /// Accepts connections and transfers their data without blocking. Calls with the ID of a closed connection are

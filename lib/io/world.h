@@ -9,6 +9,7 @@
 
 #include "base/log.h"
 #include "base/principal.h"
+#include "io/admission.h"
 #include "io/clock.h"
 #include "io/disk.h"
 #include "io/network.h"
@@ -39,6 +40,7 @@ struct Opened {
     /// The identity in the peer's certificate. Empty without TLS.
     std::optional<Principal> principal{};
     int64_t certificate_warning_s = 0;  // the Unix time from which it expires soon; 0 without a certificate
+    Admission admission{};              // for an accepted connection without TLS; a refused one is not reported at all
 };
 /// Reports that a connection was lost or could not be established. Not delivered after Network::close().
 struct Closed {

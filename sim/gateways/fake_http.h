@@ -57,6 +57,7 @@ public:
         const io::HttpId id{++last_};
         bodies_[id] = {body, chunk_bytes};
         responses[id];
+        request.admission.is_granted = request.admission.refusal.empty();
         events_.emplace_back(io::HttpRequestEvent{id, std::move(request)});
         return id;
     }

@@ -39,6 +39,7 @@ public:
         CHECK(is_accepting);
         const io::StreamId id{++last_id_};
         events_.push_back({io::StreamEvent::Kind::opened, id, {}, std::move(peer), std::move(principal), listener});
+        events_.back().admission.is_granted = true;
         sockets_[id] = std::make_shared<FakeSocket>(FakeSocket{.wake = wake_});
         return sockets_[id];
     }

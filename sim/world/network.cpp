@@ -125,6 +125,7 @@ void SimNetwork::on_syn(Conn& conn) {
         ++stats.connections;
         io::Opened opened{ConnId{id_of(conn, 1)}, end.kind, true, "host" + std::to_string(from) + ":1",
                           principal_of(from)};
+        opened.admission.is_granted = !opened.principal;
         end.endpoint->post({kernel_.now(), std::move(opened)}, end.kind);
     }
 

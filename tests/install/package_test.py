@@ -173,6 +173,11 @@ def check_members(members):
     as_gateway = "setpriv", "--reuid=raftgate", "--regid=raftgate", "--groups=raftd"
     assert system.run(*as_gateway, "cat", f"{HOME}/n1/data/identity.toml", check=False).returncode != 0
 
+    step("the services refuse other users")
+    as_stranger = "setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"
+    for words in ("/usr/bin/python3", "-c", query), ("raftctl", "tail", "--endpoint", "127.0.0.1:7201"):
+        assert "user 65534, who is not listed" in system.run(*as_stranger, *words, check=False).stdout
+
     step("the backup unit creates a valid backup")
     system.run("systemctl", "start", "raftd-backup@demo")
     system.run("sh", "-c", "raftctl snapshot verify /var/backups/raftd/demo-*.tar")

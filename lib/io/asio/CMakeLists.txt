@@ -1,5 +1,7 @@
 raftd_add_library(raftd_asio
     SOURCES
+        access_check.cpp
+        access_rules.cpp
         asio_impl.cpp
         direct_writer.cpp
         directory.cpp
@@ -27,6 +29,7 @@ raftd_add_library(raftd_asio
         send_queue.cpp
         server_connection.cpp
         server_limits.cpp
+        socket_owners.cpp
         sockets.cpp
         stream_server.cpp
         stream_socket.cpp

@@ -73,6 +73,7 @@ struct Connection {
     std::string address;  // remote address, once connected
     std::string source;   // of an accepted TCP connection; see peer_name()
     std::string host;     // of an outgoing connection, as it was dialed
+    Admission admission;  // of an accepted connection
     State state = State::connecting;
     StreamSocket socket;
     boost::asio::steady_timer timer;  // for connecting, draining and check_held_input()

@@ -96,6 +96,7 @@ void HttpServer::Connection::dispatch_request(HttpRequest request) {
 
     request.principal = principal();
     request.peer = peer;
+    request.admission = admission;
     server.events_.emplace_back(HttpRequestEvent{HttpId{id}, std::move(request)});
 }
 
@@ -139,7 +140,7 @@ HttpServer::HttpServer(Loop& loop, HttpOptions options)
       options_(std::move(options)),
       streams_(loop,
                {options_.connections_max, options_.header_timeout, options_.idle_timeout, options_.write_timeout,
-                options_.linger, options_.send_buffer_bytes_max},
+                options_.linger, options_.send_buffer_bytes_max, options_.access},
                [this](HttpDropped dropped) { events_.emplace_back(std::move(dropped)); }) {}
 
 Result<void> HttpServer::listen(const std::string& address) {

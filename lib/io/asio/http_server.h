@@ -23,6 +23,7 @@ struct HttpOptions {
     uint64_t send_buffer_bytes_max = kSendBufferBytesMax;
     /// The JSON body of the 400 response to a plain HTTP request on a TLS port.
     std::string tls_required_body = {};
+    AccessRules access = {};  // see StreamOptions::access
 };
 
 /// An HTTP server that runs inside Loop::turn(). Use it only on the loop thread.

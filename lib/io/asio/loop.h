@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "io/asio/access_rules.h"
 #include "io/asio/tls.h"
 #include "io/world.h"
 
@@ -50,6 +51,7 @@ struct LoopOptions {
     Slice tls_mismatch_frame = {};            // sent unencrypted before closing if only one peer uses TLS
     bool trims_heap = false;                  // return memory to the system after a peak
     bool signals = false;                     // SIGTERM, SIGINT and SIGHUP become events
+    AccessRules access = {};                  // who may connect without TLS
 };
 
 /// Cumulative I/O counters since the loop was created, for metrics and benchmarks.

@@ -78,11 +78,6 @@ private:
         std::optional<uint64_t> awaited_after;  // Resolution::completed_lookups before the awaited lookup
         bool is_failing = false;                // as last logged
     };
-    /// Limits the log lines for one kind of failed handshake.
-    struct RefusalLog {
-        Instant next_line_at = kDistantPast;
-        uint64_t suppressed = 0;  // since the last line
-    };
     using Notice = std::variant<Opened, Closed, Writable, Receiving, Distrusted>;
 
     static Instant now();
@@ -113,7 +108,7 @@ private:
     bool evict_connection(ConnClass kind);
     void drop_unidentified(Connection& conn);
     bool should_throttle_accept(const Listener& listener);
-    void adopt(int socket, const SocketAddress& remote, const Listener& listener);
+    void adopt(Caller caller, const Listener& listener);
     void disconnect(Connection& conn, CloseReason reason, const std::string& detail = {});
     void on_drained(Connection& conn);
     void destroy(Connection& conn);
@@ -172,6 +167,8 @@ private:
     Instant expiry_checked_at_{};        // last check for expired certificates
     std::vector<std::byte> ciphertext_;  // receive buffer for TLS
     std::map<TlsSession::Failure, RefusalLog> refusal_logs_;
+    RefusalLog refused_users_;
+    std::optional<AccessCheck> access_;  // created with the first listener
     BlockPool pool_;
     Shares large_frames_, partial_frames_, responses_;  // must outlive the connections
     uint64_t last_id_ = 0;

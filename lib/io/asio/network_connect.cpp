@@ -207,8 +207,19 @@ void RealNetwork::start_session(Connection& conn) {
 
     // Unix sockets are protected by file permissions instead of TLS.
     if (tls_ != nullptr && remote_address(socket).storage.ss_family != AF_UNIX) return start_handshake(conn);
-    mark_open(conn);
-    wait_readable(conn);
+    if (!conn.accepted || conn.admission.is_granted) {
+        mark_open(conn);
+        return wait_readable(conn);
+    }
+
+    // The node sees neither a refused caller nor its input. A check for an open port, which closes its connection at
+    // once, is not worth a log line.
+    if (!conn.socket.has_peer_closed(true))
+        refused_users_.add(log_, now(), {"user_refused", conn.address, "this member " + conn.admission.refusal});
+    conn.queue.push(encode_refusal(conn.admission));
+    conn.state = Connection::State::draining;
+    set_timer(conn, options_.linger);
+    schedule_flush(conn);
 }
 
 void RealNetwork::mark_open(Connection& conn) {
@@ -217,6 +228,7 @@ void RealNetwork::mark_open(Connection& conn) {
     conn.started_at = now();
 
     Opened notice{conn.id, conn.kind, conn.accepted, conn.address};
+    notice.admission = conn.admission;
     if (conn.tls != nullptr) {
         notice.principal = conn.tls->peer();
         notice.certificate_warning_s = conn.tls->peer_validity().warning_s;
@@ -231,6 +243,7 @@ int RealNetwork::listen(ConnClass kind, std::string_view text) {
     if (address.is_unix && options_.data_dir != nullptr && options_.data_dir->contains(address.host))
         address.host = options_.data_dir->locate(address.host).path_through_descriptor();
 
+    if (!access_) access_.emplace(options_.access);
     int error = 0;
     int socket = listen_on(address, error);
     if (socket < 0) return error;
@@ -360,21 +373,20 @@ void RealNetwork::accept_connections(Listener& listener) {
             return;
         }
 
-        SocketAddress remote;
-        const int socket = listener.socket.accept(remote);
-        if (socket < 0) {
+        std::optional<Caller> caller = listener.socket.accept(*access_, tls_ != nullptr);
+        if (!caller) {
             if (errno == EAGAIN) break;
             pause_accepting(listener, kPauseAfterError, std::generic_category().message(errno));
             return;
         }
 
         if (has_capacity(listener.kind) || evict_connection(listener.kind)) {
-            adopt(socket, remote, listener);
+            adopt(std::move(*caller), listener);
             continue;
         }
 
         // There is no room. After a few refusals, pause instead of spending the turn on them.
-        ::close(socket);
+        ::close(caller->socket);
         ++refused;
         if (refused == kRefusalBatchMax) {
             pause_accepting(listener, kPauseAtLimit, "connection limit reached");
@@ -397,16 +409,17 @@ void RealNetwork::pause_accepting(Listener& listener, Backoff::Limits pause, con
     });
 }
 
-void RealNetwork::adopt(int socket, const SocketAddress& remote, const Listener& listener) {
+void RealNetwork::adopt(Caller caller, const Listener& listener) {
     Connection& conn = add(listener.kind, true);
-    if (!attach(conn, socket)) {
+    if (!attach(conn, caller.socket)) {
         destroy(conn);
         return;
     }
 
-    conn.address = listener.unix_path.empty() ? text_of(remote) : listener.address;
+    conn.address = listener.unix_path.empty() ? text_of(caller.address) : listener.address;
+    conn.admission = std::move(caller.admission);
     if (conn.is_quota_limited()) conn.socket.charge_to(send_buffers_);
-    if (listener.unix_path.empty()) conn.source = peer_name(remote);
+    if (listener.unix_path.empty()) conn.source = peer_name(caller.address);
     conn.started_at = now();
     start_session(conn);
 }

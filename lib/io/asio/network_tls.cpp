@@ -10,7 +10,7 @@
 namespace raftd::io::asio {
 namespace {
 
-constexpr Duration kHandshakeTimeout = seconds(5), kExpiryCheckInterval = seconds(1), kRefusalLogInterval = seconds(1);
+constexpr Duration kHandshakeTimeout = seconds(5), kExpiryCheckInterval = seconds(1);
 constexpr size_t kReceiveBytes = 128u << 10;        // several 16 KiB records per system call
 constexpr size_t kCiphertextBytesMax = 256u << 10;  // encrypted but unsent, per connection
 
@@ -108,15 +108,7 @@ void RealNetwork::continue_handshake(Connection& conn) {
 
 /// Sends the TLS alert before closing the connection, regardless of any further input.
 void RealNetwork::fail_handshake(Connection& conn) {
-    // Anyone can cause this failure, and an expired certificate causes it many times per second.
-    if (RefusalLog& refusals = refusal_logs_[conn.tls->failure()]; now() < refusals.next_line_at) {
-        ++refusals.suppressed;
-    } else {
-        LogLine line(log_, LogLevel::warn, "tls_refused");
-        line("peer", conn.address)("message", conn.tls->failure_message());
-        if (refusals.suppressed > 0) line("suppressed", refusals.suppressed);
-        refusals = {now() + kRefusalLogInterval, 0};
-    }
+    refusal_logs_[conn.tls->failure()].add(log_, now(), {"tls_refused", conn.address, conn.tls->failure_message()});
 
     conn.queue.clear();
     if (!conn.accepted) {

@@ -59,6 +59,7 @@ struct ServerConnection : std::enable_shared_from_this<ServerConnection> {
     bool is_deferred = false;  // the server resumes this connection in the next turn
     bool is_read_due = false;  // the socket was readable when the connection was deferred
     std::string peer;          // see HttpRequest::peer
+    Admission admission;
     StreamServer::Owners::iterator owner;
 
     bool is_authenticated() const { return owner->first.first; }

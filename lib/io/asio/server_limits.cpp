@@ -6,6 +6,19 @@
 
 namespace raftd::io::asio {
 
+void RefusalLog::add(LogSink& log, Instant now, const Entry& entry) {
+    if (now < next_line_at_) {
+        ++suppressed_;
+        return;
+    }
+
+    LogLine line(log, LogLevel::warn, entry.event);
+    line("peer", entry.peer)("message", entry.message);
+    if (suppressed_ > 0) line("suppressed", suppressed_);
+    next_line_at_ = now + seconds(1);
+    suppressed_ = 0;
+}
+
 std::vector<size_t> choose_slow_readers(const std::vector<Backlog>& backlogs, uint64_t bytes_max) {
     uint64_t total = 0;
     std::map<uint64_t, uint64_t> bytes_of_client;

@@ -12,6 +12,21 @@
 
 namespace raftd::io::asio {
 
+/// Limits the log lines for one kind of refused connection, which anyone can cause many times per second.
+class RefusalLog {
+public:
+    /// Describes one refusal.
+    struct Entry {
+        std::string_view event, peer, message;
+    };
+    /// Logs `entry`, or only counts it if the last line is less than a second old.
+    void add(LogSink& log, Instant now, const Entry& entry);
+
+private:
+    Instant next_line_at_ = kDistantPast;
+    uint64_t suppressed_ = 0;  // since the last line
+};
+
 /// The responses that one connection has not read.
 struct Backlog {
     uint64_t client = 0;  // the same number for all connections of a client

@@ -86,7 +86,8 @@ struct StreamServer::PlainStream final : ServerConnection {
         if (input.empty()) return server.wait_to_read(shared_from_this());
         if (phase == Phase::idle) {
             if (!server.activate(shared_from_this())) return;
-            server.events_.push_back({StreamEvent::Kind::opened, StreamId{id}, {}, peer, principal(), listener});
+            server.events_.push_back(
+                {StreamEvent::Kind::opened, StreamId{id}, {}, peer, principal(), listener, admission});
         }
         is_input_requested = false;
         server.events_.push_back({StreamEvent::Kind::data, StreamId{id}, std::exchange(input, {})});
@@ -290,9 +291,8 @@ void StreamServer::wait_to_accept(const std::shared_ptr<Acceptor>& acceptor) {
 /// Accepts the pending connections, up to the limit for one turn. Evicts a connection if a new one needs its place.
 void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
     for (; accepts_this_turn_ < kAcceptsPerTurn; ++accepts_this_turn_) {
-        SocketAddress address;
-        const int fd = acceptor->socket.accept(address);
-        if (fd < 0) {
+        std::optional<Caller> caller = acceptor->socket.accept(access_, tls_ != nullptr);
+        if (!caller) {
             // accept() fails with EMFILE even if no connection is pending.
             if (errno == EMFILE && !has_pending_connection(acceptor->socket.native_handle())) break;
             if (errno == EMFILE && evict_connection()) continue;
@@ -303,20 +303,21 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
         }
 
         if (connections_.size() >= options_.connections_max && !evict_connection()) {
-            ::close(fd);
-            on_drop_({"connection_limit", peer_name(address)});
+            ::close(caller->socket);
+            on_drop_({"connection_limit", peer_name(caller->address)});
             continue;
         }
 
-        set_socket_options(fd, ConnClass::client, Duration{});
-        const Ptr conn = acceptor->factory(fd);
+        set_socket_options(caller->socket, ConnClass::client, Duration{});
+        const Ptr conn = acceptor->factory(caller->socket);
         conn->socket.charge_to(send_buffers_);
         if (tls_) conn->tls = std::make_unique<TlsSession>(tls_, TlsSession::Role::accepts_http_clients);
         if (tls_ && certificate_) conn->tls->set_certificate(*certificate_);
         if (tls_ && acceptor->is_for_streams) conn->tls->set_revocation_check(is_revoked_);
 
         conn->wait_started_at = now();
-        conn->peer = peer_name(address);
+        conn->peer = peer_name(caller->address);
+        conn->admission = std::move(caller->admission);
         set_owner(*conn, false, conn->peer);
         connections_.push_back(conn);
         wait_to_read(conn);

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "io/asio/access_check.h"
 #include "io/asio/loop.h"
 #include "io/asio/server_limits.h"
 #include "io/asio/tls.h"
@@ -23,7 +24,7 @@ namespace raftd::io::asio {
 
 struct ServerConnection;
 
-/// The limits and timeouts of a StreamServer.
+/// The limits, timeouts and access rules of a StreamServer.
 struct StreamOptions {
     uint32_t connections_max = 1024;           // beyond this, a new connection evicts another connection
     Duration handshake_timeout = seconds(10);  // for TLS
@@ -31,6 +32,7 @@ struct StreamOptions {
     Duration write_timeout = seconds(60);      // while the client reads nothing
     Duration linger = seconds(2);              // time for the client to read the last output before closing
     uint64_t send_buffer_bytes_max = kSendBufferBytesMax;
+    AccessRules access = {};  // who is admitted without TLS; the application must refuse the others
 };
 
 /// Serves the connections to any number of addresses, which share the TLS keys and the connection limit. After
@@ -140,6 +142,7 @@ private:
     std::shared_ptr<const TlsKeys> tls_;
     std::shared_ptr<const ServerCertificate> certificate_;
     RevocationCheck is_revoked_;
+    AccessCheck access_{options_.access};
     std::vector<std::shared_ptr<Acceptor>> acceptors_;
     std::shared_ptr<Timer> timer_;
     std::vector<Ptr> connections_;  // oldest first

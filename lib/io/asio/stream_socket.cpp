@@ -34,16 +34,18 @@ ssize_t StreamSocket::send(std::span<iovec> parts) {
     return record_result(sent, failed_writes_);
 }
 
-int StreamSocket::accept(SocketAddress& remote) {
+std::optional<Caller> StreamSocket::accept(AccessCheck& access, bool uses_tls) {
+    SocketAddress remote;
     remote.bytes = sizeof remote.storage;
     auto* address = reinterpret_cast<sockaddr*>(&remote.storage);
     const int socket = ::accept4(native_handle(), address, &remote.bytes, SOCK_NONBLOCK | SOCK_CLOEXEC);
     failed_reads_ = socket < 0 ? failed_reads_ + 1 : 0;
+    if (socket >= 0) return Caller{socket, remote, access.admit(native_handle(), socket, remote, uses_tls)};
 
     // These errors concern only one call or one connection, so the next connection can be accepted.
     const bool is_temporary = errno == EINTR || errno == ECONNABORTED || errno == EPROTO;
-    if (socket < 0 && is_temporary) errno = EAGAIN;
-    return socket;
+    if (is_temporary) errno = EAGAIN;
+    return std::nullopt;
 }
 
 bool StreamSocket::has_peer_closed(bool includes_half_close) {

@@ -8,14 +8,23 @@
 #include <boost/asio/posix/stream_descriptor.hpp>
 #include <boost/asio/steady_timer.hpp>
 #include <memory>
+#include <optional>
 #include <span>
 #include <utility>
 
 #include "base/bytes.h"
+#include "io/asio/access_check.h"
 #include "io/asio/server_limits.h"
 #include "io/asio/sockets.h"
 
 namespace raftd::io::asio {
+
+/// An accepted connection, and whether it is served without a credential.
+struct Caller {
+    int socket = -1;  // non-blocking; the receiver must close it
+    SocketAddress address;
+    Admission admission;
+};
 
 /// A non-blocking socket. A call that may succeed later fails with EAGAIN, and must be repeated only after wait().
 class StreamSocket : public boost::asio::posix::stream_descriptor {
@@ -26,8 +35,9 @@ public:
     ssize_t receive(MutableBytes into, int flags = 0);
     /// Like sendmsg(2). Never raises SIGPIPE.
     ssize_t send(std::span<iovec> parts);
-    /// Like accept(2), but the new socket is non-blocking. A lack of memory or descriptors keeps its errno value.
-    int accept(SocketAddress& remote);
+    /// Accepts a connection and submits it to `access`. Returns std::nullopt and sets errno on failure. A lack of
+    /// memory or descriptors keeps its errno value.
+    std::optional<Caller> accept(AccessCheck& access, bool uses_tls);
 
     /// Calls `handler` with an error code once the socket is ready for `type`. If the last few calls have failed
     /// although it was ready, waits for kPause in addition. The socket may have been closed when `handler` runs.

@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 import os
+import pwd
 import re
 import shutil
 import signal
@@ -42,15 +43,23 @@ class Proxies(unittest.TestCase):
             self.skipTest(f"NOT TESTED: the gateway behind {program} (it is not installed)")
         self.cluster = self.enterContext(Cluster(1, start=False, flags=["--tls"] if tls else []))
         (self.cluster.dir / "n1/gateway.toml").write_text(documented("toml"))
+        # A proxy that is installed as a service has a user of its own.
+        user = pwd.getpwnam("nobody") if os.geteuid() == 0 else None
+        identity = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []} if user else {}
+        if user and not tls:
+            self.cluster.configure("n1", "listen", users=[user.pw_name])
         self.cluster.run("start")
         self.headers = {"Host": "log.example.org"}
         if tls:
             token = self.cluster.run("token", "create", "alice", "--permissions", "append+read").stdout.strip()
             self.headers["Authorization"] = f"Bearer {token}"
         work = self.cluster.work
+        if user:
+            os.chown(work, user.pw_uid, user.pw_gid)
         (work / "proxy.conf").write_text(configuration)
         home = dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"), str(work))
-        proxy = subprocess.Popen([path, *arguments], cwd=work, env=os.environ | home, stdin=subprocess.DEVNULL)
+        proxy = subprocess.Popen([path, *arguments], cwd=work, env=os.environ | home, stdin=subprocess.DEVNULL,
+                                 **identity)
         self.addCleanup(proxy.wait)
         self.addCleanup(proxy.kill)
         until(lambda: self.is_ready() or self.assertIsNone(proxy.poll()), f"a response through {program}")

@@ -293,8 +293,8 @@ def message_text(tree):
 @rule("sockets", "a server's socket calls go through StreamSocket, which keeps a failing call from spinning",
       {"lib/io/asio/a.cpp": "// A.\nint f(int socket) { return ::accept4(socket, nullptr, nullptr, 0); }\n"})
 def sockets(tree):
-    # The log, the service manager's socket and raftctl's health probe never repeat a call that has failed.
-    allowed = ("stream_socket.cpp", "log_file.cpp", "process.cpp", "health_probe.cpp")
+    # The log, the service manager's socket, raftctl's health probe and sock_diag never repeat a call that has failed.
+    allowed = ("stream_socket.cpp", "log_file.cpp", "process.cpp", "health_probe.cpp", "socket_owners.cpp")
     for path, text in tree.matching("lib/*.cpp", "daemon/*.cpp", "gateway/*.cpp", "client/*.cpp"):
         for number, line in enumerate([] if path.endswith(allowed) else text.splitlines(), 1):
             if found := re.search(r"(?<![\w>])::(?:recv|send|accept)\w*\(", line):

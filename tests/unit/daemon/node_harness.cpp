@@ -11,6 +11,10 @@ namespace {
 namespace msg = raft::msg;
 constexpr const char* kDataDir = "/data";
 
+io::Opened accepted(io::ConnId conn, io::ConnClass kind, const std::optional<Principal>& principal) {
+    return {conn, kind, true, "played", principal, 0, {.is_granted = !principal}};
+}
+
 }  // namespace
 
 /// A network that records dials and sent frames in the harness instead of delivering them.
@@ -155,8 +159,7 @@ void NodeHarness::fill_identity(const FakePeer& peer, Greeting& hello) const {
 void NodeHarness::open_connection(FakePeer& peer) {
     peer.conn = io::ConnId{++last_conn_};
     peer.linked = false;
-    machine_->post({kernel.now(), io::Opened{peer.conn, io::ConnClass::peer_control, true, "played", peer.principal}},
-                   Inbox::kPeers);
+    machine_->post({kernel.now(), accepted(peer.conn, io::ConnClass::peer_control, peer.principal)}, Inbox::kPeers);
 }
 
 void NodeHarness::connect(FakePeer& peer, const std::string& address) {
@@ -169,8 +172,7 @@ void NodeHarness::connect(FakePeer& peer, const std::string& address) {
 
 io::ConnId NodeHarness::connect_bulk(const FakePeer& peer) {
     const io::ConnId conn{++last_conn_};
-    machine_->post({kernel.now(), io::Opened{conn, io::ConnClass::peer_bulk, true, "played", peer.principal}},
-                   Inbox::kPeers);
+    machine_->post({kernel.now(), accepted(conn, io::ConnClass::peer_bulk, peer.principal)}, Inbox::kPeers);
     pb::Hello hello = client_hello();
     fill_identity(peer, hello);
     hello.set_bulk(true);
@@ -227,7 +229,7 @@ pb::Request NodeHarness::change_members_request(const std::vector<uint64_t>& vot
 
 io::ConnId NodeHarness::open_client_connection(const std::optional<Principal>& principal, io::ConnClass kind) {
     io::ConnId conn{++last_conn_};
-    machine_->post({kernel.now(), io::Opened{conn, kind, true, "played", principal}}, Inbox::kClients);
+    machine_->post({kernel.now(), accepted(conn, kind, principal)}, Inbox::kClients);
     return conn;
 }
 

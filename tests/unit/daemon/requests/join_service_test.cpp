@@ -32,7 +32,7 @@ struct JoinServiceTest : testing::Test {
     }
     pb::JoinResponse ask(const pb::JoinRequest& request, const std::optional<Principal>& principal = {}) {
         const io::ConnId conn{++last_conn};
-        harness.inject_event(io::Opened{conn, io::ConnClass::peer_control, true, "volume", principal});
+        harness.inject_event(io::Opened{conn, io::ConnClass::peer_control, true, "volume", principal, 0, {!principal}});
         harness.deliver(conn, proto::encode_frame(proto::FrameType::join_request, request), true);
         harness.run_for(milliseconds(50));
         EXPECT_TRUE(harness.closed.contains(conn));
