@@ -17,6 +17,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         session/appender.cpp
         session/atomic_topics.cpp
         session/connection_pool.cpp
+        session/endpoint_comparison.cpp
         session/leader_call.cpp
         session/locator.cpp
         session/member_call.cpp

@@ -26,6 +26,8 @@ std::optional<T> unless_zero(T value) {
     return value;
 }
 
+struct ClusterPin;
+
 /// The settings of a Session. Only `endpoints` is required.
 struct SessionOptions {
     /// Addresses of one or more members, as `host:port` or `unix:PATH`. The other members are discovered.
@@ -34,8 +36,10 @@ struct SessionOptions {
     /// empty, connections are not encrypted.
     std::string tls_dir = {};
     /// The expected cluster ID. Members of other clusters are rejected. If empty, the client stays with the
-    /// first cluster that it reaches.
+    /// cluster of `endpoints`, and fails if they belong to different clusters.
     std::optional<ClusterId> cluster = {};
+    /// If set, replaces `cluster`, and binds the session to the same cluster as the other users of the pin.
+    std::shared_ptr<ClusterPin> pin = {};
     /// How long an operation may make no progress before it fails. An append then ends as refused or unknown.
     Duration timeout = seconds(10);
     uint64_t window_bytes = 16u << 20;          // maximum total size of queued and in-flight batches

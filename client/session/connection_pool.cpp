@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/uuid.h"
+#include "client/session/endpoint_comparison.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
@@ -33,7 +34,10 @@ bool leads_to(const ConnectionPool::Link& link, std::string_view address) {
 }  // namespace
 
 ConnectionPool::ConnectionPool(io::Network& network, const SessionOptions& options)
-    : network_(network), options_(options), random_(options.seed), cluster_(options.cluster) {
+    : network_(network),
+      options_(options),
+      random_(options.seed),
+      pin_(options.pin ? options.pin : std::make_shared<ClusterPin>(ClusterPin{.id = options.cluster})) {
     for (const std::string& address : options.endpoints) {
         Link& link = links_.emplace_back();
         link.address = address;
@@ -159,9 +163,9 @@ void ConnectionPool::send_hello(Link& link) {
     hello.set_magic(kMagic);
     hello.set_version_min(proto::kProtocolVersion);
     hello.set_version_max(proto::kProtocolVersion);
-    if (cluster_) {
-        hello.mutable_cluster_id()->set_high(cluster_->high);
-        hello.mutable_cluster_id()->set_low(cluster_->low);
+    if (pin_->id) {
+        hello.mutable_cluster_id()->set_high(pin_->id->high);
+        hello.mutable_cluster_id()->set_low(pin_->id->low);
     }
     hello.set_expect_node_id(raw(link.id));
     hello.set_accepts_progress(true);
@@ -207,11 +211,16 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
         return fail(link, now, Errc::failed, "sent an invalid handshake response");
 
     ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
-    if (cluster_ && cluster_id != *cluster_)
+    if (needs_comparison(options_, *pin_)) {
+        link.reported_cluster = cluster_id;
+        link.held_accept = as_text(payload);
+        return;
+    }
+    if (pin_->id && cluster_id != *pin_->id)
         return mark_rejected(link, Errc::conflict,
-                             "reported cluster ID " + to_hex(cluster_id) + " instead of " + to_hex(*cluster_));
+                             "reported cluster ID " + to_hex(cluster_id) + " instead of " + to_hex(*pin_->id));
 
-    cluster_ = cluster_id;
+    pin_->id = cluster_id;
     cluster_name_ = accept.cluster_name();
     genesis_ = accept.genesis();
 
@@ -417,6 +426,10 @@ void ConnectionPool::record_transfer_progress(Link& link, Instant now) {
 }
 
 void ConnectionPool::expire(Instant now) {
+    // next_idle() has just passed the link that a client with the cluster's ID would have dialed.
+    if (Link* kept = finish_comparison(links_, next_idle_index_ - 1, *pin_, network_, options_, now))
+        on_hello_accept(*kept, now, as_bytes(std::exchange(kept->held_accept, {})));
+
     for (Link& link : links_) {
         bool is_connecting = link.state == State::dialing || link.state == State::handshaking;
         if (is_connecting && now >= link.deadline) fail(link, now, Errc::unreachable, "timed out");
@@ -485,16 +498,21 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
     bool has_named = named != nullptr && named->state == State::ready;
     bool is_satisfied = !demand.all && (!demand.any || has_ready(demand.exclude)) && (!demand.leader || has_leader) &&
                         (demand.member.empty() || has_named || (named == nullptr && has_ready()));
+    const bool is_comparing = needs_comparison(options_, *pin_);
+    const Instant compared_at = is_comparing ? comparison_deadline(links_, options_) : kNever;
+    is_satisfied |= compared_at != kNever;  // an endpoint has responded, and is about to be used
     if (!is_satisfied && now >= next_dial_at_) {
         if (Link* link = next_idle(now)) {
             connect(*link, now);
+            for (Link& other : links_)
+                if (is_comparing && other.state == State::idle) connect(other, now);
             next_dial_at_ = now + options_.dial_stagger;
         }
     }
 
     find_more_endpoints(now);  // not earlier, because `demand` may refer to the name of a link
 
-    deadline_ = kNever;
+    deadline_ = compared_at;
     for (Link& link : links_) deadline_ = std::min(deadline_, update_deadline(link, now, is_satisfied));
 }
 
@@ -526,6 +544,7 @@ std::optional<Error> ConnectionPool::fatal_error() const {
 }
 
 Error ConnectionPool::make_connect_error(Errc code) const {
+    if (pin_->disagreement) return *pin_->disagreement;
     for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired, Reason::peer_certificate_expired,
                                 Reason::tls_unsupported, Reason::user_denied})
         if (std::ranges::find(links_, reason, &Link::reason) != links_.end()) return error(code, reason, summary());

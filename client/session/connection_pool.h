@@ -2,8 +2,8 @@
 // backoff), performs the handshake, learns the members, limits and presumed leader, and detects unresponsive
 // connections.
 //
-// The pool only uses members of the configured cluster, or else of the first cluster that it reaches. Each
-// connection attempt ends within SessionOptions::dial_timeout.
+// The pool only uses members of the configured cluster, or else of the cluster on which the endpoints agree
+// (client/session/endpoint_comparison.h). Each connection attempt ends within SessionOptions::dial_timeout.
 #pragma once
 
 #include <algorithm>
@@ -14,6 +14,7 @@
 
 #include "base/backoff.h"
 #include "base/random.h"
+#include "client/session/cluster_pin.h"
 #include "client/types.h"
 #include "io/world.h"
 
@@ -84,6 +85,9 @@ public:
         Errc error = Errc::unreachable;
         Reason reason = Reason::none;  // why the last attempt failed
         std::string last_attempt;      // result of the last attempt, as text
+        /// While the endpoints are being compared, the cluster in the response to the handshake, and that response.
+        std::optional<ClusterId> reported_cluster;
+        std::string held_accept;
     };
 
     ConnectionPool(io::Network& network, const SessionOptions& options);
@@ -158,7 +162,7 @@ public:
     /// Returns the lowest limits from all handshakes, in case the members have different settings.
     const Limits& lowest_limits() const { return lowest_limits_; }
     bool has_connected() const { return has_connected_; }  // true once any handshake has succeeded
-    const std::optional<ClusterId>& cluster() const { return cluster_; }
+    const std::optional<ClusterId>& cluster() const { return pin_->id; }
     /// Returns the cluster's genesis hash, which is the same on all members. Valid once has_connected() is
     /// true.
     uint64_t genesis() const { return genesis_; }
@@ -207,7 +211,7 @@ private:
     const SessionOptions& options_;
     Random random_;
     std::vector<Link> links_;
-    std::optional<ClusterId> cluster_;
+    const std::shared_ptr<ClusterPin> pin_;
     std::string cluster_name_;
     uint64_t genesis_ = 0;
     Limits limits_, lowest_limits_;

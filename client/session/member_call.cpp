@@ -8,6 +8,7 @@ namespace {
 
 SessionOptions single_endpoint_options(SessionOptions options, const std::string& endpoint) {
     options.endpoints = {endpoint};
+    options.pin = nullptr;                       // a single endpoint must not decide for the session
     options.dial_timeout = options.timeout * 2;  // so that the caller's timeout expires first
     return options;
 }
@@ -15,7 +16,10 @@ SessionOptions single_endpoint_options(SessionOptions options, const std::string
 }  // namespace
 
 MemberCall::MemberCall(io::Network& network, const SessionOptions& options, const std::string& endpoint)
-    : network_(network), options_(single_endpoint_options(options, endpoint)), pool_(network_, options_) {}
+    : network_(network),
+      session_pin_(options.pin),
+      options_(single_endpoint_options(options, endpoint)),
+      pool_(network_, options_) {}
 
 void MemberCall::send(const pb::Request& request) {
     const std::string message = proto::serialize(request);
@@ -61,6 +65,11 @@ void MemberCall::handle(io::Event& event) {
 
 Instant MemberCall::run(Instant now) {
     pool_.expire(now);
+    // The session may have learned its cluster after this connection was opened.
+    const std::optional<ClusterId> expected = session_pin_ ? session_pin_->id : std::nullopt;
+    if (is_connected() && expected && pool_.cluster() != expected)
+        pool_.fail(*pool_.find_ready(link().conn), now, Errc::conflict,
+                   "belongs to cluster " + to_hex(*pool_.cluster()));
     if (has_ended()) return kNever;
 
     if (is_connected() && !requests_.empty()) sent_at_ = now;

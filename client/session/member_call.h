@@ -41,6 +41,7 @@ private:
     const ConnectionPool::Link& link() const { return pool_.links().front(); }
 
     io::Network& network_;
+    const std::shared_ptr<const ClusterPin> session_pin_;  // may be null
     SessionOptions options_;
     ConnectionPool pool_;
     uint32_t last_stream_ = 0;

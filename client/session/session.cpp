@@ -5,11 +5,19 @@
 #include "proto/frame.h"
 
 namespace raftd::client {
+namespace {
+
+SessionOptions with_pin(SessionOptions options) {
+    if (!options.pin) options.pin = std::make_shared<ClusterPin>(ClusterPin{.id = options.cluster});
+    return options;
+}
+
+}  // namespace
 
 Session::Session(io::Network& network, io::Clock& clock, SessionOptions options)
     : network_(network),
       clock_(clock),
-      options_(std::move(options)),
+      options_(with_pin(std::move(options))),
       pool_(network_, options_),
       topics_(network_, pool_, options_, last_request_stream_),
       appender_(network_, pool_, topics_, options_, last_request_stream_) {

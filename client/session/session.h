@@ -74,6 +74,7 @@ public:
     /// Makes the session treat `leader` as the leader, because another session has just had a response from it.
     void suggest_leader(NodeId leader) { pool_.suggest_leader(leader); }
     const ConnectionPool& pool() const { return pool_; }
+    /// Returns the options, whose `pin` is set. Another session that uses them is bound to the same cluster.
     const SessionOptions& options() const { return options_; }
 
 private:

@@ -42,7 +42,8 @@ struct ClientOptions {
     /// The directory that `raftctl tls client` creates, or one with tls.crt, tls.key and ca.crt. If not set,
     /// connections are not encrypted.
     std::optional<std::string> tls_dir = {};
-    /// The expected cluster ID. If not set, the client stays with the first cluster that it reaches.
+    /// The expected cluster ID. Endpoints of other clusters are skipped. If not set, the client first compares its
+    /// endpoints, which takes up to a second if one is silent, and fails with `conflict` if their clusters differ.
     std::optional<ClusterId> cluster = {};
     /// How long an operation may make no progress before it fails. Must be positive.
     std::chrono::milliseconds timeout = std::chrono::seconds(10);

@@ -312,11 +312,57 @@ TEST_F(ClientAppend, SkipsEndpointOfAnotherCluster) {
     cluster.set_leader(2);  // even though it is reported as the leader
     cluster.member(3).leader = 3;
     cluster.member(1).leader = 0;
-    start();
+    SessionOptions options = options_for(cluster);
+    options.cluster = cluster.member(1).cluster;
+    start(options);
     submit("r1");
     ASSERT_TRUE(wait_for(1));
     EXPECT_EQ(completed[0].outcome, Outcome::committed);
     EXPECT_LE(cluster.member(2).hellos, 1u);
+}
+
+// Neither the first endpoint nor the majority may decide, nor the endpoints that remain later.
+TEST_F(ClientAppend, EndpointsOfDifferentClustersRefuseAllAppends) {
+    cluster.member(3).cluster = ClusterId{66, 66};
+    start();
+    for (const size_t count : {1u, 2u}) {
+        submit("r");
+        ASSERT_TRUE(wait_for(count));
+        ASSERT_EQ(completed.back().outcome, Outcome::refused);
+        EXPECT_EQ(completed.back().error->reason, Reason::wrong_cluster);
+        cluster.disconnect(3);
+    }
+    EXPECT_EQ(cluster.member(1).appends, 0u);
+}
+
+TEST_F(ClientAppend, EndpointsThatWereAllDownAreComparedWhenTheyReturn) {
+    cluster.member(3).cluster = ClusterId{66, 66};
+    for (const uint64_t id : {1u, 2u, 3u}) cluster.disconnect(id);
+    start();
+    submit("r");
+    cluster.run_for(seconds(2));
+    for (const uint64_t id : {1u, 2u, 3u}) cluster.disconnect(id, FakeMember::Reachability::up);
+    ASSERT_TRUE(wait_for(1));
+    EXPECT_EQ(completed[0].outcome, Outcome::refused);
+}
+
+TEST_F(ClientAppend, SilentEndpointDelaysOneSecondAndIsCheckedLater) {
+    cluster.member(2).cluster = ClusterId{66, 66};
+    cluster.member(2).reachability = FakeMember::Reachability::silent;
+    const Instant started_at = cluster.now();
+    start();
+    submit("r1");
+    ASSERT_TRUE(wait_for(1));
+    EXPECT_EQ(completed[0].outcome, Outcome::committed);
+    EXPECT_EQ((cluster.now() - started_at).ms() / 100, 10);
+    EXPECT_EQ(cluster.connections(3), 0u);
+
+    cluster.member(2).reachability = FakeMember::Reachability::up;
+    for (const uint64_t id : {1u, 3u}) cluster.disconnect(id);
+    submit("r2");
+    ASSERT_TRUE(wait_for(2));
+    EXPECT_GT(cluster.member(2).hellos, 0u);
+    EXPECT_EQ(cluster.member(2).appends, 0u);
 }
 
 TEST_F(ClientAppend, SizesAreCheckedBeforeSending) {
