@@ -83,8 +83,9 @@ client::SessionOptions query_options(const GatewayOptions& options) {
     return session;
 }
 
-client::SessionOptions append_options(const GatewayOptions& options) {
+client::SessionOptions append_options(const GatewayOptions& options, const client::Session& queries) {
     client::SessionOptions session = options.session;
+    session.pin = queries.options().pin;  // Appends go to the cluster that the responses name.
     session.window_bytes = std::min(session.window_bytes, MemoryBudget(options.settings).append_window_bytes());
     session.reports_writers = options.self.has_value();  // Without a registration, there are no heartbeats.
     return session;
@@ -98,11 +99,11 @@ Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const G
       settings_(options.settings),
       quotas_(settings_, network.delays()),
       rejections_(options.log),
-      http_(http, clock, quotas_, rejections_),
       session_(network, clock, query_options(options)),
+      http_(http, clock, quotas_, rejections_, session_.pool().cluster()),
       registration_(network, clock, session_, options.self, options.log,
                     [this](pb::GatewayHeartbeat& heartbeat) { describe(heartbeat); }),
-      append_queue_(network, clock, append_options(options)),
+      append_queue_(network, clock, append_options(options, session_)),
       poller_(
           session_, clock, options.session.endpoints, options.spec,
           [this, load = options.load_configured_gateways, self = options.self.value_or(pb::GatewayInfo())] {
@@ -292,7 +293,7 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
     }
 
     const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.origins);
-    http_.open(id, request, parsed.route, is_cors_allowed);
+    if (!http_.open(id, request, parsed.route, is_cors_allowed)) return;
 
     const bool is_event_stream = accepts_event_stream(request, parsed.route);
     const bool is_resumed = !request.header("last-event-id").empty();
@@ -449,6 +450,10 @@ void Gateway::end_turn(Instant now) {
         if (round > 0 && !finished) break;
     }
     registration_.end_turn(now);
+    if (const auto& disagreement = session_.options().pin->disagreement; disagreement && !is_stopping()) {
+        failure_ = disagreement;
+        stop();
+    }
 
     // Schedule the next turn for the earliest deadline, or immediately if a request that waits for a quota may proceed.
     Instant earliest =

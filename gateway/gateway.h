@@ -121,9 +121,9 @@ private:
     const conf::GatewaySettings settings_;
     Quotas quotas_;
     RejectionLog rejections_;
+    client::Session session_;  // for all requests except appends and heartbeats
     Middleware http_;
     std::optional<AuthConfig> auth_;  // set only with TLS
-    client::Session session_;         // for all requests except appends and heartbeats
     Registration registration_;
     AppendQueue append_queue_;
     ClusterPoller poller_;

@@ -41,7 +41,7 @@ const std::map<int, std::string_view> kErrorDescriptions{
 };
 
 const std::map<std::string_view, std::string_view> kHeaderDescriptions{
-    {"Raftd-Cluster", "The first eight digits of the ID of the cluster to which the LSNs belong."},
+    {"Raftd-Cluster", "The first eight digits of the cluster's ID. Absent until the gateway knows its cluster."},
     {"Raftd-Count",
      "The number of records in the complete response. Absent with `follow`. With a pattern, a compacted topic or "
      "`Raftd-May-Have-Gaps`, present only if it is 0."},
@@ -114,6 +114,9 @@ Json parameters_json(const Route& route) {
     for (const Parameter& parameter : route.parameters)
         list.add(parameter_json(parameter.name, "query", parameter.is_required, parameter.description,
                                 parameter_schema(parameter.type)));
+    list.add(parameter_json("Raftd-Cluster", "header", false,
+                            "the ID of the only cluster that may execute the request, or its first eight digits",
+                            type_json("string")));
     if (route.operation == Operation::read_records)
         list.add(parameter_json("Last-Event-ID", "header", false, "resume an event stream after this event",
                                 type_json("string")));
@@ -140,7 +143,7 @@ Json headers_json(const std::vector<std::string_view>& names) {
 std::set<int> error_statuses(const Route& route) {
     const std::vector<int>& specific = operation_schema(route.operation).error_statuses;
     std::set<int> statuses(specific.begin(), specific.end());
-    statuses.insert({400, 408, 421, 431});
+    statuses.insert({400, 408, 409, 421, 431});
     if (route.permission) statuses.insert({401, 403, 429, 502, 503});
     if (route.method != "GET") statuses.insert({415, 504});
     return statuses;
@@ -199,7 +202,7 @@ private:
     /// Combines all forms of the response that have `status`.
     Json success_json(const OperationSchema& schema, int status) {
         std::string description;
-        std::vector<std::string_view> headers;
+        std::vector<std::string_view> headers{"Raftd-Cluster"};
         Json content = Json::object();
         for (const ResponseSchema& response : schema.responses) {
             if (response.status != status) continue;
@@ -281,8 +284,9 @@ private:
         Json errors = Json::object(), schemas = Json::object();
         for (const auto& [status, description] : kErrorDescriptions) {
             Json response = Json::object().add("description", description).add("content", content);
-            if (status == 429 || status == 503 || status == 507) response.add("headers", headers_json({"Retry-After"}));
-            errors.add(fmt::format("Error{}", status), response);
+            std::vector<std::string_view> headers{"Raftd-Cluster"};
+            if (status == 429 || status == 503 || status == 507) headers.emplace_back("Retry-After");
+            errors.add(fmt::format("Error{}", status), response.add("headers", headers_json(headers)));
         }
 
         for (const auto& [name, schema] : schemas_) schemas.add(name, schema);

@@ -233,7 +233,7 @@ private:
         view::Json entries = view::Json::array();
         for (const pb::CheckpointInfo& info : list.checkpoints())
             entries.add(checkpoint_json(client::decode_checkpoint(info)));
-        return respond_with_cluster(view::Json::object().add("checkpoints", entries));
+        return respond_json(view::Json::object().add("checkpoints", entries));
     }
 
     bool start_download(const pb::RetentionInfo& list) {
@@ -335,13 +335,13 @@ private:
 
     void send_headers() {
         has_begun_ = true;
-        context_.http.begin_response(id_, with_cluster_header({200,
-                                                               {{"Content-Type", "application/octet-stream"},
-                                                                {"Content-Length", std::to_string(checkpoint_.size)},
-                                                                {"Cache-Control", "no-store"},
-                                                                {"X-Content-Type-Options", "nosniff"},
-                                                                {"Raftd-Upto", std::to_string(raw(checkpoint_.upto))},
-                                                                {"Raftd-Sha256", to_hex(checkpoint_.sha256)}}}));
+        context_.http.begin_response(id_, {200,
+                                           {{"Content-Type", "application/octet-stream"},
+                                            {"Content-Length", std::to_string(checkpoint_.size)},
+                                            {"Cache-Control", "no-store"},
+                                            {"X-Content-Type-Options", "nosniff"},
+                                            {"Raftd-Upto", std::to_string(raw(checkpoint_.upto))},
+                                            {"Raftd-Sha256", to_hex(checkpoint_.sha256)}}});
     }
 
     /// Verifies the hash and completes the response. Always returns true.
@@ -356,7 +356,7 @@ private:
                                : fail(error(Errc::damaged, message, hint));
         }
 
-        if (is_upload()) return respond_with_cluster(checkpoint_json(checkpoint_));
+        if (is_upload()) return respond_json(checkpoint_json(checkpoint_));
         send(last_part);
         context_.http.end_response(id_);
         return true;

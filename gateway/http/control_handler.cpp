@@ -225,7 +225,7 @@ private:
     bool respond_topics(const pb::Topics& page) {
         view::Json list = view::Json::array();
         for (const pb::TopicInfo& topic : page.topics()) list.add(to_json(topic));
-        return respond_with_cluster(
+        return respond_json(
             view::Json::object().add("topics", list).add("more", page.more()).add("total", page.total()));
     }
 
@@ -237,12 +237,12 @@ private:
 
         if (request_.flag("first") && TopicId{topic.id()} != topic_.id()) return handle_deleted_topic(now);
         context_.session.topics().remember(topic.name(), TopicId{topic.id()});
-        if (request_.flag("first")) return respond_with_cluster(to_json(topic).add("first_position", position_));
-        if (request_.route->operation == Operation::get_topic) return respond_with_cluster(to_json(topic));
+        if (request_.flag("first")) return respond_json(to_json(topic).add("first_position", position_));
+        if (request_.route->operation == Operation::get_topic) return respond_json(to_json(topic));
 
         const bool may_be_new = !topic.is_new() && response.may_have_created;
-        if (may_be_new) return respond_with_cluster(to_json(topic).add("created", std::optional<bool>()));
-        return respond_with_cluster(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
+        if (may_be_new) return respond_json(to_json(topic).add("created", std::optional<bool>()));
+        return respond_json(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
     }
 
     bool respond_deletion() {
@@ -340,7 +340,7 @@ private:
 
         response = {};  // frees the list before the server copies the body (see quotas.cpp)
         body += kEnd;
-        context_.http.respond(id_, with_cluster_header({200, {{"Content-Type", "application/json"}}}), std::move(body));
+        context_.http.respond(id_, {200, {{"Content-Type", "application/json"}}}, std::move(body));
         return true;
     }
 
@@ -352,7 +352,7 @@ private:
 
         const pb::CursorInfo& cursor = response.retention->cursors(0);
         if (!is_selected(cursor)) return respond_error(proto::other_pattern_error(name, cursor.topic_name()));
-        return respond_with_cluster(to_json(cursor));
+        return respond_json(to_json(cursor));
     }
 
     /// The leader does not select cursors by pattern, because they share their names with those of the entire log.
@@ -385,7 +385,7 @@ private:
 
         view::Json list = view::Json::array();
         for (const auto& [name, group] : groups_.groups()) list.add(view::group_to_json(name, group));
-        return respond_with_cluster(view::Json::object().add("more", groups_.has_more()).add("groups", list));
+        return respond_json(view::Json::object().add("more", groups_.has_more()).add("groups", list));
     }
 
     view::GroupListing groups_{"", kListedGroupsMax};
@@ -478,19 +478,19 @@ private:
         if (!response.retention) return respond_error(error(Errc::failed, "unexpected response from the leader"));
         view::Json json = view::Json::object();
         view::add_log_retention(json, client::decode_retention(*response.retention));
-        if (!response.retention->has_erasure()) return respond_with_cluster(json);
+        if (!response.retention->has_erasure()) return respond_json(json);
 
         view::Json erasure = view::Json::object();
         view::add_erasure(erasure, response.retention->erasure());
-        return respond_with_cluster(json.add("erasure", erasure));
+        return respond_json(json.add("erasure", erasure));
     }
 
     bool respond_rules(const pb::RetentionInfo& state) {
-        return respond_with_cluster(view::Json::object()
-                                        .add("rules", rules_to_json(state))
-                                        .add("settings_topics", state.with_settings().topics())
-                                        .add("expiry_paused", state.is_expiry_paused())
-                                        .add("kept_file_bytes", state.kept_file_bytes()));
+        return respond_json(view::Json::object()
+                                .add("rules", rules_to_json(state))
+                                .add("settings_topics", state.with_settings().topics())
+                                .add("expiry_paused", state.is_expiry_paused())
+                                .add("kept_file_bytes", state.kept_file_bytes()));
     }
 };
 
@@ -522,9 +522,9 @@ private:
         const bool is_held = !state.held_by().empty() && state.first_lsn() < raw(position_);
         view::Json json = view::Json::object().add("first_lsn", state.first_lsn());
         if (topic_.scope().is_topic()) json.add("before_position", position_);
-        return respond_with_cluster(json.add("held_by", is_held ? std::optional(state.held_by()) : std::nullopt)
-                                        .add("erasable_before_lsn", view::null_if_empty(state.erasable_before()))
-                                        .add("rules", rules_to_json(state)));
+        return respond_json(json.add("held_by", is_held ? std::optional(state.held_by()) : std::nullopt)
+                                .add("erasable_before_lsn", view::null_if_empty(state.erasable_before()))
+                                .add("rules", rules_to_json(state)));
     }
 
     bool respond_unknown(const Error& cause) override {

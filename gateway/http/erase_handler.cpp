@@ -58,10 +58,9 @@ private:
 
         view::Json json = view::Json::object();
         view::add_erasure(json, erasure);
-        return respond_with_cluster(
-            json.add("ticket", ticket)
-                .add("progress", erasure.progress())
-                .add("wait_ms", needs_operator ? std::nullopt : std::optional(erasure.wait_ms())));
+        return respond_json(json.add("ticket", ticket)
+                                .add("progress", erasure.progress())
+                                .add("wait_ms", needs_operator ? std::nullopt : std::optional(erasure.wait_ms())));
     }
 };
 

@@ -4,6 +4,8 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
+#include "gateway/backend/signer.h"
 
 namespace raftd::gateway {
 namespace {
@@ -27,12 +29,21 @@ bool can_overwrite(const Route& route) {
            route.operation != Operation::put_checkpoint;
 }
 
-io::HttpResponse with_cors(io::HttpResponse response_head, const std::string& origin) {
-    if (origin.empty()) return response_head;
-    response_head.headers.emplace_back("Access-Control-Allow-Origin", origin);
-    response_head.headers.emplace_back("Access-Control-Expose-Headers", "*");
-    response_head.headers.emplace_back("Vary", "Origin");
-    return response_head;
+/// Returns an error unless each Raftd-Cluster header of `request` has the ID of `cluster`, or its short form.
+std::optional<HttpError> check_stated_cluster(const io::HttpRequest& request, const std::optional<ClusterId>& cluster) {
+    for (const auto& [name, value] : request.headers) {
+        if (name != "raftd-cluster") continue;
+        if (!cluster) return to_http_error(error(Errc::unavailable, "the gateway has not reached a cluster yet"));
+
+        const std::string stated = to_lower(value), own = short_cluster_id(*cluster);
+        if (stated == own || stated == to_hex(*cluster)) continue;
+        return to_http_error(
+            error(Errc::conflict, Reason::wrong_cluster,
+                  fmt::format("the gateway serves cluster {} instead of `{}`", own, value.substr(0, 100)),
+                  "check the address; if the cluster was restored from a backup, check which records it contains and "
+                  "start over"));
+    }
+    return std::nullopt;
 }
 
 }  // namespace
@@ -47,13 +58,26 @@ Middleware::RequestState* Middleware::find(io::HttpId id) {
     return it == requests_.end() ? nullptr : &it->second;
 }
 
-void Middleware::open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed) {
+io::HttpResponse Middleware::with_common_headers(io::HttpResponse response_head, const RequestState& request) const {
+    if (cluster_) response_head.headers.emplace_back("Raftd-Cluster", short_cluster_id(*cluster_));
+    if (request.cors_origin.empty()) return response_head;
+    response_head.headers.emplace_back("Access-Control-Allow-Origin", request.cors_origin);
+    response_head.headers.emplace_back("Access-Control-Expose-Headers", "*");
+    response_head.headers.emplace_back("Vary", "Origin");
+    return response_head;
+}
+
+bool Middleware::open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed) {
     RequestState& opened = requests_[id];
     opened.route = route;
     opened.peer = request.peer;
     opened.body_bytes = request.body_bytes;
     opened.accepts_event_stream = accepts_event_stream(request, route);
     if (is_cors_allowed) opened.cors_origin = request.header("origin");
+
+    const std::optional<HttpError> refusal = check_stated_cluster(request, cluster_);
+    if (refusal) send_error(*this, id, *refusal);
+    return !refusal;
 }
 
 std::optional<HttpError> Middleware::admit(io::HttpId id, const std::string& caller, bool is_stream) {
@@ -265,11 +289,9 @@ void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, s
         // close it permanently.
         const io::HttpResponse retry{200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}};
         if (!request->retry_id.empty()) body += "id: " + request->retry_id + "\n";
-        server_.respond(id, with_cors(retry, request->cors_origin), "retry: 1000\n: " + body + "\n");
-    } else if (request->cors_origin.empty()) {
-        server_.respond(id, response_head, std::move(body));
+        server_.respond(id, with_common_headers(retry, *request), "retry: 1000\n: " + body + "\n");
     } else {
-        server_.respond(id, with_cors(response_head, request->cors_origin), std::move(body));
+        server_.respond(id, with_common_headers(response_head, *request), std::move(body));
     }
 
     charge_response(id, body_bytes);
@@ -312,7 +334,7 @@ void Middleware::begin_response(io::HttpId id, const io::HttpResponse& response_
     RequestState* request = find(id);
     if (request == nullptr) return;
     request->has_begun = true;
-    server_.begin_response(id, with_cors(response_head, request->cors_origin));
+    server_.begin_response(id, with_common_headers(response_head, *request));
 }
 
 void Middleware::end_response(io::HttpId id) {

@@ -1,5 +1,5 @@
-// Applies the rules that are common to all HTTP requests: quotas, backpressure on request bodies and responses, each
-// caller's time in a turn, CORS headers, and logging of rejections. Single-threaded.
+// Applies the rules that are common to all HTTP requests: the cluster's identity, quotas, backpressure on request
+// bodies and responses, each caller's time in a turn, CORS headers, and logging of rejections. Single-threaded.
 #pragma once
 
 #include <map>
@@ -15,18 +15,20 @@ namespace raftd::gateway {
 /// `route` may be null.
 bool accepts_event_stream(const io::HttpRequest& request, const Route* route);
 
-/// Wraps the HTTP server to enforce quotas, apply backpressure and add CORS headers. Request handlers use
-/// this io::Http instead of the server.
+/// Wraps the HTTP server to check the cluster, enforce quotas, apply backpressure and add the headers that all
+/// responses have. Request handlers use this io::Http instead of the server.
 ///
 /// Invariant: a withheld chunk belongs to an open request whose caller is known.
 class Middleware final : public io::Http {
 public:
-    Middleware(io::Http& server, io::Clock& clock, Quotas& quotas, RejectionLog& rejections)
-        : server_(server), clock_(clock), quotas_(quotas), rejections_(rejections) {}
+    /// `cluster` is the gateway's cluster, which may become known later. It must outlive the object.
+    Middleware(io::Http& server, io::Clock& clock, Quotas& quotas, RejectionLog& rejections,
+               const std::optional<ClusterId>& cluster)
+        : server_(server), clock_(clock), quotas_(quotas), rejections_(rejections), cluster_(cluster) {}
 
     /// Starts tracking a request. Must be called before responding. `route` is null if the request matches no
-    /// route.
-    void open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed);
+    /// route. Responds with an error and returns false if the request is meant for another cluster.
+    [[nodiscard]] bool open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed);
     /// Sets the event ID that the client reconnects with if its event stream fails before the headers are
     /// sent.
     void set_retry_id(io::HttpId id, std::string event_id) { requests_.at(id).retry_id = std::move(event_id); }
@@ -81,6 +83,7 @@ private:
         std::string peer;
     };
     RequestState* find(io::HttpId id);
+    io::HttpResponse with_common_headers(io::HttpResponse response_head, const RequestState& request) const;
     void charge_upload(io::HttpId id);
     void charge_response(io::HttpId id, uint64_t bytes);
     void check_unread_responses();
@@ -97,6 +100,7 @@ private:
     io::Clock& clock_;
     Quotas& quotas_;
     RejectionLog& rejections_;
+    const std::optional<ClusterId>& cluster_;
     std::map<io::HttpId, RequestState> requests_;
     std::map<io::HttpId, io::HttpBodyChunk> withheld_;
     std::map<io::HttpId, UnreadResponse> unread_;

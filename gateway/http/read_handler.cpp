@@ -613,7 +613,7 @@ private:
         // A small record is sent in one piece. A larger one is streamed like a range, so that its buffers can be
         // released.
         if (record.data.size() <= io::kSmallWriteBytes) {
-            context_.http.respond(id_, with_cluster_header(response_head), std::string(as_text(record.data)));
+            context_.http.respond(id_, response_head, std::string(as_text(record.data)));
             return true;
         }
         response_head.headers.emplace_back("Content-Length", std::to_string(record.data.size()));
@@ -664,7 +664,7 @@ private:
     }
 
     void send_headers(const io::HttpResponse& response_head, Instant now) {
-        context_.http.begin_response(id_, with_cluster_header(response_head));
+        context_.http.begin_response(id_, response_head);
         has_begun_ = true;
         sent_at_ = progress_at_ = now;
         heartbeat_at_ = now + kHeartbeatInterval;

@@ -1,7 +1,6 @@
 #include "gateway/http/request_handler.h"
 
 #include "base/format.h"
-#include "gateway/backend/signer.h"
 #include "view/errors.h"
 
 namespace raftd::gateway {
@@ -74,20 +73,8 @@ bool RequestHandler::respond_error(const HttpError& http_error) {
 
 bool RequestHandler::respond_error(const Error& cause) { return respond_error(to_http_error(cause)); }
 
-io::HttpResponse RequestHandler::with_cluster_header(io::HttpResponse response_head) const {
-    if (const auto& cluster = context_.session.pool().cluster())
-        response_head.headers.emplace_back("Raftd-Cluster", short_cluster_id(*cluster));
-    return response_head;
-}
-
-bool RequestHandler::respond_with_cluster(const view::Json& document, int status) {
-    context_.http.respond(id_, with_cluster_header({status, {{"Content-Type", "application/json"}}}),
-                          document.to_line());
-    return true;
-}
-
-bool RequestHandler::respond_json(const view::Json& document) {
-    context_.http.respond(id_, {200, {{"Content-Type", "application/json"}}}, document.to_line());
+bool RequestHandler::respond_json(const view::Json& document, int status) {
+    context_.http.respond(id_, {status, {{"Content-Type", "application/json"}}}, document.to_line());
     return true;
 }
 

@@ -76,12 +76,8 @@ protected:
     bool respond_error(const HttpError& http_error);
     /// Sends `cause` with the default status for its error code. Always returns true.
     bool respond_error(const Error& cause);
-    /// Sends `document` with status 200. Always returns true, so that run() can return the result.
-    bool respond_json(const view::Json& document);
-    /// Sends `document`, which contains LSNs, with the Raftd-Cluster header. Always returns true.
-    bool respond_with_cluster(const view::Json& document, int status = 200);
-    /// Adds the Raftd-Cluster header, which tells the client to which cluster the LSNs in a response belong.
-    io::HttpResponse with_cluster_header(io::HttpResponse response_head) const;
+    /// Sends `document`. Always returns true, so that run() can return the result.
+    bool respond_json(const view::Json& document, int status = 200);
 
     Context& context_;
     const io::HttpId id_;

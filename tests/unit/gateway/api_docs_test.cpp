@@ -265,9 +265,9 @@ To make retries safe through any gateway, open an idempotent producer and number
 After a restore from a backup, requests with an old `key` fail with 409 `wrong_cluster`. With TLS, keys and receipts are
 valid only as long as the gateways keep their [signing secret](../guides/gateway.md#the-signing-secret).
 
-Responses that contain records, topics, cursors, checkpoints or the retention policy include a `Raftd-Cluster` header
-with the first eight digits of the cluster's ID. If that value changes, LSNs and topic IDs from earlier responses may
-refer to other records and topics.
+Every response has a `Raftd-Cluster` header with the first eight digits of the cluster's ID. Store that value with any
+LSN or topic ID, and send it, or the entire ID, in the same header. Another cluster then responds with 409
+`wrong_cluster`, and a gateway that does not know its cluster yet with 503.
 
 ## Large bodies and partial results
 
@@ -356,7 +356,7 @@ An error response has the body `{"schema":1,"error":{"code":…,"message":…,"h
 | 409 | `conflict` | the cursor belongs to another pattern |
 | 409 | `topic_limit`, `rule_limit`, `cursor_limit` | the cluster cannot hold more topics, retention rules or cursors |
 | 409 | `too_new` | an atomic append needs `raftctl feature raise` |
-| 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
+| 409 | `wrong_cluster` | `Raftd-Cluster`, `Last-Event-ID`, `key`, `receipt` or `precondition` is another cluster's |
 | 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
 | 410 | `trimmed` | the LSN `gap_lsn` is in a [gap](#gaps), or a hold or checkpoint would precede `gapless_lsn` |
 | 410 | `trimmed` | a topic that matches the pattern has lost records; `accepted_loss` allows the read to continue |
