@@ -21,6 +21,7 @@ import types
 import urllib.parse
 
 from ._deadline import Attempt, Deadline
+from ._identity import CLUSTER_HEADER, Answer, Identity, OtherCluster
 from ._types import Error, Record, Refused
 
 _ATTEMPT_S = 12  # The next gateway is tried after this time. A gateway gives up after 10 s without progress.
@@ -306,6 +307,8 @@ class Gateways:
         self._tls = tls
         self._shared = shared  # Log._shared
         self._state = state  # Log._state
+        self._addresses = [url.netloc.rpartition("@")[2] for url, _ in targets]  # without passwords
+        self.identity = Identity(self._addresses, shared)
         self._current = shared.get("target", 0)  # the index of the preferred target
         self._hung = set()  # the indexes of targets that have failed a health check since their last request began
         self._response_s = 0.0  # the duration of the latest response, or a lower bound after a timeout
@@ -331,13 +334,6 @@ class Gateways:
         end = time.monotonic() + seconds
         while not self.is_closed and (left := end - time.monotonic()) > 0:
             time.sleep(min(left, PAUSE_MIN_S))
-
-    def check_cluster(self, value):
-        """Raises Refused unless `value`, which starts with a cluster ID, is from the Log's cluster."""
-        found = value[:8]
-        if (expected := self._shared.setdefault("cluster", found)) != found:
-            raise Refused("wrong_cluster", f"the gateway serves cluster {found} instead of {expected}",
-                          "if the cluster was restored from a backup, check which records it has and create a new Log")
 
     def _connect(self, index, timeout):
         """Returns an idle connection that the gateway has not closed, or a new one."""
@@ -371,9 +367,8 @@ class Gateways:
         """Returns the part of `timeout` that one attempt may use. A gateway that hangs must leave time for others."""
         return timeout / min(len(self._targets), 3)
 
-    def _is_isolated(self, index, get_timeout, change):
-        """Makes a health check, and returns True if the gateway is cut off from the cluster. Extends `change`, which is
-        an Attempt or None, if the gateway reports that a slow commit advances."""
+    def _check_health(self, index, get_timeout, keeps_connection=True):
+        """Makes a health check, and returns its response."""
         url, headers = self._targets[index]
         start = time.monotonic()
         connection = self._connect(index, get_timeout())
@@ -385,12 +380,31 @@ class Gateways:
                 response.read()
 
             self._response_s = time.monotonic() - start
-            if not response.will_close and not self.is_closed:
+            if keeps_connection and not response.will_close and not self.is_closed:
                 self._idle.append((index, connection))
                 connection = None
         finally:
             if connection:
                 connection.close()
+        return response
+
+    def _compare_gateways(self, attempt):
+        """Compares the gateways' clusters, unless another thread has done that meanwhile."""
+        def ask(index):
+            response = self._check_health(index, lambda: timeout, keeps_connection=index == self._current)
+            return Answer(response.status, response.headers.get(CLUSTER_HEADER))
+
+        with self.identity.get_lock():
+            attempt.restart()
+            timeout = min(attempt.get_left(), self._get_patience())
+            if self.identity.needs_comparison():
+                self._current = self.identity.compare(ask, self._current, timeout)
+        attempt.restart()
+
+    def _is_isolated(self, index, get_timeout, change):
+        """Makes a health check, and returns True if the gateway is cut off from the cluster. Extends `change`, which is
+        an Attempt or None, if the gateway reports that a slow commit advances."""
+        response = self._check_health(index, get_timeout)
         if change and "Raftd-Advancing" in response.headers:
             change.extend_for_commit()
         return "Raftd-Isolated" in response.headers
@@ -454,11 +468,15 @@ class Gateways:
     def request(self, method, path, body, attempt, headers=None):
         """Makes one attempt and yields its response. Raises _NoResponse if the connection fails."""
         index = self._current
-        url, common_headers = self._targets[index]
         connection = sock = response = None
         is_reusable, start = False, time.monotonic()
 
         try:
+            if self.identity.needs_comparison():
+                self._compare_gateways(attempt)
+                index, start = self._current, time.monotonic()
+
+            url, common_headers = self._targets[index]
             connection = self._connect(index, min(attempt.get_left(), self._get_patience()))
             sock = connection.sock
             attempt.restart()
@@ -471,14 +489,14 @@ class Gateways:
                 if self.is_closed:
                     raise OSError("the Log is closed")
 
-            connection.request(method, url.path.rstrip("/") + path, body, {**common_headers, **(headers or {})})
+            connection.request(method, url.path.rstrip("/") + path, body,
+                               {**common_headers, **self.identity.get_headers(), **(headers or {})})
             response = connection.getresponse()
             self._response_s = time.monotonic() - start
 
+            self.identity.check_response(index, response.status, response.headers.get(CLUSTER_HEADER))
             if response.status < 500:
                 self._shared["target"] = index  # A new reader must not wait for a gateway that is known to hang.
-            if cluster := response.headers.get("Raftd-Cluster"):  # Only responses to reads have this header.
-                self.check_cluster(cluster)
 
             yield response
             if response.status >= 500:
@@ -491,7 +509,8 @@ class Gateways:
             self._current = (index + 1) % len(self._targets)
             if isinstance(reason, TimeoutError):
                 self._response_s = self._get_patience()
-            raise _NoResponse(reason, url.netloc.rpartition("@")[2], was_sent=connection is not None) from reason
+            was_sent = connection is not None and not isinstance(reason, OtherCluster)
+            raise _NoResponse(reason, self._addresses[index], was_sent) from reason
 
         finally:
             self._reading.discard(sock)
@@ -568,7 +587,7 @@ class Gateways:
                 return 503, _error_document("unavailable", "the cluster did not accept the change in time"), lost
 
             precondition = document["error"]["precondition"]
-            self.check_cluster(precondition)
+            self.identity.check_value(precondition)
 
 
 def stream(gateways, start, last_event_id, deadline=None, query=None):
@@ -596,7 +615,7 @@ def stream(gateways, start, last_event_id, deadline=None, query=None):
                 deadline.clock.transfer_s = transfer_s  # A heartbeat must not extend the wait for a record.
                 for event_id, item in _parse_events(events):
                     if event_id:
-                        gateways.check_cluster(event_id)
+                        gateways.identity.check_value(event_id)
                     yield event_id, item
                 attempt.restart()
             raise http.client.HTTPException("the gateway ended the stream")

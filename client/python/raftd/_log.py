@@ -25,6 +25,7 @@ from ._consumer import Consumer
 from ._deadline import Deadline
 from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, parse_record, parse_url,
                     read_bytes, refusal_from, settle, stream)
+from ._identity import shorten_id
 from ._lanes import BlockingCallQueue
 from ._producer import Producer, close_producers, keep_unknown
 from ._retention import RetentionMethods
@@ -85,7 +86,8 @@ class Log(CheckpointMethods, RetentionMethods):
         ca: The path of the certificate authority file that is used to verify the gateways.
         certificate: The paths of a client certificate and its key, as an alternative to a token. New connections
             use the current contents of these files and of `ca`.
-        cluster: The expected cluster ID. By default, the Log stays with the first cluster that it reaches.
+        cluster: The expected cluster ID. URLs of other clusters are skipped. Without it, the Log first compares its
+            URLs, and raises Refused with the code `wrong_cluster` from then on if their clusters differ.
 
     Every method raises TypeError or ValueError for an invalid argument before it sends a request, and Refused with the
     code `unavailable` if the cluster does not respond within `timeout`.
@@ -130,8 +132,8 @@ class Log(CheckpointMethods, RetentionMethods):
         self._tls = TlsContext(ca, certificate)
         self._name = producer
         self._timeout = timeout
-        # Values that are set once and that a forked child inherits: "cluster" and "producer_pid".
-        self._shared = {"cluster": cluster[:8]} if cluster else {}
+        # Values that are set once and that a forked child inherits: "producer_pid", and those of Identity.
+        self._shared = {"cluster": shorten_id(cluster)} if cluster else {}
         self._state = set()  # contains "closed" after close()
         self._producers = {}  # by process ID
         self._queues = {}  # by process ID

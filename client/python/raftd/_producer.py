@@ -297,7 +297,7 @@ class Producer:
             status, document, _ = self.gateways.call("POST", "/v1/producers", {}, deadline)
 
         if status == 200:
-            self.gateways.check_cluster(document["key"])
+            self.gateways.identity.check_value(document["key"])
             # A batch in an adopted epoch shows that the epoch was another Log's, which may have the same input.
             if self._state and document["last_sequence"] > self._state.get("adopted_at", math.inf):
                 self._fenced = Refused("fenced", f"another client has appended as producer {self._name}")
