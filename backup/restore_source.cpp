@@ -389,6 +389,12 @@ Result<SourceRetention> read_source_retention(io::Files& files, const RestoreSou
     retention.policy = replayed.retention().policy();
     for (const auto& [name, cursor] : replayed.retention().cursors().of_log())
         if (cursor.hold) retention.holds.emplace(name, cursor);
+    for (const auto& [topic, cursors] : replayed.retention().cursors().all())
+        for (const auto& [name, cursor] : cursors)
+            retention.cursors.push_back(
+                {name, topic == kNoTopic ? cursor.read().pattern : std::string(replayed.topics().name_of(topic)),
+                 cursor.position});
+
     retention.has_earlier_records = state::has_earlier_records(replayed.topics(), replayed.trim_point());
     retention.needs_pause = replayed.topic_retention().can_remove_records(replayed.topics());
     retention.clock_history = replayed.clock_history();

@@ -78,15 +78,23 @@ void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);
 /// snapshot; damaged; io.
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const RestoreTarget& upto);
 
+/// The position of a cursor in a RestoreSource.
+struct SourceCursor {
+    std::string name;
+    std::string topic;  // This is the name of a topic or a pattern. It is empty for the entire log.
+    Position position{};
+};
+
 /// Describes what protects and deletes records at the end of a RestoreSource, and which features are in use there.
 struct SourceRetention {
     Lsn first_lsn{}, gapless_lsn{};
     state::RetentionPolicy policy;
-    state::CursorMap holds;            // These cursors have a hold.
-    bool has_had_policy = false;       // A policy was set in the snapshot or anywhere in the log.
-    bool has_earlier_records = false;  // Topics with their own age may have records before `first_lsn`.
-    bool needs_pause = false;          // The new cluster could delete records of topics unless that is paused.
-    state::TopicLosses topic_losses;   // This is empty unless the restore ends within the archives.
+    state::CursorMap holds;             // These cursors have a hold.
+    std::vector<SourceCursor> cursors;  // This includes the offsets of Kafka groups.
+    bool has_had_policy = false;        // A policy was set in the snapshot or anywhere in the log.
+    bool has_earlier_records = false;   // Topics with their own age may have records before `first_lsn`.
+    bool needs_pause = false;           // The new cluster could delete records of topics unless that is paused.
+    state::TopicLosses topic_losses;    // This is empty unless the restore ends within the archives.
     state::ClockHistory clock_history;
     /// The last entry in the member's log that trims or expires records, or removes topics or a rule.
     std::optional<EntryHeader> last_deletion;

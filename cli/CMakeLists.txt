@@ -4,6 +4,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         backup/backup_session.cpp
         backup/cluster_origin.cpp
         backup/open_bucket.cpp
+        backup/original_cluster.cpp
         backup/suspended_retention.cpp
         backup/topic_losses.cpp
         cluster/confirm.cpp
@@ -85,6 +86,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         local/bundle.cpp
         local/credentials.cpp
         local/discover.cpp
+        local/endpoint_check.cpp
         local/exit_reason.cpp
         local/gateways.cpp
         local/initial_members.cpp

@@ -33,6 +33,14 @@ Json add_retention_json(Json json, const SuspendedRetention& retention) {
                       .add("lsn", raw(hold.held_from()))
                       .add("hold_max_bytes", null_if_empty(hold.hold_bytes_max)));
 
+    Json cursors = Json::array();
+    for (const backup::SourceCursor& cursor : retention.dropped_cursors)
+        cursors.add(Json::object()
+                        .add("name", cursor.name)
+                        .add("topic", null_if_empty(cursor.topic))
+                        .add("position", raw(cursor.position)));
+
+    json.add("dropped_cursors", cursors);
     json.add("resume_retention", null_if_empty(retention.resume_command)).add("dropped_holds", holds);
     json.add("resume_rules", null_if_empty(std::string(retention.has_paused_rules ? kResumeRulesCommand : "")));
     return add_topic_losses(std::move(json), retention.topic_losses);
@@ -62,6 +70,25 @@ std::vector<std::string> describe_suspended_retention(const SuspendedRetention& 
                         "record expires. To resume them, run this command in the new cluster: {}",
                         kResumeRulesCommand));
     return warnings;
+}
+
+std::string format_dropped_cursors(const SuspendedRetention& retention) {
+    if (retention.dropped_cursors.empty()) return {};
+
+    std::string text = "the backup has no cursors for this point; at its end, they were here:\n";
+    for (const backup::SourceCursor& cursor : retention.dropped_cursors)
+        text += fmt::format("  {} at {}{}\n", escape_unprintable(cursor.name), cursor.position,
+                            cursor.topic.empty() ? "" : " in " + escape_unprintable(cursor.topic));
+    return text + "before you start a consumer, tell it where to continue with raftctl cursor set\n";
+}
+
+std::string describe_restore_loss(const SuspendedRetention& retention) {
+    std::vector<std::string> losses;
+    if (!retention.dropped_cursors.empty())
+        losses.push_back("drop " + format_count(retention.dropped_cursors.size(), "cursor"));
+    if (!retention.topic_losses.empty()) losses.emplace_back("omit the data named above");
+    if (retention.is_time_unreliable) losses.emplace_back("risk ending at the wrong record");
+    return fmt::format("{}", fmt::join(losses, " and "));
 }
 
 }  // namespace raftd::cli

@@ -27,6 +27,7 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
     const Errc code = failure.code;
     if (failure.reason == Reason::name_unresolved)
         return "check the spelling of the host name, and that it resolves on this machine: getent hosts NAME";
+    if (failure.reason == Reason::wrong_cluster) return failure.hint;
     if (code == Errc::conflict)
         return "check that the id in cluster.toml matches the ID of the cluster at these addresses";
     if (code == Errc::denied)

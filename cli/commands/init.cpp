@@ -338,9 +338,11 @@ void add_init(Command& raftctl) {
 
     Flag nodes = command.add_number("--nodes N", options.local.voters, "number of voters, 1 to 9; default 3");
     Flag learners = command.add_number("--learners N", options.local.learners, "number of non-voting members");
-    Flag base_port = command.add_number(
-        "--base-port N", options.local.base_port,
-        "first peer port to try, default 7101; add 100 for the client port and 200 for the HTTP port", {1024, 32000});
+    Flag base_port = command.add_number("--base-port N", options.local.base_port,
+                                        "first peer port to try; add 100 for the client port and 200 for the HTTP "
+                                        "port; default: the first unused block "
+                                        "of 7101, 7111, ...",
+                                        {1024, 32000});
     Flag host =
         command.add_string("--host HOST", options.local.host, "host address for all members; default 127.0.0.1");
     Flag member = command.add_string("--member NAME=HOST:PORT", options.members,

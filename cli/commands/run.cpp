@@ -267,11 +267,12 @@ Result<void> run_raftctl_child(Supervisor& supervisor, const Volume& volume, std
 Result<void> restore_volume(Supervisor& supervisor, Volume& volume) {
     const RunSettings& settings = volume.settings();
     TRY(config, volume.write_restore_config());
+    std::vector<std::string> args{"snapshot", "restore", settings.restore_from, volume.recovery_dir(), "--yes"};
+    args.insert(args.end(), {"--config", config, "--to", settings.restore_to.empty() ? "end" : settings.restore_to});
+    if (!settings.restore_unless_saved.empty())
+        args.insert(args.end(), {"--unless-saved", settings.restore_unless_saved});
     TRY_VOID(
-        run_raftctl_child(supervisor, volume,
-                          {"snapshot", "restore", settings.restore_from, volume.recovery_dir(), "--config", config,
-                           "--to", settings.restore_to.empty() ? "end" : settings.restore_to, "--yes"},
-                          "restoring a backup",
+        run_raftctl_child(supervisor, volume, std::move(args), "restoring a backup",
                           error(Errc::failed, "RAFTD_RESTORE: cannot restore the backup",
                                 "correct RAFTD_RESTORE, RAFTD_RESTORE_TO or the AWS_* variables, and start again")));
 

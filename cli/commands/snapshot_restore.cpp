@@ -17,6 +17,7 @@
 #include "base/uuid.h"
 #include "cli/backup/backup_dir_lock.h"
 #include "cli/backup/open_bucket.h"
+#include "cli/backup/original_cluster.h"
 #include "cli/backup/suspended_retention.h"
 #include "cli/backup/topic_losses.h"
 #include "cli/cluster/confirm.h"
@@ -43,10 +44,11 @@ namespace {
 
 struct RestoreOptions {
     std::string from{}, dir{};
-    uint32_t nodes = 0;      // 0 keeps the original number of voters; unused with `config`
-    std::string config{};    // path of the new cluster's cluster.toml
-    std::string to{};        // a location; empty restores everything
-    uint16_t base_port = 0;  // 0 selects the default
+    uint32_t nodes = 0;          // 0 keeps the original number of voters; unused with `config`
+    std::string config{};        // path of the new cluster's cluster.toml
+    std::string to{};            // a location; empty restores everything
+    std::string unless_saved{};  // an S3 location that must not contain a backup
+    uint16_t base_port = 0;      // 0 selects the default
     bool yes = false;
     bool dry_run = false;
     // Set by `recover`, which creates a single-member cluster unless `nodes` or `config` is given.
@@ -103,10 +105,14 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     InitialMembers initial;
     initial.voters = options.nodes;
     if (former_http == conf::kListenerOff) initial.http_host.clear();
-    if (options.base_port != 0) initial.base_port = options.base_port;
+    initial.base_port = options.base_port;
     initial.parent_directory = directory.parent_path().string();
     // The new cluster may take over the original's ports if the original is lost or the user chose the ports.
-    if (options.recover || options.base_port != 0) initial.replaced_cluster = source.dir.genesis.cluster_id;
+    if (options.recover || options.base_port != 0)
+        initial.replaced_cluster = source.dir.genesis.cluster_id;
+    else
+        initial.avoided_ports = list_original_ports(source);
+    if (options.recover && options.base_port == 0) initial.base_port = find_original_base_port(source);
     if (initial.voters == 0)
         for (const Member& member : source.config.membership.current) initial.voters += !member.learner;
 
@@ -425,12 +431,13 @@ void warn_about_deletion(const RestoreSource& member, const EntryHeader& deletio
     print_important_warning(warning);
 }
 
-/// Warns if the timestamps may not tell which entries were written before `time`.
-void warn_about_clocks(const state::ClockHistory& history, WallTime time) {
-    if (history.error_ms_at(time) <= kRestoreErrorMsMax) return;
+/// Warns and returns true if the timestamps may not tell which entries were written before `time`.
+bool warn_about_clocks(const state::ClockHistory& history, WallTime time) {
+    if (history.error_ms_at(time) <= kRestoreErrorMsMax) return false;
     print_important_warning(
         "the members' clocks jumped or disagreed, so the timestamps around the time in --to are "
         "unreliable, and the restore may end too early or too late; check the result, or give an LSN");
+    return true;
 }
 
 /// Ends `source` at `upto`, if that is given, and prints the effect on the records.
@@ -439,7 +446,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     TRY(retention, backup::read_source_retention(files, source));
     SuspendedRetention suspended;
     if (upto && upto->by == RestoreTarget::By::time_ms)
-        warn_about_clocks(retention.clock_history, WallTime{upto->value});
+        suspended.is_time_unreliable = warn_about_clocks(retention.clock_history, WallTime{upto->value});
 
     if (upto) {
         // The restore may end early, but certificates that were revoked later must stay revoked.
@@ -450,6 +457,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
         TRY(truncated, backup::read_source_retention(files, source, [] { return !is_interrupted(); }));
         for (const auto& [name, hold] : retention.holds)
             if (!truncated.holds.contains(name)) suspended.dropped_holds.emplace(name, hold);
+        if (source.truncation) suspended.dropped_cursors = std::move(retention.cursors);
         retention = std::move(truncated);
     }
 
@@ -476,6 +484,12 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     return suspended;
 }
 
+/// Returns the context for text on which the user bases a confirmation. Without --yes, -q must not hide that text.
+Context prompting_context(Context context, const RestoreOptions& options) {
+    context.quiet = context.quiet && options.yes;
+    return context;
+}
+
 /// Prints the extent of the source's log and asks for confirmation, because the source may lack committed
 /// records. Returns the same as confirm().
 std::optional<Result<Report>> confirm_recovery(const Context& context, const RestoreSource& source,
@@ -495,9 +509,7 @@ std::optional<Result<Report>> confirm_recovery(const Context& context, const Res
             .hint(comparison);
     }
 
-    // Without --yes, the user decides based on this text, so -q must not hide it.
-    Context prompting = context;
-    prompting.quiet = context.quiet && options.yes;
+    const Context prompting = prompting_context(context, options);
     print_step(prompting, format_survivor(source));
     if (options.recover) print_hint(prompting, comparison);
 
@@ -598,6 +610,13 @@ Report report_restore(const RestoreSource& source, const RestoredCluster& cluste
                         cluster.spec.name));
 
     // The operator must act on these, so they also accompany the JSON document.
+    if (!options.recover && options.config.empty() && options.base_port == 0)
+        report.note(fmt::format("the ports have changed, so that the original's clients do not reach the new cluster: "
+                                "its first peer address is {}; to choose the ports, restore with --base-port",
+                                cluster.spec.members.front().peer),
+                    Formats::all);
+    if (source.truncation)
+        report.note("this point is inside a snapshot, so the new cluster has no producers or cursors", Formats::all);
     if (retention.had_tokens)
         report.note("the new cluster has no tokens; create them again with raftctl token create", Formats::all);
     if (retention.had_kafka_groups)
@@ -703,8 +722,8 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
 
     if (options.dry_run)
         for (const std::string& warning : describe_suspended_retention(retention)) print_warning(context, warning);
-    if (!options.dry_run && bucket != nullptr && source.truncation)
-        print_warning(context, "this point is inside a snapshot, so the new cluster has no producers or cursors");
+    if (!retention.dropped_cursors.empty())
+        print_step(prompting_context(context, options), format_dropped_cursors(retention));
 
     // Continuing a lost cluster always needs confirmation. Its dry run ends here too.
     if (continues_lost_cluster)
@@ -719,9 +738,9 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
                            raw(source.last.lsn_next) - 1);
     }
 
-    // A plain restore needs confirmation only if some topics would lack data.
-    if (!continues_lost_cluster && !retention.topic_losses.empty())
-        if (auto end = confirm(context, LocatedCluster{}, {options.yes}, "omit the data named above")) return *end;
+    // A plain restore needs confirmation only if it may lose more than the user has asked for.
+    if (!continues_lost_cluster)
+        if (auto end = confirm(context, LocatedCluster{}, {options.yes}, describe_restore_loss(retention))) return *end;
 
     TRY(genesis, write_restored_cluster(files, source, cluster));
     return report_restore(source, cluster, genesis, options, retention);
@@ -754,6 +773,8 @@ Result<Report> snapshot_restore(const Context& context, const RestoreOptions& gi
         return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
                      "raftctl snapshot restore s3://BUCKET/PREFIX DIR");
 
+    if (!given.unless_saved.empty()) TRY_VOID(check_no_later_backup(given.unless_saved));
+
     // The source may be given as a member's name, and the target as a symbolic link.
     RestoreOptions options = given;
     const bool is_bucket = backup::is_bucket_location(given.from);
@@ -781,7 +802,8 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
         "--to LOCATION", options.to,
         "restore only complete batches up to an LSN, @TIME or -2h; a point inside a snapshot drops producers and "
         "cursors; end restores everything");
-    Flag port = command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1024, 32000});
+    Flag port = command.add_number("--base-port N", options.base_port,
+                                   "first peer port to try, which may be one of the original's", {1024, 32000});
     file.excludes(nodes).excludes(port);
     if (options.recover) port.needs(nodes);  // a single member keeps its addresses
     command.add_flag("--yes", options.yes, "do not ask for confirmation");
@@ -806,6 +828,8 @@ void add_snapshot_restore(Command& snapshot) {
         .required();
     restore.add_string("DIR", options.dir, "new or empty directory for the cluster").required();
     restore.add_flag("--dry-run", options.dry_run, "only verify FILE; for a stopped member, also summarize its log");
+    restore.add_string("--unless-saved URL", options.unless_saved,
+                       "fail if this s3:// location, meant for the new cluster's backup, already contains one");
     add_restore_flags(restore, options, "the original number");
 }
 

@@ -11,6 +11,7 @@
 #include "cli/files/files.h"
 #include "cli/files/owner.h"
 #include "cli/local/credentials.h"
+#include "cli/local/endpoint_check.h"
 #include "cli/local/ports.h"
 #include "cli/local/supervision.h"
 #include "cli/local/survey.h"
@@ -243,8 +244,11 @@ bool can_trust_found_file(const FoundFile& file, uid_t user) {
 }
 
 Result<LocatedCluster> find_cluster(const Context& context, SpecLoader load) {
-    return locate_cluster(context, false, load);
+    TRY(cluster, locate_cluster(context, false, load));
+    TRY_VOID(compare_endpoints(context, cluster));
+    return cluster;
 }
+
 std::vector<std::string> read_new_endpoints(const LocatedCluster& cluster) {
     std::error_code ec;
     if (!cluster.spec || !fs::is_regular_file(cluster.file, ec)) return {};

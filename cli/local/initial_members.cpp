@@ -10,6 +10,30 @@
 #include "conf/units.h"
 
 namespace raftd::cli {
+namespace {
+
+constexpr uint32_t kFirstBasePort = 7101, kBlockPorts = 10;
+
+/// Returns the first peer port of a block in which all ports for `count` members are free. A block spans a multiple of
+/// kBlockPorts for each kind of listener, so that even a cluster of one keeps away from a larger cluster whose first
+/// member is down. Otherwise, that cluster's clients would reach the new one.
+uint32_t find_free_block(const InitialMembers& options, uint32_t count, const PortAllocator& ports,
+                         const PortAllocator& http_ports) {
+    const uint32_t width = (count + kBlockPorts - 1) / kBlockPorts * kBlockPorts;
+    const auto is_free = [&](uint32_t base) {
+        const uint32_t http = base + 2 * kClientPortOffset;
+        if (!ports.is_range_free(base, width) || !ports.is_range_free(base + kClientPortOffset, width)) return false;
+        if (options.http_host.empty()) return true;
+        return http_ports.is_range_free(http, width) &&
+               (!options.has_kafka || http_ports.is_range_free(http + kKafkaPortOffset, width));
+    };
+
+    uint32_t base = kFirstBasePort;
+    while (base < kFirstEphemeralPort && !is_free(base)) base += kBlockPorts;
+    return base;
+}
+
+}  // namespace
 
 Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec) {
     const uint64_t count = uint64_t{options.voters} + options.learners;
@@ -23,8 +47,12 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
     PortAllocator other_host_ports(options.http_host, options.parent_directory, options.replaced_cluster);
     // Listeners on the same host share an allocator, so that no port is returned twice.
     PortAllocator& http_ports = options.http_host == options.host ? ports : other_host_ports;
+    ports.reserve(options.avoided_ports);
+    other_host_ports.reserve(options.avoided_ports);
 
-    uint32_t peer = options.base_port, client = options.base_port + kClientPortOffset;
+    uint32_t peer = options.base_port;
+    if (peer == 0) peer = find_free_block(options, static_cast<uint32_t>(count), ports, http_ports);
+    uint32_t client = peer + kClientPortOffset;
     for (uint32_t i = 1; i <= count; ++i) {
         TRY(peer_port, ports.allocate(peer));
         TRY(client_port, ports.allocate(client));

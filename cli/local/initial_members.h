@@ -13,8 +13,10 @@ namespace raftd::cli {
 /// The number of local members to create and the addresses that they listen on.
 struct InitialMembers {
     uint32_t voters = 3, learners = 0;
-    /// The first peer port to try. Client ports start kClientPortOffset higher, and HTTP ports twice that.
-    uint32_t base_port = 7101;
+    /// The first peer port to try. Client ports start kClientPortOffset higher, and HTTP ports twice that. If 0,
+    /// the members get the first block of ports, from 7101 on, in which no port is in use.
+    uint32_t base_port = 0;
+    std::set<uint32_t> avoided_ports;     // count as in use
     std::string http_host = "127.0.0.1";  // where the gateways listen; empty for no gateways
     bool has_kafka = false;  // the gateways also listen for Kafka clients, kKafkaPortOffset above their HTTP ports
     std::string host = "127.0.0.1";

@@ -278,12 +278,21 @@ Result<uint16_t> PortAllocator::allocate(uint32_t first) {
         return error(Errc::bad_input, fmt::format("`{}` is not a valid host name", host_),
                      "use a name or an address without a port, such as 127.0.0.1, ::1 or db1.example.org");
 
-    for (uint32_t port = first; port < 32768; ++port)
-        if (can_listen(conf::format_host_port(conf::HostPort{host_, static_cast<uint16_t>(port)})) &&
-            reserved_.insert(port).second)
-            return static_cast<uint16_t>(port);
+    for (uint32_t port = first; port < kFirstEphemeralPort; ++port) {
+        if (!is_range_free(port, 1)) continue;
+        reserved_.insert(port);
+        return static_cast<uint16_t>(port);
+    }
     return error(Errc::conflict, fmt::format("no free port on {} between {} and 32767", host_, first),
                  "choose a different port range with raftctl init --base-port P");
+}
+
+bool PortAllocator::is_range_free(uint32_t first, uint32_t count) const {
+    for (uint32_t port = first; port < first + count; ++port)
+        if (port >= kFirstEphemeralPort || reserved_.contains(port) ||
+            !can_listen(conf::format_host_port(conf::HostPort{host_, static_cast<uint16_t>(port)})))
+            return false;
+    return true;
 }
 
 }  // namespace raftd::cli

@@ -48,6 +48,8 @@ std::vector<std::string> listening_addresses(pid_t pid);
 /// `timeout`.
 std::string lookup_error(const std::string& address, Duration timeout);
 
+inline constexpr uint32_t kFirstEphemeralPort = 32768;
+
 /// Chooses ports for new members. Skips ports that are in use, that it has already returned, or that a
 /// neighboring cluster needs, even if that cluster is stopped.
 class PortAllocator {
@@ -56,9 +58,13 @@ public:
     /// those of `replaced_cluster`. If `directory` does not exist, its nearest existing ancestor is used.
     PortAllocator(std::string host, std::filesystem::path directory, ClusterId replaced_cluster = {});
 
-    /// Returns the first free port at or above `first` and below 32768, where the ephemeral ports begin.
+    /// Returns the first free port at or above `first` and below kFirstEphemeralPort.
     /// Errors: bad_input if the host name is invalid, conflict if no port is free.
     Result<uint16_t> allocate(uint32_t first);
+    /// Returns true if allocate() could return each of the `count` ports from `first` on.
+    bool is_range_free(uint32_t first, uint32_t count) const;
+    /// Makes the allocator skip `ports`.
+    void reserve(const std::set<uint32_t>& ports) { reserved_.insert(ports.begin(), ports.end()); }
 
 private:
     void reserve_cluster(const std::filesystem::path& directory, ClusterId replaced_cluster);

@@ -236,8 +236,10 @@ private:
         settings_.restore_from =
             from.empty() || backup::is_bucket_location(from) ? from : std::filesystem::absolute(from).string();
         settings_.restore_to = read("RAFTD_RESTORE_TO");
-        if (!from.empty() || settings_.restore_to.empty()) return {};
-        return variable_error("RAFTD_RESTORE_TO", "RAFTD_RESTORE is not set");
+        settings_.restore_unless_saved = read("RAFTD_RESTORE_UNLESS_SAVED");
+        if (!from.empty() || (settings_.restore_to.empty() && settings_.restore_unless_saved.empty())) return {};
+        return variable_error(settings_.restore_to.empty() ? "RAFTD_RESTORE_UNLESS_SAVED" : "RAFTD_RESTORE_TO",
+                              "RAFTD_RESTORE is not set");
     }
 
     Result<void> parse_initial_retention() {

@@ -30,8 +30,9 @@ struct RunSettings {
     std::optional<ClusterId> abandoned;     // the same ID, set only if RAFTD_RECOVER names another member
     /// The member that RAFTD_RECOVER names. `peer` is its default address, or empty if it is an initial member.
     std::optional<conf::MemberSpec> survivor;
-    std::string restore_from;  // an S3 location or an absolute path; empty if a new cluster starts empty
-    std::string restore_to;    // the value of `snapshot restore --to`; empty restores everything
+    std::string restore_from;          // an S3 location or an absolute path; empty if a new cluster starts empty
+    std::string restore_to;            // the value of `snapshot restore --to`; empty restores everything
+    std::string restore_unless_saved;  // the value of `snapshot restore --unless-saved`, or empty
     state::RetentionPolicy initial_retention;  // applies only if a new cluster starts empty
     conf::NodeSettings node;
     conf::GatewaySettings gateway;

@@ -131,7 +131,8 @@ backup:
     limits:
       memory: 256Mi
 
-# Starts a new installation from a backup. It has no effect while any initial member has data.
+# Starts a new installation from a backup. It has no effect while any initial member has data, and fails if
+# backup.into already contains a backup.
 restore:
   # s3://BUCKET/PREFIX
   from: ""

@@ -116,7 +116,7 @@ def start_restored(cluster, *flags):
     had_tls = (cluster.dir / "tls").exists()
     cluster.run("destroy", "--yes")
     cluster.dir, cluster.names = cluster.work, ["n1"]
-    cluster.run("snapshot", "restore", LOCATION, "demo", "--nodes", 1, *flags)
+    cluster.run("snapshot", "restore", LOCATION, "demo", "--nodes", 1, "--yes", *flags)
     cluster.dir = cluster.work / "demo"
     cluster.configure("n1", "log", segment_bytes="4MiB")
     if had_tls:

@@ -146,10 +146,12 @@ class Chart(Scenarios):
         values = f"{WITH_S3},backup.into=s3://a/new,restore.from=s3://a/old,restore.to=33554432"
         output = self.shell(f"helm lint --strict deploy/chart {values} && helm template raftd deploy/chart {values}")
         assert '{name: RAFTD_RESTORE_TO, value: "33554432"}' in output and '"--into=s3://a/new"' in output, output
+        assert '{name: RAFTD_RESTORE_UNLESS_SAVED, value: "s3://a/new"}' in output, output
         values = f"{PLAIN},s3.serviceAccountName=role,backup.into=s3://a/new,backup.sse=aws:kms=k"
         for more, accounts in ("", 1), (",restore.from=s3://a/old", 2):  # Only a restore gives the members the role.
             output = self.render(f"{values}{more} --no-hooks")
             assert output.count('serviceAccountName: "role"') == accounts, output
+            assert ("RAFTD_RESTORE_UNLESS_SAVED" in output) == bool(more), output
             assert output.count('serviceAccountName: "default"') == 2 - accounts, output
             assert '"--sse=aws:kms=k"' in output and "envFrom" not in output, output
 

@@ -72,6 +72,7 @@ RAFTD_CLUSTER_ID: {{ quote .Values.clusterId }}
 RAFTD_RECOVER: {{ quote .Values.recover }}
 RAFTD_RESTORE: {{ quote .Values.restore.from }}
 RAFTD_RESTORE_TO: {{ toJson .Values.restore.to }}
+RAFTD_RESTORE_UNLESS_SAVED: {{ and .Values.restore.from .Values.backup.into | default "" | quote }}
 RAFTD_KAFKA: {{ ternary "9092" "off" .Values.kafka.enabled | quote }}
 {{- $external := list }}
 {{- range $i, $address := .Values.kafka.external.addresses }}

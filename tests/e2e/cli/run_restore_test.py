@@ -3,7 +3,9 @@
 import shutil
 
 from tests.e2e.cli.run_test import OTHER_ID, RunTest, member_address
-from tests.harness.cluster import Cluster, main, until
+from tests.harness.cluster import ENVIRONMENT, Cluster, main, until
+from tests.harness.s3_server import StubServer
+from tests.harness.saver import LOCATION
 from tests.harness.tiers import long_tier
 
 
@@ -91,6 +93,22 @@ class Restore(RunTest):
         one.stop()
         shutil.rmtree(self.backup)
         self.assertEqual(len(one.start().ready().records("n1")), 4)
+
+    @long_tier
+    def test_the_backup_of_a_later_cluster_prevents_a_second_restore(self):
+        self.enterContext(self.enterContext(StubServer()).configured())
+        access = ("env", *(f"{name}={value}" for name, value in ENVIRONMENT.items() if name.startswith("AWS_")))
+        one = self.container("n1", RESTORE=self.backup, RESTORE_UNLESS_SAVED=LOCATION, HTTP="off")
+        self.assertIn("RAFTD_RESTORE is not set", one.refusal(2, RESTORE=""))
+        self.assertIn("expected s3://", one.refusal(1, RESTORE_UNLESS_SAVED="directory"))
+        one.start(*access).ready().run("append", "four")
+        one.run("snapshot", "save", "--into", LOCATION)
+        one.stop()
+        one.start(*access).ready().wipe()  # A volume with data needs no restore.
+
+        self.assertIn(f"{LOCATION} already contains a backup", one.refusal(7, *access))
+        one.start(*access, RESTORE=LOCATION, RESTORE_UNLESS_SAVED=LOCATION + "-2")
+        self.assertEqual(one.ready().records("n1")[-1], (4, "four"))
 
 
 class SecondRecovery(RunTest):

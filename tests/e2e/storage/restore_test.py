@@ -36,6 +36,26 @@ class Retention(unittest.TestCase):
         self.assertEqual([shown[key] for key in ("bytes", "age_ms", "records", "first_lsn", "last_lsn")],
                          [None, None, None, first, last])
 
+    def test_a_restore_that_drops_cursors_lists_them_and_asks(self):
+        with Cluster(1, gateways=0) as cluster:
+            for record in "abc":
+                cluster.run("append", "--topic", "order/1", record)
+            cluster.run("snapshot", "save", "../without.tar")
+            cluster.run("snapshot", "restore", "../without.tar", "../without", "--to", 2)
+            for words in (("all", 4), ("one", 2, "--topic", "order/1"), ("any", 3, "--topic", "order/*")):
+                cluster.run("cursor", "set", *words)
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("snapshot", "restore", "../backup.tar", "../complete")
+
+            restore = ("snapshot", "restore", "../backup.tar", "../earlier", "--to", 2)
+            refusal = cluster.run(*restore, "-q", check=2).stderr
+            for text in ("all at 4\n", "one at 2 in order/1\n", "any at 3 in order/*\n", "drop 3 cursors", "--yes"):
+                self.assertIn(text, refusal)
+            self.assertFalse((cluster.work / "earlier").exists())
+            dropped = json.loads(cluster.run(*restore, "--yes", "-o", "json").stdout)["dropped_cursors"]
+            self.assertCountEqual([tuple(cursor.values()) for cursor in dropped],
+                                  [("all", None, 4), ("one", "order/1", 2), ("any", "order/*", 3)])
+
     def test_restore_prints_the_dropped_holds_and_the_command_that_resumes_retention(self):
         with Cluster(1) as cluster:
             cluster.run("cursor", "set", "billing", 1, "--hold")
@@ -46,7 +66,7 @@ class Retention(unittest.TestCase):
             cluster.run("stop")
             command = ("snapshot", "restore", "../backup.tar", "../new", "--to", 90)
             planned = document(cluster, *command, "--dry-run")
-            notes = cluster.run(*command).stderr
+            notes = cluster.run(*command, "--yes").stderr
             self.start_without_policy(cluster, cluster.work / "new", 1, 90)
             self.assertEqual(planned["dropped_holds"], [{"name": "billing", "lsn": 1, "hold_max_bytes": None}])
             self.assertIn("billing (LSN 1)", notes)
