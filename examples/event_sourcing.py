@@ -12,7 +12,7 @@ import raftd
 ALLOWED_EVENTS = {"new": {"placed"}, "placed": {"paid", "canceled"}, "paid": {"shipped", "canceled"}}
 SCHEMA = """
     CREATE TABLE IF NOT EXISTS totals (event TEXT PRIMARY KEY, count INTEGER);
-    CREATE TABLE IF NOT EXISTS progress AS SELECT 0 AS lsn;
+    CREATE TABLE IF NOT EXISTS progress AS SELECT 0 AS lsn, NULL AS cluster;
 """
 
 
@@ -33,14 +33,17 @@ def change_order(log, order, event):
                 raise
 
 
-def update_report(log, database):
-    [applied] = database.execute("SELECT lsn FROM progress").fetchone()
-    for record in log.tail(applied + 1, topic="order/*"):
-        with database:  # one transaction
-            is_new = database.execute("UPDATE progress SET lsn = ? WHERE lsn < ?", [record.lsn, record.lsn]).rowcount
-            if is_new:
-                database.execute("INSERT INTO totals VALUES (?, 1) ON CONFLICT DO UPDATE SET count = count + 1",
-                                 [record.data.decode()])
+def update_report(url, database):
+    with raftd.Log(url) as log, database:
+        database.execute("UPDATE progress SET cluster = ? WHERE cluster IS NULL", [log.status()["cluster_id"]])
+    applied, cluster = database.execute("SELECT lsn, cluster FROM progress").fetchone()
+
+    with raftd.Log(url, cluster=cluster) as log:
+        for record in log.tail(applied + 1, topic="order/*"):
+            with database:  # one transaction
+                if database.execute("UPDATE progress SET lsn = ? WHERE lsn < ?", [record.lsn, record.lsn]).rowcount:
+                    database.execute("INSERT INTO totals VALUES (?, 1) ON CONFLICT DO UPDATE SET count = count + 1",
+                                     [record.data.decode()])
 
 
 match sys.argv[1:]:
@@ -50,8 +53,7 @@ match sys.argv[1:]:
     case [url, "report", path]:
         database = sqlite3.connect(path, timeout=60)
         database.executescript(SCHEMA)
-        with raftd.Log(url) as log:
-            update_report(log, database)
+        update_report(url, database)
         for event, count in database.execute("SELECT event, count FROM totals ORDER BY event"):
             print(event, count)
     case _:

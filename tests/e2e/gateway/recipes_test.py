@@ -232,7 +232,7 @@ class Recipes(unittest.TestCase):
         for order in range(2, 12):
             self.log.append("placed", "paid", "shipped", topic=f"order/{order}")
         self.trim_log()
-        for statement in range(8, 12):  # Each run dies at another of a transaction's four statements.
+        for statement in range(11, 15):  # Each run dies at another of a transaction's four statements.
             process = self.start(report, fatal_statement=statement)
             self.assertEqual(process.wait(TIMEOUT), -signal.SIGKILL)
         processes = [self.start(report) for _ in range(2)]
