@@ -48,8 +48,8 @@ function(raftd_add_e2e_test name tier module)
     if(name MATCHES "^(chaos|kv)($|\\.)")
         set_tests_properties(e2e.${name} PROPERTIES FIXTURES_REQUIRED examples)
     endif()
-    # These programs run commands from the documentation, which use raftctl's default ports.
-    if(name MATCHES "^(kv|running|transcript)($|\\.)")
+    # These programs use raftctl's default ports, as the commands in the documentation do.
+    if(name MATCHES "^(identity|kv|running|transcript)($|\\.)")
         set_tests_properties(e2e.${name} PROPERTIES RESOURCE_LOCK default_ports)
     endif()
     # These programs measure a member's memory, and the address sanitizer would retain 256 MiB of freed memory.
