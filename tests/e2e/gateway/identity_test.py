@@ -97,7 +97,7 @@ class Copy(unittest.TestCase):
         cluster.run("snapshot", "restore", "../backup.tar", "../copy")
         cls.copy = ("--cluster", cluster.work / "copy")
         [cls.copy_url] = json.loads(raftctl(*cls.copy, "start", "-o", "json").stdout)["http"]
-        cls.url, cls.id = cluster.url(), cluster.status()["cluster_id"]
+        cls.url, cls.own_id = cluster.url(), cluster.status()["cluster_id"]
         cls.copy_id = json.loads(raftctl(*cls.copy, "status", "-o", "json").stdout)["cluster_id"]
         cls.endpoint, cls.copy_endpoint = (f"127.0.0.1:{BASE_PORT + offset}" for offset in (100, 170))
 
@@ -127,16 +127,16 @@ class Copy(unittest.TestCase):
         routes = [(method.upper(), re.sub(r"\{\w+\}", "1", path)) for path in paths for method in paths[path]]
         self.assertGreater(len(routes), 30)
         for method, path in routes:
-            status, cluster, body = ask_gateway(self.copy_url, method, path, {"Raftd-Cluster": self.id[:8]})
+            status, cluster, body = ask_gateway(self.copy_url, method, path, {"Raftd-Cluster": self.own_id[:8]})
             self.assertEqual((status, cluster), (409, self.copy_id[:8]), (method, path))
             self.assertEqual(json.loads(body)["error"]["code"], "wrong_cluster")
 
-        for stated, status in ((self.id, 200), (self.id[:8].upper(), 200), (self.id[:7], 409), ("", 409),
-                               (self.id[:8] + self.copy_id[8:], 409)):
+        for stated, status in ((self.own_id, 200), (self.own_id[:8].upper(), 200), (self.own_id[:7], 409), ("", 409),
+                               (self.own_id[:8] + self.copy_id[8:], 409)):
             self.assertEqual(ask_gateway(self.url, "POST", "/v1/records", {"Raftd-Cluster": stated}, b"x")[:2],
-                             (status, self.id[:8]), stated)
+                             (status, self.own_id[:8]), stated)
         for path, status in (("/healthz", 200), ("/v1/status", 200), ("/v1/records", 200), ("/missing", 404)):
-            self.assertEqual(ask_gateway(self.url, "GET", path)[:2], (status, self.id[:8]), path)
+            self.assertEqual(ask_gateway(self.url, "GET", path)[:2], (status, self.own_id[:8]), path)
 
     def test_clients_fail_if_their_addresses_disagree_and_skip_others_if_they_have_an_id(self):
         async def append_async(*urls, **options):
@@ -144,18 +144,18 @@ class Copy(unittest.TestCase):
                 return await log.append("async")
 
         urls = (self.copy_url, self.copy_url, self.url)  # The copy has the majority.
-        both = f"{self.copy_id[:8]}.*{self.id[:8]}"
+        both = f"{self.copy_id[:8]}.*{self.own_id[:8]}"
         with raftd.Log(*urls) as log:
             for action in (lambda: log.append("x"), lambda: log.create_topic("new"), lambda: next(log.tail(1))):
                 self.assert_wrong_cluster(action, both)
         self.assert_wrong_cluster(lambda: asyncio.run(append_async(*urls)), both)
 
-        with raftd.Log(self.copy_url, cluster=self.id) as log:
+        with raftd.Log(self.copy_url, cluster=self.own_id) as log:
             self.assert_wrong_cluster(lambda: log.create_topic("new"), both)
         for action in (lambda log: log.create_topic("new"), lambda log: log.append("x"), lambda log: next(log.tail(1))):
-            with raftd.Log(*urls, cluster=self.id.upper()) as log:
+            with raftd.Log(*urls, cluster=self.own_id.upper()) as log:
                 action(log)
-        asyncio.run(append_async(*urls, cluster=self.id))
+        asyncio.run(append_async(*urls, cluster=self.own_id))
 
         endpoints = ("--endpoint", self.copy_endpoint, "--endpoint", self.endpoint)
         for command in (("append", "x"), ("status",), ("snapshot", "save", "other.tar"), ("topic", "create", "new")):
@@ -171,7 +171,7 @@ class Copy(unittest.TestCase):
     @long_tier
     def test_a_log_compares_once_and_only_several_urls(self):
         first, second = self.relay(self.url), self.relay(self.url)
-        for urls, options in (([first.url], {}), ([first.url, second.url], {"cluster": self.id})):
+        for urls, options in (([first.url], {}), ([first.url, second.url], {"cluster": self.own_id})):
             with raftd.Log(*urls, **options) as log:
                 log.append("x")
         self.assertEqual((first.paths.count("/healthz"), second.paths), (0, []))
@@ -203,13 +203,13 @@ class Copy(unittest.TestCase):
     @long_tier
     def test_a_standalone_gateway_without_a_cluster_executes_no_request_that_states_one(self):
         silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
-        for endpoints, expected in (("", (503, None)), (f",{self.endpoint}", (200, self.id[:8]))):
+        for endpoints, expected in (("", (503, None)), (f",{self.endpoint}", (200, self.own_id[:8]))):
             url = f"http://127.0.0.1:{BASE_PORT + 290}"
             command = ["raftgate", "--endpoint", f"127.0.0.1:{silent.getsockname()[1]}{endpoints}", "--listen", url[7:]]
 
             def responds(url=url, expected=expected):
                 with contextlib.suppress(ConnectionError):
-                    return ask_gateway(url, "PUT", "/v1/topics/order%2F1", {"Raftd-Cluster": self.id})[:2] == expected
+                    return ask_gateway(url, "PUT", "/v1/topics/order%2F1", {"Raftd-Cluster": self.own_id})[:2] == expected
 
             with subprocess.Popen(command, env=ENVIRONMENT, stderr=subprocess.DEVNULL) as gateway:
                 try:
