@@ -56,11 +56,12 @@ class Lookups(unittest.TestCase):
             with raftd.Log(*urls, headers={"Host": "localhost"}) as log:
                 log.append("one")
             hanging.add("b.test")
+            lookups.clear()
             for _ in range(2):
                 with raftd.Log(urls[1], headers={"Host": "localhost"}) as log:
                     log.append("more")
             self.assertEqual(hanging, {"a.test", "b.test"}, "an append waited for a lookup")
-            self.assertEqual(lookups.count("b.test"), 2)
+            self.assertEqual(lookups.count("b.test"), 1)
 
 
 @long_tier
@@ -71,7 +72,7 @@ class SlowLinks(unittest.TestCase):
         self.listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         self.listener.settimeout(TIMEOUT)
         url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
-        self.gateways = self.enterContext(raftd.Log(url, url))._get_producer().gateways
+        self.gateways = self.enterContext(raftd.Log(url, url, cluster="0" * 32))._get_producer().gateways
 
     def test_a_response_that_arrives_during_a_failed_check_is_used(self):
         def send():
