@@ -74,7 +74,7 @@ TEST(FoundClusterFile, IsRefusedIfAnotherUserCouldHavePlantedIt) {
 // An invalid source is an error. Discovery does not fall back to the next source.
 TEST_F(Discover, FirstSourceWins) {
     fs::current_path(dir_);
-    ::setenv("RAFTCTL_ENDPOINTS", "127.0.0.1:1, 127.0.0.1:2", 1);
+    ::setenv("RAFTCTL_ENDPOINTS", "unix:a.sock, unix:b.sock", 1);
     Context context;
     EXPECT_EQ(find_cluster(context)->endpoints.size(), 2u);
     EXPECT_EQ(find_cluster(context)->origin, "$RAFTCTL_ENDPOINTS");
