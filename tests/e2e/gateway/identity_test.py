@@ -35,6 +35,8 @@ class DefaultPorts(unittest.TestCase):
             return [int(member["peer"].rpartition(":")[2]) for member in members], done.stderr
 
         work = self.enterContext(Cluster(1, start=False)).work
+        for parent in "bcd":
+            (work / parent).mkdir()
         original, _ = create("init", "srv/prod", "--nodes", 2)
         production = ("--cluster", work / "srv/prod")
         raftctl(*production, "start")

@@ -48,9 +48,10 @@ class Retention(unittest.TestCase):
             cluster.run("snapshot", "restore", "../backup.tar", "../complete")
 
             restore = ("snapshot", "restore", "../backup.tar", "../earlier", "--to", 2)
-            refusal = cluster.run(*restore, "-q", check=2).stderr
-            for text in ("all at 4\n", "one at 2 in order/1\n", "any at 3 in order/*\n", "drop 3 cursors", "--yes"):
-                self.assertIn(text, refusal)
+            refusal = cluster.run(*restore, "-q", check=2)
+            self.assertRegex(refusal.stderr, "drop 3 cursors.*\n.*--yes")
+            for line in ("all at 4\n", "one at 2 in order/1\n", "any at 3 in order/*\n"):
+                self.assertIn(line, refusal.stdout)
             self.assertFalse((cluster.work / "earlier").exists())
             dropped = json.loads(cluster.run(*restore, "--yes", "-o", "json").stdout)["dropped_cursors"]
             self.assertCountEqual([tuple(cursor.values()) for cursor in dropped],
