@@ -16,6 +16,7 @@ raftd_add_library(raftd_backup PCH raftd_proto_pch
         bucket_layout.cpp
         bucket_reader.cpp
         bucket_saver.cpp
+        generations.cpp
         restore_source.cpp
         restored_cluster.cpp
     LINK raftd_backup_format raftd_client raftd_view raftd_conf raftd_wal raftd_staging_dir raftd_proto fmt::fmt)

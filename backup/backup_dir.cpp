@@ -19,7 +19,6 @@
 namespace raftd::backup {
 namespace {
 
-constexpr const char* kLabelName = "BACKUP";
 constexpr std::string_view kLabelMagic = "raftd backup directory ", kLabelStart = "raftd backup directory 2\ncluster ";
 constexpr uint64_t kLabelBytesMax = 4096;
 constexpr size_t kLabelIdDigits = 32;
@@ -33,6 +32,17 @@ std::string encode_label(const BackupLabel& label) {
 bool is_raftd_file_name(std::string_view name) {
     return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) || name == layout::kIdentityFile ||
            name == layout::kSettingsFile || name == layout::kClusterFile;
+}
+
+std::string format_current_line(const std::string& manifest_name, std::string_view manifest_text) {
+    return manifest_name + " " + to_hex(checksum(as_bytes(manifest_text))) + "\n";
+}
+
+/// Returns the names of the state file and the archives of `manifest`.
+std::vector<std::string> list_data_files(const snapshot::SnapshotManifest& manifest) {
+    std::vector<std::string> names{manifest.state.name};
+    for (size_t i = 0; i < manifest.file_count(); ++i) names.push_back(manifest.file(i).name());
+    return names;
 }
 
 bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& name) {
@@ -53,7 +63,7 @@ Error empty_log_error() {
 
 Result<snapshot::SnapshotManifest> parse_downloaded_manifest(std::string_view current, const std::string& name,
                                                              std::string_view text) {
-    if (current != name + " " + to_hex(checksum(as_bytes(text))) + "\n") return invalid_download_error(name);
+    if (current != format_current_line(name, text)) return invalid_download_error(name);
     Result<snapshot::SnapshotManifest> manifest = snapshot::parse_snapshot_manifest(text);
     if (!manifest) return with_upgrade_hint(manifest.error());
     return manifest;
@@ -97,6 +107,10 @@ bool is_backup_dir(io::Files& files, const std::string& path) {
     return std::ranges::find(names, kLabelName) != names.end();
 }
 
+bool is_generation(io::Files& files, const std::string& path) {
+    return has_generation_name(path) && is_backup_dir(files, io::parent_dir(path));
+}
+
 Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir) {
     const std::string path = dir + "/" + kLabelName;
     std::string text;
@@ -128,9 +142,7 @@ Result<BackupReader> open_backup_dir(io::Files& files, const std::string& dir) {
         return error(Errc::damaged, dir + ": BACKUP and CURRENT belong to different clusters");
 
     // Only the presence of the files is checked here. BackupReader::verify() reads them.
-    std::vector<std::string> names{backup.snapshot().state.name};
-    for (size_t i = 0; i < backup.snapshot().file_count(); ++i) names.push_back(backup.snapshot().file(i).name());
-    for (const std::string& name : names)
+    for (const std::string& name : list_data_files(backup.snapshot()))
         if (!has_dir_entry(files, dir, name))
             return error(Errc::damaged, fmt::format("{}: {} is listed in the manifest but is missing", dir, name));
     return backup;
@@ -142,6 +154,11 @@ BackupDirWriter::~BackupDirWriter() {
 }
 
 Result<void> BackupDirWriter::check_ownership(const std::optional<ClusterId>& cluster_id) {
+    // The new backup would expire with the generation.
+    if (is_generation(files_, dir_))
+        return error(Errc::conflict, dir_ + " is an earlier backup, which a save never changes",
+                     shell_join({"raftctl", "snapshot", "save", "--into", io::parent_dir(dir_)}));
+
     int err = 0;
     const std::vector<std::string> names = files_.list(dir_, err);
     if (err != 0) return io::file_error("list", dir_, err);
@@ -190,10 +207,12 @@ Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
     for (const std::string& name : files_.list(dir_, err)) {
         if (!snapshot::is_archive_name(name)) continue;
         if (!should_continue()) return error(Errc::failed, "interrupted");
-        if (auto archive = snapshot::verify_archive(files_, dir_, name))
+        if (auto archive = snapshot::verify_archive(files_, dir_, name)) {
             archives_.emplace(name, *archive);
-        else
+        } else {
             corruptions_.push_back(archive.error().message);
+            corrupt_names_.insert(name);
+        }
     }
     if (err != 0) return io::file_error("list", dir_, err);
     return {};
@@ -279,7 +298,9 @@ Result<void> BackupDirWriter::accept_manifest() {
     uint64_t bytes = text_.size() + manifest_->state.bytes;
     for (size_t i = 0; i < manifest_->file_count(); ++i)
         if (!has_file(manifest_->file(i).name())) bytes += manifest_->file(i).file_bytes;
+    TRY_VOID(generations_.remove_unfinished());
     TRY_VOID(checks_.check_space(bytes));
+    if (!previous_) TRY_VOID(keep_unreferenced());
 
     // The label must be durable before any snapshot file, or the next save would refuse the directory.
     const BackupLabel label{to_hex(manifest_->cluster_id), has_tls_};
@@ -328,12 +349,69 @@ Result<void> BackupDirWriter::accept_data_file() {
     } else {
         has_state_ = true;
     }
-    return {};
+
+    // The generations have links to the corrupt file.
+    return corrupt_names_.contains(name_) ? generations_.repair(name_) : Result<void>();
 }
 
 Result<void> BackupDirWriter::write_small_file(const std::string& name, const std::string& text) {
     written_bytes_ += text.size();
     return io::write_text_file(files_, dir_, name.c_str(), text);
+}
+
+/// Keeps the files of a backup whose CURRENT was deleted, which is the remedy if it is corrupt or cannot be continued.
+Result<void> BackupDirWriter::keep_unreferenced() {
+    int err = 0;
+    std::vector<std::string> names = files_.list(dir_, err);
+    if (err != 0) return io::file_error("list", dir_, err);
+    std::erase_if(names, [](const std::string& name) {
+        return !snapshot::is_archive_name(name) && !snapshot::is_state_file_name(name) &&
+               !snapshot::is_manifest_name(name);
+    });
+    // A first save that was interrupted has written only the genesis.
+    if (std::ranges::count_if(names, snapshot::is_manifest_name) < 2) return {};
+
+    // Without an intact manifest, the generation has no CURRENT, but it still has the archives.
+    std::string current_line;
+    Index newest{};
+    for (const std::string& name : names) {
+        std::string text;
+        if (!snapshot::is_manifest_name(name)) continue;
+        if (io::read_file(files_, dir_ + "/" + name, snapshot::backup_file_bytes_max(name), text).error != 0) continue;
+        const auto manifest = snapshot::parse_snapshot_manifest(text);
+        if (!manifest || manifest->at.index < newest) continue;
+        newest = manifest->at.index;
+        current_line = format_current_line(name, text);
+    }
+    return add_generation(std::move(names), current_line);
+}
+
+Result<void> BackupDirWriter::keep_previous() {
+    // The names of archives contain their hashes, so a backup with the same state and names has the same content.
+    std::vector<std::string> names = list_data_files(*previous_);
+    if (previous_->state == manifest_->state && names == list_data_files(*manifest_)) return {};
+
+    names.insert(names.end(), {layout::kCurrentFile, previous_->name(), previous_->genesis_name});
+    return add_generation(std::move(names), {});
+}
+
+Result<void> BackupDirWriter::add_generation(std::vector<std::string> names, const std::string& current_line) {
+    if (history_.keep == Duration{}) return {};
+
+    names.emplace_back(kLabelName);
+    TRY(name, generations_.add(names, current_line, std::max(history_.own_time, history_.member_time)));
+    new_generation_ = name;
+    return {};
+}
+
+Result<void> BackupDirWriter::expire_generations() {
+    if (!history_.keep) return {};
+
+    const uint64_t now_ms = raw(std::min(history_.own_time, history_.member_time));
+    const WallTime limit{now_ms - std::min(now_ms, static_cast<uint64_t>(history_.keep->ms()))};
+    TRY(count, generations_.remove_before(history_.keep == Duration{} ? std::nullopt : std::optional(limit)));
+    deleted_generations_ = count;
+    return {};
 }
 
 Result<void> BackupDirWriter::finish() {
@@ -354,14 +432,17 @@ Result<void> BackupDirWriter::finish() {
         snapshot::encode_snapshot_manifest(*previous_) != snapshot::encode_snapshot_manifest(*manifest_))
         ++manifest_->revision;
 
-    // 3. Durable: publish() syncs the directory both before and after it renames CURRENT.
+    // 3. The previous backup must be durable under its new name before the switch.
+    if (previous_) TRY_VOID(keep_previous());
+
+    // 4. Durable: publish() syncs the directory both before and after it renames CURRENT.
     TRY_VOID(snapshot::publish(files_, dir_, *manifest_));
     written_bytes_ += snapshot::encode_snapshot_manifest(*manifest_).size() + current_line_.size();
 
-    // 4. Remove the obsolete files. If a crash undoes a removal, the next save repeats the removal.
+    // 5. Remove the obsolete files. If a crash undoes a removal, the next save repeats the removal.
     TRY(current, snapshot::read_current(files_, dir_));
     TRY_VOID(snapshot::remove_leftovers(files_, dir_, current));
-    return {};
+    return expire_generations();
 }
 
 }  // namespace raftd::backup

@@ -2,18 +2,21 @@
 // files of one snapshot under their original names, plus the files BACKUP and LOCK (docs/internals/formats.md).
 //
 // A save adds the missing files and then renames CURRENT, so the directory contains the previous backup or the
-// new backup at every moment. File access is blocking and goes through io::Files, so tests can simulate a power
-// loss at any call. See docs/internals/design.md#backup-files for the design.
+// new backup at every moment. The previous backup stays as a generation (backup/generations.h). File access is
+// blocking and goes through io::Files, so tests can simulate a power loss at any call.
+// See docs/internals/design.md#backup-files for the design.
 #pragma once
 
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "backup/backup_reader.h"
+#include "backup/generations.h"
 #include "client/backup_fetcher.h"
 
 namespace raftd::backup {
@@ -44,6 +47,8 @@ struct BackupLabel {
 
 /// Returns true if `path` is a directory that contains the file BACKUP.
 bool is_backup_dir(io::Files& files, const std::string& path);
+/// Returns true if `path`, which must not end with a slash, is a generation inside a backup directory.
+bool is_generation(io::Files& files, const std::string& path);
 /// Reads the file BACKUP in `dir`. Errors: damaged, too_new, io.
 Result<BackupLabel> read_backup_label(io::Files& files, const std::string& dir);
 /// Opens the backup in `dir` and checks that all of its files exist. Ignores the files that an interrupted save
@@ -63,9 +68,18 @@ public:
         std::function<bool(LogTime time)> was_running_at;
     };
 
+    /// Which earlier backups the directory keeps.
+    struct History {
+        /// How long a backup stays after it was replaced; forever if not set. With 0, no earlier backup stays.
+        std::optional<Duration> keep{};
+        /// The time by the clocks of this machine and of the member. A backup counts as replaced at the later time and
+        /// expires by the earlier one, so that one wrong clock deletes nothing.
+        WallTime own_time{}, member_time{};
+    };
+
     /// Creates a writer for the existing directory `dir`.
     BackupDirWriter(io::Files& files, std::string dir, Checks checks)
-        : files_(files), dir_(std::move(dir)), checks_(std::move(checks)) {}
+        : files_(files), dir_(std::move(dir)), checks_(std::move(checks)), generations_(files, dir_) {}
     /// Removes the partially downloaded file, if any.
     ~BackupDirWriter() override;
     BackupDirWriter(const BackupDirWriter&) = delete;
@@ -82,6 +96,8 @@ public:
     uint64_t finished_round() const { return previous_ ? previous_->cleaning.finished : 0; }
     /// Records whether the cluster uses TLS. Must be called before begin_file().
     void record_tls(bool has_tls) { has_tls_ = has_tls; }
+    /// Must be called before begin_file().
+    void set_history(const History& history) { history_ = history; }
 
     bool has_file(const std::string& name) const override { return archives_.contains(name); }
     Result<void> begin_file(std::string_view name, uint64_t bytes) override;
@@ -89,13 +105,16 @@ public:
     /// may belong to another cluster or history or is older than the previous backup. Other errors: damaged if the
     /// member sent an invalid file; too_new; io.
     Result<void> write(ByteView bytes) override;
-    /// Durably switches to the new backup, and then removes the files that are no longer needed. Errors: damaged
-    /// if the member did not send all files; io.
+    /// Keeps the previous backup as a generation, durably switches to the new backup, and then removes the files and
+    /// generations that are no longer needed. Errors: damaged if the member did not send all files; io.
     Result<void> finish();
 
     /// Returns the reason why each archive that open() rejected is unusable.
     const std::vector<std::string>& corruptions() const { return corruptions_; }
     uint64_t fetched_archives() const { return fetched_archives_; }
+    /// Returns the name of the generation that this save has created, or an empty string.
+    const std::string& new_generation() const { return new_generation_; }
+    uint64_t deleted_generations() const { return deleted_generations_; }
     /// Returns the total size of the files that were written.
     uint64_t written_bytes() const { return written_bytes_; }
 
@@ -105,18 +124,27 @@ private:
     Result<void> accept_manifest();
     Result<void> accept_genesis();
     Result<void> accept_data_file();
+    Result<void> keep_unreferenced();
+    Result<void> keep_previous();
+    Result<void> add_generation(std::vector<std::string> names, const std::string& current_line);
+    Result<void> expire_generations();
     Result<void> write_small_file(const std::string& name, const std::string& text);
     std::string temp_path() const { return dir_ + "/" + name_ + ".tmp"; }
 
     io::Files& files_;
     std::string dir_;
     Checks checks_;
+    History history_;
+    Generations generations_;
+    std::string new_generation_;
+    uint64_t deleted_generations_ = 0;
     std::optional<BackupLabel> label_;
     std::optional<snapshot::SnapshotManifest> previous_, manifest_;
     Index genesis_index_{};  // of the previous backup
     /// This maps the names of the directory's verified archives to their descriptions.
     std::map<std::string, snapshot::ArchiveInfo> archives_;
     std::vector<std::string> corruptions_;
+    std::set<std::string> corrupt_names_;
     bool has_tls_ = false, has_genesis_ = false, has_state_ = false;
     uint64_t fetched_archives_ = 0, written_bytes_ = 0;
 

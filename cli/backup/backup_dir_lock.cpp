@@ -6,6 +6,7 @@
 
 #include <cerrno>
 
+#include "backup/backup_dir.h"
 #include "cli/files/files.h"
 #include "io/asio/posix.h"
 #include "io/staging_dir.h"
@@ -14,7 +15,10 @@ namespace raftd::cli {
 
 Result<BackupDirLock> BackupDirLock::acquire(const std::string& dir, Mode mode) {
     const bool is_writer = mode == Mode::write;
-    const std::string path = dir + "/LOCK";
+    // A save can delete a generation, so its readers lock the directory that contains it.
+    io::asio::FileTable table;
+    OwnerFiles files(table);
+    const std::string path = (backup::is_generation(files, dir) ? io::parent_dir(dir) : dir) + "/LOCK";
     const ScopedImpersonation as_owner{std::filesystem::path(dir)};
     TRY(held, hold_directory(dir));
 

@@ -40,10 +40,10 @@ struct SaveOptions {
     std::string dir;   // the backup directory or an S3 location; set instead of `file`
     std::string node;  // member to download from; empty selects any available member
     bool force = false;
+    std::optional<Duration> keep{};  // only for `dir`; everything is kept if not set
     // Only for a bucket:
     backup::S3Storage storage{};
     bool follow = false;
-    Duration keep{};              // 0 keeps everything
     std::string hold{};           // the name of a cursor
     uint64_t hold_bytes_max = 0;  // 0 for no limit
 };
@@ -69,14 +69,23 @@ std::string format_backup(const std::string& path, const pb::BackupStarted& info
                        info.member());
 }
 
-Report report_backup_dir(const std::string& path, const pb::BackupStarted& info,
-                         const backup::BackupDirWriter& writer) {
+Report report_backup_dir(const std::string& path, const pb::BackupStarted& info, const backup::BackupDirWriter& writer,
+                         bool has_limit) {
     Json json = backup_to_json(path, info, info.bytes());
     json.add("fetched_archives", writer.fetched_archives()).add("written_bytes", writer.written_bytes());
     json.add("corrupt_archives", uint64_t{writer.corruptions().size()});
-    return Report(json).summary(fmt::format("{}\nfetched {}, wrote {}\n", format_backup(path, info, info.bytes()),
-                                            format_count(writer.fetched_archives(), "archive"),
-                                            format_bytes(writer.written_bytes())));
+    const std::string& generation = writer.new_generation();
+    const std::string previous = generation.empty() ? "" : (std::filesystem::path(path) / generation).string();
+    json.add("previous", null_if_empty(previous)).add("deleted_backups", writer.deleted_generations());
+
+    std::string text =
+        fmt::format("{}\nfetched {}, wrote {}", format_backup(path, info, info.bytes()),
+                    format_count(writer.fetched_archives(), "archive"), format_bytes(writer.written_bytes()));
+    if (writer.deleted_generations() != 0)
+        text += ", deleted " + format_count(writer.deleted_generations(), "earlier backup");
+    if (!previous.empty()) text += "\nkept the previous backup as " + previous;
+    if (!previous.empty() && !has_limit) text += "; only --keep deletes earlier backups";
+    return Report(json).summary(text + "\n");
 }
 
 std::string format_digest(backup::BackupFile& file) {
@@ -146,12 +155,13 @@ Result<Report> save_into_dir(const Context& context, const LocatedCluster& clust
     TRY_VOID(record_tls_usage(session.connection, writer));
     TRY(uptime, query_uptime(session.connection));
     source_uptime = uptime;
+    writer.set_history({options.keep, client::make_asio_runner({})->clock().wall(), uptime.until});
 
     client::BackupFetcher fetcher(session.info, writer);
     TRY_VOID(download_backup(context, session.connection, fetcher));
     TRY_VOID(writer.finish());
     report_backup_stored(session);
-    return report_backup_dir(options.dir, fetcher.info(), writer);
+    return report_backup_dir(options.dir, fetcher.info(), writer, options.keep.has_value());
 }
 
 /// Runs until the cluster rejects a setting, or until a signal, after which it uploads the remaining entries. Whatever
@@ -196,8 +206,7 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
     TRY(bucket, open_bucket(options.dir, options.storage));
     const std::unique_ptr<client::Runner> runner = client::make_asio_runner({});
     ClusterOrigin origin(context, cluster, {options.node, options.hold, options.hold_bytes_max}, bucket->location());
-    backup::BucketSaver saver(*bucket, origin, runner->clock(),
-                              {.keep = options.keep == Duration{} ? std::nullopt : std::optional(options.keep)});
+    backup::BucketSaver saver(*bucket, origin, runner->clock(), {.keep = options.keep});
 
     if (options.follow) {
         TRY_VOID(follow_log_into(saver, origin));
@@ -306,9 +315,14 @@ Result<void> check_save_options(const SaveOptions& options) {
     if (!is_bucket && options.dir.find("://") != std::string::npos)
         return error(Errc::bad_input, "--into needs a directory or a location of the form s3://BUCKET/PREFIX",
                      "set AWS_ENDPOINT_URL to the address of an S3 server other than Amazon's");
-    if (!is_bucket && (options.follow || options.keep != Duration{}))
-        return error(Errc::bad_input, "--follow and --keep need an S3 location",
+    if (!is_bucket && options.follow)
+        return error(Errc::bad_input, "--follow needs an S3 location",
                      "raftctl snapshot save --into s3://BUCKET/PREFIX --follow --keep 7d");
+    if (options.keep && options.dir.empty())
+        return error(Errc::bad_input, "--keep needs --into", "raftctl snapshot save --into DIR --keep 7d");
+    if (is_bucket && options.keep && *options.keep < seconds(1))
+        return error(Errc::bad_input, "the value of --keep is too short: the minimum for an S3 location is 1 s",
+                     "omit --keep to keep everything");
     if (!is_bucket && options.storage != backup::S3Storage{})
         return error(Errc::bad_input, "--sse and --storage-class need an S3 location");
     if (options.dir == "-")
@@ -368,8 +382,13 @@ void add_snapshot_save(Command& snapshot) {
     info.add_flag("--force", options.force, "replace an existing FILE after the new backup is complete").excludes(into);
 
     const Flag follow = info.add_flag("--follow", options.follow, "keep uploading new records to S3, every 5 seconds");
-    info.add_duration("--keep DURATION", options.keep,
-                      "delete from S3 what no restore within this period needs; default: keep everything", seconds(1));
+    info.add_custom("--keep DURATION",
+                    "with --into, delete what no restore within this period needs; 0 leaves a directory with only the "
+                    "new backup; default: keep everything",
+                    [&options](const std::string& text) {
+                        options.keep = conf::parse_duration(text);
+                        return options.keep ? "" : "expected a duration, such as 7d";
+                    });
     const Flag hold = info.add_string("--hold CURSOR", options.hold,
                                       "protect unsaved records from trims and cleaning with this cursor")
                           .needs(follow);

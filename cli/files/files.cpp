@@ -95,6 +95,11 @@ io::FileResult OwnerFiles::rename_no_replace(std::string_view from, std::string_
     const ScopedImpersonation as_owner(absolute_parent(to));
     return PosixFiles::rename_no_replace(from, to);
 }
+io::FileResult OwnerFiles::link(std::string_view from, std::string_view to) {
+    if (!check_held_directories(from) || !check_held_directories(to)) return {ESTALE};
+    const ScopedImpersonation as_owner(absolute_parent(to));
+    return PosixFiles::link(from, to);
+}
 io::FileResult OwnerFiles::remove(std::string_view path) {
     if (!check_held_directories(path)) return {ESTALE};
     const ScopedImpersonation as_owner(absolute_parent(path));

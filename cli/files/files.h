@@ -25,6 +25,7 @@ public:
     io::FileResult sync_dir(std::string_view path) override;
     io::FileResult rename(std::string_view from, std::string_view to) override;
     io::FileResult rename_no_replace(std::string_view from, std::string_view to) override;
+    io::FileResult link(std::string_view from, std::string_view to) override;
     io::FileResult remove(std::string_view path) override;
     io::FileResult create_dir(std::string_view path) override;
     std::vector<std::string> list(std::string_view dir, int& error) override;

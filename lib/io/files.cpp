@@ -12,6 +12,8 @@ FileResult Files::rename_no_replace(std::string_view from, std::string_view to) 
     return rename(from, to);
 }
 
+FileResult Files::link(std::string_view, std::string_view) { return {EPERM, 0}; }
+
 FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, std::string& into) {
     const ScopedFile file(files, path, OpenMode::read);
     if (!file) return {file.error(), 0};
@@ -37,6 +39,29 @@ int write_with_periodic_sync(Files& files, FileId file, uint64_t offset, ByteVie
 
     const bool is_sync_due = (offset + bytes.size()) / kSyncIntervalBytes != offset / kSyncIntervalBytes;
     return is_sync_due ? files.sync(file).error : 0;
+}
+
+int copy_file(Files& files, std::string_view from, std::string_view to) {
+    const ScopedFile source(files, from, OpenMode::read);
+    if (!source) return source.error();
+    const ScopedFile copy(files, to, OpenMode::create_new);
+    if (!copy) return copy.error();
+
+    std::vector<std::byte> buffer(256u << 10);
+    for (uint64_t offset = 0;;) {
+        const FileResult part = files.read(source.id(), offset, buffer);
+        if (part.error != 0) return part.error;
+        if (part.bytes == 0) return files.sync(copy.id()).error;
+
+        const ByteView bytes = ByteView(buffer).first(part.bytes);
+        if (const int error = write_with_periodic_sync(files, copy.id(), offset, bytes, CacheMode::keep)) return error;
+        offset += part.bytes;
+    }
+}
+
+// File systems refuse a link with many different errors. A problem that also prevents a copy is reported by the copy.
+int link_or_copy(Files& files, std::string_view from, std::string_view to) {
+    return files.link(from, to).error == 0 ? 0 : copy_file(files, from, to);
 }
 
 FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name, ByteView content) {

@@ -58,6 +58,9 @@ public:
     /// Renames a file, but fails with EEXIST if `to` exists. The default implementation is not atomic, so it
     /// is only correct if no other process creates files.
     virtual FileResult rename_no_replace(std::string_view from, std::string_view to);
+    /// Gives the file `from` the additional name `to`, which must not exist. The default implementation is that of a
+    /// file system without hard links, and fails with EPERM.
+    virtual FileResult link(std::string_view from, std::string_view to);
     virtual FileResult remove(std::string_view path) = 0;
     virtual FileResult create_dir(std::string_view path) = 0;  // mode 0700; EEXIST if it exists
     virtual FileResult size(FileId file) = 0;                  // in bytes
@@ -97,6 +100,11 @@ FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, st
 /// sync of the log never waits for much data. Returns 0 or an errno value (ENOSPC for a short write). The
 /// caller must still sync after the last part.
 int write_with_periodic_sync(Files& files, FileId file, uint64_t offset, ByteView bytes, CacheMode cache);
+/// Copies `from` to the new file `to`, and syncs the copy but not its directory. Returns 0 or an errno value. A failure
+/// can leave a partial copy.
+int copy_file(Files& files, std::string_view from, std::string_view to);
+/// Like copy_file(), but makes a hard link if the file system can. Neither file may be modified in place afterward.
+int link_or_copy(Files& files, std::string_view from, std::string_view to);
 /// Replaces the file `name` in `dir` so that a crash leaves either the old or the new content. Writes and
 /// syncs NAME.tmp, renames it and syncs `dir`.
 FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name, ByteView content);

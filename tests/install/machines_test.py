@@ -175,17 +175,16 @@ def check_gateways(machines, name, count):
 
 def check_backup(machines):
     machine = machines.all["n1"]
-    file, = machine.run("sh", "-c", "ls /var/backups/raftd/*").stdout.split()
-    assert re.fullmatch(r"/var/backups/raftd/demo-[1-7]\.tar", file), file
-    before = machine.run("sha256sum", file).stdout
-    machines.raftctl("n1", "snapshot", "verify", file)
+    backup = "/var/backups/raftd/demo"
+    before = machine.run("cat", f"{backup}/CURRENT").stdout
+    machines.raftctl("n1", "snapshot", "verify", backup)
     step("a backup that fails")
     machine.run("mv", f"{HOME}/tls", f"{HOME}/no-tls")
     assert machine.run("systemctl", "start", "raftd-backup@demo", check=False).returncode != 0
     machine.run("mv", f"{HOME}/no-tls", f"{HOME}/tls")
-    assert machine.run("sha256sum", file).stdout == before
+    assert machine.run("cat", f"{backup}/CURRENT").stdout == before
     machine.run("systemctl", "start", "raftd-backup@demo")
-    assert machine.run("sh", "-c", "ls /var/backups/raftd/*").stdout.split() == [file]
+    assert before in machine.run("sh", "-c", f"find {backup} -name CURRENT | xargs cat").stdout
 
 
 def check_runbook(machines):

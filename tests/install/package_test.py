@@ -180,7 +180,7 @@ def check_members(members):
 
     step("the backup unit creates a valid backup")
     system.run("systemctl", "start", "raftd-backup@demo")
-    system.run("sh", "-c", "raftctl snapshot verify /var/backups/raftd/demo-*.tar")
+    system.run("raftctl", "snapshot", "verify", "/var/backups/raftd/demo")
 
     step("systemd restarts a member that hangs")
     system.run("kill", "-STOP", members.show(1, "MainPID"))

@@ -122,6 +122,11 @@ FileResult PosixFiles::rename_no_replace(std::string_view from, std::string_view
     return {posix::rename_no_replace(locate(root_, from), locate(root_, to)), 0};
 }
 
+FileResult PosixFiles::link(std::string_view from, std::string_view to) {
+    const posix::Location file = locate(root_, from), alias = locate(root_, to);
+    return result_of(::linkat(file.directory, file.name.c_str(), alias.directory, alias.name.c_str(), 0));
+}
+
 FileResult PosixFiles::remove(std::string_view path) {
     const posix::Location file = locate(root_, path);
     const int err = remover_ != nullptr ? remover_->remove(file) : posix::unlink_file(file);

@@ -26,6 +26,7 @@ public:
     FileResult sync_dir(std::string_view path) override;
     FileResult rename(std::string_view from, std::string_view to) override;
     FileResult rename_no_replace(std::string_view from, std::string_view to) override;
+    FileResult link(std::string_view from, std::string_view to) override;
     FileResult remove(std::string_view path) override;
     FileResult create_dir(std::string_view path) override;
     FileResult size(FileId file) override;

@@ -560,7 +560,7 @@ def verified_lsn(cluster, directory):
 
 def versions_of(directory):
     """Returns the attributes from which rsync and rclone detect a changed file."""
-    return {(path.name, path.stat().st_mtime_ns, path.stat().st_size) for path in directory.iterdir()}
+    return {(path.name, path.stat().st_mtime_ns, path.stat().st_size) for path in directory.iterdir() if path.is_file()}
 
 
 def restore_from_stdin(cluster, content, directory, *flags):
@@ -572,7 +572,8 @@ class Incremental(unittest.TestCase):
     def assert_no_leftovers(self, directory):
         name = (directory / "CURRENT").read_text().split()[0]
         manifest = json.loads((directory / name).read_text())
-        self.assertEqual({path.name for path in directory.iterdir() if path.suffix != ".zst"},
+        self.assertEqual({path.name for path in directory.iterdir()
+                          if path.suffix != ".zst" and not re.fullmatch(r"before-\w+", path.name)},
                          {"BACKUP", "LOCK", "CURRENT", name, manifest["genesis"], f"state-{manifest['at']['index']}"})
         self.assertEqual(sorted(path.stat().st_size for path in directory.glob("*.zst")),
                          sorted(archive["file_bytes"] for archive in manifest["archives"]))
@@ -691,7 +692,7 @@ class Incremental(unittest.TestCase):
                 cluster.run("snapshot", "take")
             outcomes = set()
             for fault in ("write:%d:ENOSPC", "sync:%d:EIO", "rename:%d:KILL", "remove:%d:KILL"):
-                for call in range(1, 30):
+                for call in range(1, 40):
                     shutil.rmtree(directory, ignore_errors=True)
                     shutil.copytree(original, directory)
                     shim = {"LD_PRELOAD": str(BUILD / "libraftd_disk_shim.so"), "RAFTD_SHIM_DIR": str(directory),
@@ -701,7 +702,8 @@ class Incremental(unittest.TestCase):
                             break
                     outcomes.add((verified_lsn(cluster, directory), save_into(cluster, directory)["fetched_archives"]))
                     self.assert_no_leftovers(directory)
-                self.assertTrue(1 < call < 29, fault)
+                    self.assertEqual({verified_lsn(cluster, path) for path in directory.glob("before-*")}, {1})
+                self.assertTrue(1 < call < 39, fault)
             self.assertEqual(outcomes, {(1, 2), (1, 1), (1, 0), (3, 0)})
 
     def test_foreign_and_newer_directories_are_refused(self):

@@ -183,9 +183,11 @@ BackupContents grown_backup_files(uint64_t rounds, uint32_t added_archives) {
     return snapshot::backup_files(files, "/member");
 }
 
-Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents) {
+Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents,
+                                const BackupDirWriter::History& history = {}) {
     BackupDirWriter writer(files, "/backup", {[](uint64_t) { return Result<void>(); }, [](LogTime) { return true; }});
     TRY_VOID(writer.open(std::nullopt, [] { return true; }));
+    writer.set_history(history);
     for (const auto& [name, content] : contents) {
         if (writer.has_file(name)) continue;
         TRY_VOID(writer.begin_file(name, content.size()));
@@ -195,12 +197,12 @@ Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents
 }
 
 /// Verifies the backup directory and returns the content of CURRENT, or the error message if the backup is unusable.
-std::string verified_current_line(io::Files& files) {
-    auto backup = open_backup_dir(files, "/backup");
+std::string verified_current_line(io::Files& files, const std::string& dir = "/backup") {
+    auto backup = open_backup_dir(files, dir);
     if (!backup) return backup.error().message;
     if (auto verified = backup->verify(); !verified) return verified.error().message;
     std::string line;
-    io::read_file(files, "/backup/CURRENT", 1000, line);
+    io::read_file(files, dir + "/CURRENT", 1000, line);
     return line;
 }
 
@@ -393,9 +395,32 @@ TEST(BackupDir, PowerLossLeavesPreviousOrNewBackup) {
             const auto resumed = save_into_test_dir(files, next);
             ASSERT_TRUE(resumed) << resumed.error().message;
             ASSERT_EQ(verified_current_line(files), next.front().second);
-            ASSERT_EQ(list_backup_dir(storage).size(), next.size() + 1);  // including BACKUP
+            // A power loss before the switch can leave an additional generation, but never a partial one.
+            const std::vector<std::string> generations = Generations(files, "/backup").list().value();
+            ASSERT_TRUE(!has_previous || !generations.empty());
+            for (const std::string& name : generations)
+                ASSERT_EQ(verified_current_line(files, "/backup/" + name),
+                          (has_previous ? previous : next).front().second);
+            ASSERT_EQ(list_backup_dir(storage).size(), next.size() + 1 + generations.size());  // including BACKUP
         }
     }
+}
+
+// A wrong clock on this machine or on the member must not delete the only backup from before a mistake.
+TEST(BackupDir, GenerationExpiresOnlyByBothClocks) {
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files(storage);
+    const auto count_after_save = [&](uint32_t archives, uint64_t own_s, uint64_t member_s) {
+        EXPECT_TRUE(save_into_test_dir(files, grown_backup_files(1, archives),
+                                       {seconds(100), WallTime{own_s * 1000}, WallTime{member_s * 1000}}));
+        return Generations(files, "/backup").list().value().size();
+    };
+    EXPECT_EQ(count_after_save(0, 1000, 1000), 0u);
+    EXPECT_EQ(count_after_save(1, 5, 1000), 1u);
+    EXPECT_EQ(count_after_save(1, 1090, 1090), 1u);
+    EXPECT_EQ(count_after_save(1, 9000, 1090), 1u);
+    EXPECT_EQ(count_after_save(1, 1090, 9000), 1u);
+    EXPECT_EQ(count_after_save(1, 1110, 1110), 0u);
 }
 
 }  // namespace

@@ -1,0 +1,96 @@
+"""Tests the earlier backups in a backup directory. Without them, the save after a mistaken trim would destroy the only
+copy of the records."""
+
+import fcntl
+import json
+import unittest
+
+from tests.e2e.storage.backup_test import Restored, restore, save_into, verified_lsn
+from tests.harness.cluster import Cluster, main
+from tests.harness.tiers import long_tier
+
+
+class Generations(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1, gateways=0))
+        self.directory = self.cluster.work / "backup"
+
+    def save(self, *flags, record=None):
+        if record:
+            self.cluster.run("append", record)
+        return save_into(self.cluster, self.directory, *flags)
+
+    def generations(self):
+        return sorted(self.directory.glob("before-*"))
+
+    def test_records_survive_a_mistaken_trim_and_later_saves(self):
+        self.save(record="precious")
+        self.cluster.run("trim", "--before", "end", "--yes")
+        previous = self.save().get("previous")
+        self.save(record="later")
+        self.assertEqual([verified_lsn(self.cluster, path) for path in self.generations()], [1, 1])
+        self.assertEqual(previous, str(self.generations()[0]))
+        self.assertIsNone(self.save()["previous"])  # nothing has changed
+
+        self.cluster.run("stop")
+        restore(self.cluster, previous, self.cluster.work / "new", "--nodes", 1)
+        with Restored(self.cluster.work, self.cluster.work / "new", ["n1"]) as new:
+            self.assertEqual(new.records("n1"), [(1, "precious")])
+
+    @long_tier
+    def test_only_keep_deletes_generations(self):
+        for record in "abcd":
+            self.save(record=record)
+        oldest, annotated, recent = self.generations()
+        oldest = oldest.rename(self.directory / "before-20200101T000000Z")
+        annotated = annotated.rename(self.directory / "before-20200102T000000Z")
+        (annotated / "notes.txt").write_text("mine")
+        (self.directory / "before-the-migration").mkdir()
+
+        self.assertEqual(self.save()["deleted_backups"], 0)
+        self.assertEqual(self.save("--keep", "7d")["deleted_backups"], 2)
+        self.assertEqual([oldest.exists(), [path.name for path in annotated.iterdir()]], [False, ["notes.txt"]])
+        self.assertEqual(verified_lsn(self.cluster, recent), 3)
+
+        mirrored = self.save("--keep", "0", record="e")
+        self.assertEqual((mirrored["previous"], mirrored["deleted_backups"]), (None, 1))
+        self.assertEqual(self.generations(), [annotated, self.directory / "before-the-migration"])
+        self.assertEqual(verified_lsn(self.cluster, self.directory), 5)
+        for arguments in ["--into", "s3://bucket/prefix", "--keep", "0"], ["../file.tar", "--keep", "7d"]:
+            self.assertIn("--keep", self.cluster.run("snapshot", "save", *arguments, check=2).stderr)
+
+    @long_tier
+    def test_generation_shares_only_files_that_never_change(self):
+        self.save(record="a")
+        self.save(record="b")
+        generation, = self.generations()
+        archive, = generation.glob("*.zst")
+        self.assertEqual([path for path in generation.iterdir() if path.stat().st_nlink > 1], [archive])
+
+        # The corruption of a shared file is repaired in every backup.
+        archive.write_bytes(archive.read_bytes()[:-1])
+        self.assertEqual(self.save()["corrupt_archives"], 1)
+        self.assertEqual(verified_lsn(self.cluster, generation), 1)
+
+    @long_tier
+    def test_generation_is_locked_with_its_directory_and_never_saved_into(self):
+        self.save(record="a")
+        generation = self.save(record="b")["previous"]
+        self.assertIn("earlier backup", self.cluster.run("snapshot", "save", "--into", generation, check=7).stderr)
+        with open(self.directory / "LOCK", encoding="utf-8") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            self.assertIn("in use", self.cluster.run("snapshot", "verify", generation + "/", check=7).stderr)
+
+    @long_tier
+    def test_backup_without_current_is_kept(self):
+        self.save(record="precious")
+        (self.directory / "CURRENT").unlink()
+        self.cluster.run("trim", "--before", "end", "--yes")
+        self.save()
+        generation, = self.generations()
+        inspected = json.loads(self.cluster.run("snapshot", "verify", generation, "-o", "json").stdout)["files"][0]
+        self.assertEqual((inspected["first_lsn"], inspected["lsn"]), (1, 1))
+
+
+if __name__ == "__main__":
+    main()
