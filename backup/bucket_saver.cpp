@@ -7,6 +7,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "base/layout.h"
+#include "base/shell_quote.h"
 #include "snapshot/file_names.h"
 #include "state/clock_history.h"
 
@@ -682,8 +683,9 @@ Result<void> BucketSaver::delete_expired() {
     // The marker is stored before the manifest that follows its gap, so it must be read after the listing.
     TRY(is_suspended, has_unverified_gap(bucket_));
     if (is_suspended && is_following_)
-        return error(Errc::unavailable, describe_unverified_gap(bucket_),
-                     fmt::format("raftctl snapshot inspect {} lists the restorable periods", bucket_.location()));
+        return error(
+            Errc::unavailable, describe_unverified_gap(bucket_),
+            shell_join({"raftctl", "snapshot", "inspect", bucket_.location()}) + " lists the restorable periods");
     if (is_suspended) {
         origin_.warn(describe_unverified_gap(bucket_));
         return {};

@@ -14,6 +14,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         part_encoder.cpp
         partitions.cpp
         requests.cpp
+        retention.cpp
         session/appender.cpp
         session/atomic_topics.cpp
         session/connection_pool.cpp

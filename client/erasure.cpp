@@ -60,6 +60,13 @@ std::string client::list_unerased_members(const pb::Erasure& erasure) {
     return names.empty() ? "the members" : names;
 }
 
+EraseResult client::decode_erase_result(const pb::Erasure& erasure) {
+    EraseResult result;
+    for (const pb::Erasure::Obstacle& remnant : erasure.remnants())
+        result.remnants.push_back({remnant.kind(), remnant.subject(), remnant.message(), remnant.hint()});
+    return result;
+}
+
 Error client::unfinished_erasure_error(const pb::Erasure& erasure) {
     const auto& obstacles = erasure.obstacles();
     const auto first = std::ranges::find_if_not(obstacles, only_delays);
@@ -75,7 +82,7 @@ Error client::unfinished_erasure_error(const pb::Erasure& erasure) {
     return error(Errc::conflict, message, first->hint());
 }
 
-Result<void> Client::erase(const EraseOptions& options) {
+Result<EraseResult> Client::erase(const EraseOptions& options) {
     if (!options.wait && (!options.superseded || options.timeout))
         return error(Errc::bad_input, "the options `superseded` and `timeout` of an erasure require `wait`");
 
@@ -83,13 +90,13 @@ Result<void> Client::erase(const EraseOptions& options) {
     request.mutable_erase()->set_omits_superseded(!options.superseded);
     if (!options.wait) {
         TRY_VOID(impl_->call_retention(request));
-        return {};
+        return EraseResult{};
     }
 
     const Duration timeout = options.timeout ? client::to_bounded_duration(*options.timeout) : impl_->timeout();
     TRY(info, client::await_erasure(*this, request.erase(), timeout));
-    if (info.erasure().state() == pb::Erasure::DONE) return {};
-    return client::unfinished_erasure_error(info.erasure());
+    if (info.erasure().state() != pb::Erasure::DONE) return client::unfinished_erasure_error(info.erasure());
+    return client::decode_erase_result(info.erasure());
 }
 
 }  // namespace raftd

@@ -8,6 +8,7 @@
 #include "client/decode.h"
 #include "client/lookups.h"
 #include "client/partitions.h"
+#include "client/retention.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 #include "proto/serialize.h"
@@ -32,9 +33,7 @@ Result<RetentionInfo> change_rule(Client::Impl& impl, pb::RuleChange::Op op, std
     request.mutable_change_rule()->set_pattern(std::string(pattern));
     request.mutable_change_rule()->set_age_ms(rule.age ? static_cast<uint64_t>(rule.age->count()) : 0);
     request.mutable_change_rule()->set_bytes_max(rule.bytes.value_or(0));
-    if (rule.compact)
-        request.mutable_change_rule()->set_tombstone_ms(
-            rule.tombstone_age ? static_cast<uint64_t>(rule.tombstone_age->count()) : kDefaultTombstoneMs);
+    if (rule.compact) request.mutable_change_rule()->set_tombstone_ms(client::encode_tombstone_age(rule.tombstone_age));
 
     TRY(state, impl.call_retention(request));
     return client::decode_retention(*state);
@@ -340,11 +339,16 @@ Result<void> Client::delete_topics(const std::vector<std::string>& names) {
 // Retention.
 
 Result<TrimResult> Client::trim(Location before, const Scope& topic) {
+    TRY(outcome, client::request_trim(*this, before, topic));
+    return client::check_trim(std::move(outcome));
+}
+
+Result<client::TrimOutcome> client::request_trim(Client& client, Location before, const Scope& topic) {
     if (topic.is_pattern()) return error(Errc::bad_input, "a trim applies to one topic, not to a pattern");
 
     // If the topic is replaced between these two calls, the leader rejects the trim.
-    TRY(scope, resolve_scope(*this, topic));
-    TRY(position, locate(before, topic));
+    TRY(scope, resolve_scope(client, topic));
+    TRY(position, client.locate(before, topic));
 
     pb::Request request;
     if (before.time_ms()) request.set_located_time_ms(*before.time_ms());
@@ -355,13 +359,8 @@ Result<TrimResult> Client::trim(Location before, const Scope& topic) {
         request.mutable_trim()->set_before(raw(as_lsn(position)));
     }
 
-    TRY(state, impl_->call_retention(request));
-    return TrimResult{Lsn{state->first_lsn()},
-                      client::unless_zero(Lsn{state->held_at()}),
-                      state->held_by(),
-                      client::unless_zero(Lsn{state->erasable_before()}),
-                      client::decode_retention(*state).rules,
-                      Lsn{state->erase_before()}};
+    TRY(state, Internals::of(client)->call_retention(request));
+    return decode_trim(*state, Lsn{request.trim().before()});
 }
 
 Result<RetentionInfo> Client::retention() {

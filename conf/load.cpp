@@ -9,6 +9,7 @@
 #include <filesystem>
 
 #include "base/format.h"
+#include "base/shell_quote.h"
 #include "base/uuid.h"
 #include "conf/config_index.h"
 #include "conf/settings_table.h"
@@ -67,7 +68,8 @@ Error problems_to_error(const std::vector<Problem>& problems) {
 
     const std::string file = first.location.substr(0, first.location.find(':'));
     if (hint.empty())
-        hint = more == 0 ? "correct it in " + file : fmt::format("raftctl config check {} lists all errors", file);
+        hint = more == 0 ? "correct it in " + file
+                         : shell_join({"raftctl", "config", "check", file}) + " lists all errors";
     return error(Errc::bad_input, std::move(message), std::move(hint));
 }
 

@@ -64,6 +64,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         retention/eraser.cpp
         retention/erasure_judge.cpp
         retention/erasure_obstacles.cpp
+        retention/erasure_remnants.cpp
         retention/expirer.cpp
         retention/planner.cpp
         retention/trim_finder.cpp

@@ -12,6 +12,8 @@ import time
 
 import raftd
 
+FOREVER_MS = 2**53 - 1
+
 
 def write(url, key, value):
     """Sets the value of `key`, or deletes the key if `value` is None."""
@@ -25,36 +27,24 @@ def write(url, key, value):
 class Table:
     def __init__(self):
         self.values, self.topic_id, self.next_position = {}, None, 1
-        self.refreshed_at, self.safe_s = 0, 10
 
     def refresh(self, log):
-        while True:
-            started_at = time.time()  # Unlike monotonic(), this clock runs during a suspend.
-            topic = log.topic("prices")
-            if topic is None:
-                self.__init__()
-                return
-            if not (topic.policy and topic.policy.compact):
-                sys.exit("prices is not compacted; run: raftctl retention set --topic prices --compact")
+        topic = log.topic("prices")
+        if topic is None or topic.id != self.topic_id:
+            self.__init__()
+        if topic is None:
+            return
+        if not topic.policy or topic.policy.tombstone_age_ms != FOREVER_MS:
+            sys.exit("prices must keep its tombstones; run: raftctl retention set --topic prices --compact")
 
-            self.safe_s = topic.policy.tombstone_age_ms / 1000 / 2
-            can_continue = topic.id == self.topic_id and started_at < self.refreshed_at + self.safe_s
-            records = log.tail(self.next_position if can_continue else "first", topic=topic)
-            newest = {record.key: record for record in records}
-
-            # An outage can also delay the read itself.
-            if time.time() < (self.refreshed_at if can_continue else started_at) + self.safe_s:
-                break
-            print("the read took too long; starting over", file=sys.stderr)
-
-        values = self.values if can_continue else {}
-        for key, record in newest.items():
+        start = self.next_position if self.topic_id else "first"
+        for record in log.tail(start, topic=topic):
             if record.is_tombstone:
-                values.pop(key, None)
+                self.values.pop(record.key, None)
             else:
-                values[key] = record.data
-        self.values, self.topic_id, self.refreshed_at = values, topic.id, started_at
-        self.next_position = max([topic.next_position, *(record.position + 1 for record in newest.values())])
+                self.values[record.key] = record.data
+            self.next_position = record.position + 1
+        self.topic_id, self.next_position = topic.id, max(self.next_position, topic.next_position)
 
 
 def watch(log):
@@ -65,10 +55,8 @@ def watch(log):
             table.refresh(log)
             yield table.values
 
-            # This tail only ends the wait, because its records do not show how far behind it is.
-            wait_s = min(table.safe_s / 2, 5)
             with contextlib.suppress(TimeoutError):
-                next(log.tail(table.next_position, follow=True, timeout=wait_s, topic="prices"), None)
+                next(log.tail(table.next_position, follow=True, timeout=5, topic="prices"), None)
         except raftd.Refused as refusal:
             if refusal.code in ("no_topic", "trimmed"):
                 table = Table()

@@ -7,6 +7,7 @@
 
 #include "base/format.h"
 #include "base/layout.h"
+#include "base/shell_quote.h"
 #include "conf/address_file.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
@@ -37,7 +38,7 @@ Result<void> share_files(const std::string& config) {
                                    cluster / "tls/client.key", cluster / "tls/authority"})
         if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
             return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()), errno,
-                            "chmod go= " + secret.string());
+                            shell_join({"chmod", "go=", secret.string()}));
 
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
     for (const fs::path& directory : {cluster, cluster / "tls", member, tls}) change_mode(directory, S_IWGRP, S_IXGRP);

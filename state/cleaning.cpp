@@ -14,10 +14,10 @@ namespace {
 
 constexpr size_t kPlanRowsPerBlock = 256;
 
-/// Returns the LSN at which the removal of tombstones stops. A topic keeps its last record, because many Kafka clients
-/// commit only the offset after a record that they have received, and would otherwise never reach the end.
+/// Returns the LSN at which the removal of tombstones stops. At one feature level, a topic keeps its last record. At
+/// the others, a Kafka group that stands before a removed last record is reported at the end (CursorLag).
 Lsn find_sweep_end(const State& state, const TopicFloor& floor) {
-    return state.feature_level() >= kLastRecordLevel ? floor.end_lsn - 1 : Lsn{UINT64_MAX};
+    return state.feature_level() == kLastRecordLevel ? floor.end_lsn - 1 : Lsn{UINT64_MAX};
 }
 
 /// Makes the rows of one plan from the state and the preceding plan.

@@ -39,7 +39,7 @@ struct LsnRange {
 };
 
 inline constexpr uint64_t kForeverMs = UINT64_MAX;
-/// The lowest feature levels at which the state has position marks, and at which plans spare a topic's last record.
+/// The lowest feature level with position marks, and the only level at which plans spare a topic's last record.
 inline constexpr uint32_t kPositionMarksLevel = 5, kLastRecordLevel = 5;
 
 /// What a retention rule demands. A rule states the complete policy of its topics.

@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "base/os_error.h"
 #include "base/printable.h"
+#include "base/shell_quote.h"
 #include "base/uuid.h"
 #include "view/advice.h"
 #include "view/backup.h"
@@ -488,7 +489,7 @@ private:
         if (view_.members.size() > 1) return repair + "keep it, and run raftctl why again";
         const auto process = processes_.find(name);
         return fmt::format("{}copy its log to another disk with raftctl snapshot restore {} NEW_DIR", repair,
-                           process != processes_.end() ? process->second.data_dir : "DATA_DIR");
+                           process != processes_.end() ? shell_quote(process->second.data_dir) : "DATA_DIR");
     }
 
     /// Returns the value of the `member=` field in `alarm`, or an empty string if there is no such field.

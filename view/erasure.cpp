@@ -13,6 +13,14 @@ Json erasure_member_to_json(const pb::Erasure::Member& member) {
     return Json::object().add("name", member.name()).add("erased", is_erased);
 }
 
+Json obstacle_to_json(const pb::Erasure::Obstacle& obstacle) {
+    return Json::object()
+        .add("kind", obstacle.kind())
+        .add("subject", obstacle.subject())
+        .add("message", obstacle.message())
+        .add("hint", obstacle.hint());
+}
+
 }  // namespace
 
 void add_erasure(Json& json, const pb::Erasure& erasure) {
@@ -21,14 +29,8 @@ void add_erasure(Json& json, const pb::Erasure& erasure) {
         .add("members", Json::array_of(erasure.members(), erasure_member_to_json));
 }
 
-Json obstacles_to_json(const pb::Erasure& erasure) {
-    return Json::array_of(erasure.obstacles(), [](const pb::Erasure::Obstacle& obstacle) {
-        return Json::object()
-            .add("kind", obstacle.kind())
-            .add("subject", obstacle.subject())
-            .add("message", obstacle.message())
-            .add("hint", obstacle.hint());
-    });
-}
+Json obstacles_to_json(const pb::Erasure& erasure) { return Json::array_of(erasure.obstacles(), obstacle_to_json); }
+
+Json remnants_to_json(const pb::Erasure& erasure) { return Json::array_of(erasure.remnants(), obstacle_to_json); }
 
 }  // namespace raftd::view

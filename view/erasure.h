@@ -11,5 +11,7 @@ namespace raftd::view {
 void add_erasure(Json& json, const pb::Erasure& erasure);
 /// Returns an array with the kind, the subject, the message and the hint of each obstacle.
 Json obstacles_to_json(const pb::Erasure& erasure);
+/// Returns an array of the same form with what a finished erasure leaves on the disks.
+Json remnants_to_json(const pb::Erasure& erasure);
 
 }  // namespace raftd::view

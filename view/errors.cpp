@@ -35,6 +35,7 @@ constexpr PublishedReason kPublishedReasons[] = {
     {Reason::superseded, "superseded"},
     {Reason::precondition_expired, "precondition_expired"},
     {Reason::policy_violation, "policy_violation"},
+    {Reason::held, "held"},
     {Reason::busy, "busy"},
     {Reason::leader_unknown, "unknown"},
     {Reason::no_majority, "no_majority"},

@@ -79,6 +79,10 @@ Result<int64_t> parse_epoch(std::string_view text) {
     if (seconds.size() > 11)
         return invalid_time_error(
             fmt::format("\"{}\" is too far in the future: expected seconds since 1970, not milliseconds", text));
+    // These are the lengths of YYMMDD and YYYYMMDD. As seconds, they would mean the years 1970 to 1973.
+    if (seconds.size() >= 6 && seconds.size() <= 8)
+        return invalid_time_error(
+            fmt::format("\"{}\" could be a date or seconds since 1970; write a date as 2026-11-20", text));
 
     TimeScanner scanner(text.substr(seconds.size()));
     auto ms = scanner.consume_fraction();

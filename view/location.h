@@ -28,7 +28,8 @@ struct ParsedTime {
 };
 /// Parses `1732100000[.5]` (seconds since the Unix epoch), `2026-11-20`, or
 /// `2026-11-20T10:00[:30[.250]][Z|+01:00]` (RFC 3339; a space may replace the T). A time without a zone is
-/// local time. Fails with Errc::bad_input if the text is malformed or the date is before 1970.
+/// local time. Fails with Errc::bad_input if the text is malformed, the date is before 1970, or the seconds have 6 to
+/// 8 digits and so resemble a date.
 Result<ParsedTime> parse_timestamp(std::string_view text);
 /// Parses `text` like parse_timestamp() and returns milliseconds since the Unix epoch.
 Result<int64_t> parse_time_ms(std::string_view text);

@@ -27,9 +27,14 @@ bool read_confirmation(const std::string& expected) {
     return line == expected || (expected == "y" && (line == "Y" || line == "yes"));
 }
 
+std::string format_confirmed_command(Context context) {
+    if (!context.resolved_arguments.empty()) context.arguments = context.resolved_arguments;
+    return command_line_with_flag(context, {"--yes"});
+}
+
 Error ambiguous_target_error(const Context& context, const std::string& subject, const LocatedCluster& local) {
     return error(Errc::bad_input, fmt::format("ambiguous target: {} than {}", subject, local.file),
-                 command_line_with_flag(context, "--cluster " + shell_quote(local.dir)));
+                 command_line_with_flag(context, {"--cluster", local.dir}));
 }
 
 /// Fails if a flag or an environment variable names the endpoints of a cluster other than `local`. Commands
@@ -76,7 +81,7 @@ std::optional<Result<Report>> confirm(const Context& context, const LocatedClust
     if (loss.empty() || confirm_options.yes) return std::nullopt;
     if (::isatty(STDIN_FILENO) != 1 || ::isatty(STDERR_FILENO) != 1)
         return error(Errc::bad_input, fmt::format("this would {}; nothing was done", loss),
-                     command_line_with_flag(context, "--yes"));
+                     format_confirmed_command(context));
 
     // The prompt is printed even with --quiet.
     std::cerr << "This would " << escape_unprintable(loss) << ". "

@@ -8,6 +8,7 @@
 #include "cli/cluster/query.h"
 #include "client/decode.h"
 #include "client/lookups.h"
+#include "client/retention.h"
 #include "conf/units.h"
 #include "state/topic_retention.h"
 #include "view/writers.h"
@@ -22,7 +23,8 @@ uint64_t to_stored_ms(std::optional<std::chrono::milliseconds> time) {
 }
 
 state::TopicPolicy policy_of(const RetentionRule& rule) {
-    return state::Rule{to_stored_ms(rule.age), to_stored_ms(rule.tombstone_age), rule.bytes.value_or(0)}.policy();
+    const uint64_t tombstone_ms = rule.compact ? client::encode_tombstone_age(rule.tombstone_age) : 0;
+    return state::Rule{to_stored_ms(rule.age), tombstone_ms, rule.bytes.value_or(0)}.policy();
 }
 
 /// Returns the policy that `topic` has under `rule`, which may be null.

@@ -702,7 +702,7 @@ private:
 
     /// Returns the original command line with --resume.
     std::string resume_command() const {
-        return options_.resume ? command_line(context_) : command_line_with_flag(context_, "--resume");
+        return options_.resume ? command_line(context_) : command_line_with_flag(context_, {"--resume"});
     }
 
     void print_summary_json() {

@@ -169,14 +169,16 @@ Result<Report> trim_covered_records(const Context& context, Client& client, cons
         return explain_failure(trimmed.error(), fmt::format("the checkpoint was stored, but the trim {}: ", outcome));
     }
 
-    const bool is_held = trimmed->first_lsn <= checkpoint.upto;
+    const bool is_held = trimmed->result.first_lsn <= checkpoint.upto;
     if (is_held)
-        print_important_warning(
-            fmt::format("cursor {} still holds the records starting at LSN {}", trimmed->held_by, trimmed->first_lsn));
+        print_important_warning(fmt::format("cursor {} still holds the records starting at LSN {}", trimmed->held_by,
+                                            trimmed->result.first_lsn));
     Json json = checkpoint_to_json(checkpoint);
-    json.add("first_lsn", trimmed->first_lsn).add("held_by", is_held ? std::optional(trimmed->held_by) : std::nullopt);
+    json.add("first_lsn", trimmed->result.first_lsn)
+        .add("held_by", is_held ? std::optional(trimmed->held_by) : std::nullopt);
     return Report(json).note(
-        fmt::format("{}; the first record is LSN {}", describe_stored(checkpoint), trimmed->first_lsn), Formats::all);
+        fmt::format("{}; the first record is LSN {}", describe_stored(checkpoint), trimmed->result.first_lsn),
+        Formats::all);
 }
 
 Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& options) {
@@ -217,7 +219,7 @@ Result<void> check_download_target(const Context& context, const CheckpointOptio
 
     TRY(path, resolve_output_file(options.file));
     if (std::error_code ec; !options.force && std::filesystem::is_regular_file(options.file, ec))
-        return error(Errc::conflict, options.file + " already exists", command_line_with_flag(context, "--force"));
+        return error(Errc::conflict, options.file + " already exists", command_line_with_flag(context, {"--force"}));
     return check_not_mounted(path, options.file);
 }
 

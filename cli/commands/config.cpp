@@ -252,7 +252,7 @@ Result<Report> config_show(const Context& context, const ConfigOptions& options)
     // Each file is a JSON document of its own.
     if (context.is_single_json() && files.size() > 1)
         return error(Errc::bad_input, "-o json can show only one file at a time",
-                     "raftctl config show " + files.front() + " -o json");
+                     shell_join({"raftctl", "config", "show", files.front(), "-o", "json"}));
 
     Report report;
     std::vector<Json> documents;

@@ -211,7 +211,7 @@ Result<void> check_explicit_target(const Context& context, const LocatedCluster&
         return {};
     return error(Errc::bad_input,
                  "there is no cluster in this directory; the nearest cluster is in the parent directory " + cluster.dir,
-                 command_line_with_flag(context, "--cluster " + shell_quote(cluster.dir)));
+                 command_line_with_flag(context, {"--cluster", cluster.dir}));
 }
 
 Report report_destroyed(const LocatedCluster& cluster, const std::vector<LocalMember>& former) {

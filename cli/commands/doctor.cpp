@@ -295,8 +295,9 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
         if (certificate.is_key_exposed)
             findings.push_back(
                 {Verdict::warning, "tls",
-                 fmt::format("the private key for {} is readable by other users; run chmod 600 {}.key",
-                             certificate.file, certificate.file.substr(0, certificate.file.rfind('.')))});
+                 fmt::format(
+                     "the private key for {} is readable by other users; run {}", certificate.file,
+                     shell_join({"chmod", "600", certificate.file.substr(0, certificate.file.rfind('.')) + ".key"}))});
         if (!certificate.info || !certificate.problem.empty()) {
             findings.push_back({Verdict::bad, "tls",
                                 certificate.file + ": " +

@@ -91,10 +91,8 @@ Result<ProposedRule> parse_rule_change(const RetentionOptions& options) {
     TRY(pattern, Pattern::parse(options.topic));  // the cluster stores the rule for NAME@* as NAME
     ProposedRule change{options.remove ? ProposedRule::Op::remove : ProposedRule::Op::set, {pattern.text()}};
     change.rule.compact = options.compact;
-    if (options.compact)
-        change.rule.tombstone_age = options.tombstone_age == Duration{}
-                                        ? std::chrono::days(1)
-                                        : std::chrono::milliseconds(options.tombstone_age.ms());
+    if (options.tombstone_age != Duration{})
+        change.rule.tombstone_age = std::chrono::milliseconds(options.tombstone_age.ms());
 
     TRY(bytes, parse_size_limit("--bytes", options.bytes));
     if (bytes == 0u)
@@ -303,8 +301,8 @@ void add_retention(Command& raftctl) {
                      "with --topic, keep only the newest record of each key; forever unless --age is given");
     compact.needs(topic);
     set.add_duration("--tombstone-age DUR", options.tombstone_age,
-                     "with --compact, how long a tombstone stays, which is how long a reader may take to read a topic; "
-                     "default 1d",
+                     "with --compact, how long a tombstone stays, which is how far a reader may fall behind; "
+                     "default: forever",
                      milliseconds(1))
         .needs(compact);
 

@@ -3,12 +3,12 @@
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
-#include "cli/records/cursor_hint.h"
 #include "cli/records/location_argument.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
 #include "client/admin.h"
 #include "client/lookups.h"
+#include "proto/erasure.h"
 
 namespace raftd::cli {
 namespace {
@@ -42,38 +42,16 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     return effect;
 }
 
-/// Names the tombstones and superseded values that a finished erasure can leave in the topic `only_topic`, or in any
-/// topic if that is empty.
-void note_remaining_keys(Report& report, Client& client, const std::string& only_topic) {
-    constexpr const char* kTombstones = "compacted topics may still have tombstones, which contain their keys";
-    const auto topics = client.topics(only_topic);
-    if (!topics) {
-        report.note(kTombstones, Formats::all);
-        return;
-    }
-
-    std::vector<std::string> compacted, no_longer_compacted;
-    for (const TopicInfo& topic : *topics) {
-        const bool is_selected = only_topic.empty() || topic.name == only_topic;
-        const bool has_records = topic.end_lsn != Lsn{};
-        if (!is_selected || !has_records || !topic.has_gaps) continue;
-        if (is_compacted(topic))
-            compacted.push_back(topic.name);
+/// Names what the topics' policies keep despite a finished erasure.
+void note_remnants(const Context& context, Report& report, const EraseResult& erased) {
+    for (const EraseResult::Remnant& remnant : erased.remnants) {
+        const std::string text = remnant.message + "; " + add_cluster_flag(context, remnant.hint);
+        // A key is less of a surprise than a value.
+        if (remnant.kind == proto::kObstacleCompactionOff)
+            print_important_warning(text);
         else
-            no_longer_compacted.push_back(topic.name);
+            report.note(text, Formats::all);
     }
-
-    // The leader blocks the erasure of a single topic in this case.
-    if (only_topic.empty() && !no_longer_compacted.empty())
-        print_important_warning(fmt::format(
-            "topics that are no longer compacted keep their superseded values, even after a tombstone: {}; to erase "
-            "those values, compact the topics again and run raftctl trim --erase",
-            format_short_list(no_longer_compacted)));
-    if (!compacted.empty())
-        report.note(fmt::format("{}: {}; to erase them, run raftctl trim --erase again now, and once more after the "
-                                "tombstone age; a topic keeps its last record",
-                                kTombstones, format_short_list(compacted)),
-                    Formats::all);
 }
 
 /// Explains that some trimmed records wait for a trim of the log before `lsn`.
@@ -97,24 +75,25 @@ Result<ErasureOutcome> erase_trimmed(const Context& context, ClusterConnection& 
 
 /// Returns `json` with the outcome of `erasure`, which is a success only if the erasure is done. The message of a
 /// failure starts with `prefix`.
-Result<Report> report_erasure(Client& client, const Result<ErasureOutcome>& erasure, const std::string& topic,
-                              Json json, const std::string& prefix) {
+Result<Report> report_erasure(const Context& context, Client& client, const Result<ErasureOutcome>& erasure, Json json,
+                              const std::string& prefix) {
     if (!erasure) return explain_failure(erasure.error(), prefix);
 
     Report report(json.add("erasable_before_lsn", erasure->trim_needed_before)
                       .add("erased", !erasure->failure)
-                      .add("obstacles", erasure->obstacles));
+                      .add("obstacles", erasure->obstacles)
+                      .add("remnants", erasure->remnants_json));
     if (erasure->failure) return report.fail(explain_failure(*erasure->failure, prefix), Formats::all);
 
     report.summary(kErasedSummary);
-    note_remaining_keys(report, client, topic);
+    note_remnants(context, report, erasure->result);
     return report.warning(describe_paused_rules(client), Formats::all);
 }
 
 Result<Report> run_erase(const Context& context, const TrimOptions& options) {
     TRY(connection, connect(context));
     if (auto end = confirm_trim(context, connection, options.confirm, predict_erasure(connection, {}))) return *end;
-    return report_erasure(connection.client, erase_and_wait(context, connection, {}), {}, Json::object(), {});
+    return report_erasure(context, connection.client, erase_and_wait(context, connection, {}), Json::object(), {});
 }
 
 /// Returns the position in `scope` that the user means by `given`, which was written as `text`.
@@ -129,7 +108,7 @@ Result<Position> resolve_trim_point(const Context& context, Client& client, cons
     }
 
     TRY(position, resolve_location(context, client, scope, location, text));
-    // Never delete by timestamps that are unreliable.
+    // Never delete by a future time or by timestamps that are unreliable.
     if (location.time_ms()) TRY_VOID(client::Admin(client).check_time(*location.time_ms()));
     return position;
 }
@@ -142,20 +121,14 @@ Result<void> check_single_partition(Client& client, const std::string& name) {
     return remaining_partitions_error(others, "trim each partition without --erase, and then run raftctl trim --erase");
 }
 
-Error held_error(const TrimResult& result) {
-    return error(
-        Errc::conflict,
-        fmt::format("cannot trim LSN {} or later records: cursor {} holds them", result.first_lsn, result.held_by),
-        fmt::format("move the cursor with {}; add --no-hold to release its hold",
-                    cursor_set_command(result.held_by, "LSN")));
-}
-
 Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.before.empty()) return run_erase(context, options);
 
     TRY(given, parse_location_argument(options.before));
     TRY(connection, connect(context));
     Client& client = connection.client;
+    // Nothing is looked up in a cluster that the user may not have meant.
+    TRY_VOID(check_unambiguous_target(context, connection.cluster));
     // Refuse before anything is trimmed if the erasure could not follow.
     if (options.erase) TRY_VOID(check_may_erase(client));
     TRY(scope, find_scope(context, client, options.topic));
@@ -183,12 +156,11 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     const Context resolved = with_resolved_location(context, options.before, position);
     if (auto end = confirm_trim(resolved, connection, options.confirm, effect, json)) return *end;
 
-    TRY(result, scope.is_topic() ? client.trim(client::in_scope(position, scope), scope)
-                                 : trim_as_previewed(client, before, effect));
+    TRY(outcome, scope.is_topic() ? client::request_trim(client, client::in_scope(position, scope), scope)
+                                  : trim_as_previewed(client, before, effect));
     if (effect && !effect->overtaken.empty())
         print_warning(context, "this trim overtakes " + format_overtaken_cursors(effect->overtaken));
-    // If a hold has stopped the trim early, the command fails, although the records before the hold are trimmed.
-    if (result.held_at && *result.held_at < before) return held_error(result);
+    TRY(result, client::check_trim(std::move(outcome)));
 
     // The trim is reported at once, because an erasure can take long, and can fail.
     if (scope.is_topic()) {
@@ -203,7 +175,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     json.add("overtaken_cursors", overtaken_cursors_json(effect));
 
     if (options.erase)
-        return report_erasure(client, erase_trimmed(context, connection, scope, result), options.topic, std::move(json),
+        return report_erasure(context, client, erase_trimmed(context, connection, scope, result), std::move(json),
                               "the trim succeeded, but ");
 
     Report report(json.add("erasable_before_lsn", result.erasable_before));

@@ -410,20 +410,14 @@ std::string wrap_help_text(const std::string& text, size_t column) {
     return out;
 }
 
-std::string command_line(const Context& context) {
-    std::string line = "raftctl";
-    for (const std::string& argument : context.arguments) line += " " + shell_quote(argument);
-    return line;
-}
+std::string command_line(const Context& context) { return command_line_with_flag(context, {}); }
 
-std::string command_line_with_flag(const Context& context, const std::string& flag) {
+std::string command_line_with_flag(const Context& context, const std::vector<std::string>& flag) {
+    std::vector<std::string> words = context.arguments;
     // Words after `--` are not flags, so insert the flag before it.
-    const auto flags_end = std::ranges::find(context.arguments, "--");
-    std::string line = "raftctl";
-    for (auto word = context.arguments.begin(); word != flags_end; ++word) line += " " + shell_quote(*word);
-    line += " " + flag;
-    for (auto word = flags_end; word != context.arguments.end(); ++word) line += " " + shell_quote(*word);
-    return line;
+    words.insert(std::ranges::find(words, "--"), flag.begin(), flag.end());
+    words.insert(words.begin(), "raftctl");
+    return shell_join(words);
 }
 
 const char* nonempty_env(const char* name) {

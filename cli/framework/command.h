@@ -42,7 +42,10 @@ struct Context {
     AutoMode progress = AutoMode::automatic;
     AutoMode color = AutoMode::automatic;
     std::vector<std::string> arguments;  // the original command line without the program's name
-    Command* raftctl = nullptr;          // the root command, for commands that run other commands
+    /// If not empty, `arguments` with a location replaced by its number in the target cluster. Only the hint that asks
+    /// for --yes may use these words, because the number means other records in another cluster.
+    std::vector<std::string> resolved_arguments;
+    Command* raftctl = nullptr;  // the root command, for commands that run other commands
 
     bool is_json() const { return output != Output::text; }
     bool is_single_json() const { return output == Output::json; }
@@ -168,8 +171,8 @@ std::string wrap_help_text(const std::string& text, size_t column);
 
 /// Returns the original command line, shell-quoted, for use in a hint.
 std::string command_line(const Context& context);
-/// Returns the original command line with `flag` added, for use in a hint.
-std::string command_line_with_flag(const Context& context, const std::string& flag);
+/// Returns the original command line with the words of `flag` added, shell-quoted, for use in a hint.
+std::string command_line_with_flag(const Context& context, const std::vector<std::string>& flag);
 
 /// Returns the value of the environment variable `name`, or nullptr if the variable is unset or empty.
 const char* nonempty_env(const char* name);

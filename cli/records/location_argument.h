@@ -33,10 +33,11 @@ inline Result<Position> resolve_location(const Context& context, Client& client,
     return position;
 }
 
-/// Returns `context` with `position` in place of the location `text` in its command line. A hint that repeats the
-/// command then affects exactly the records that the user was shown, even if `text` has moved on.
+/// Returns `context` with `position` in place of the location `text` in its resolved arguments. The hint that
+/// asks for --yes then affects exactly the records that the user was shown, even if `text` has moved on.
 inline Context with_resolved_location(Context context, const std::string& text, Position position) {
-    std::vector<std::string>& words = context.arguments;
+    context.resolved_arguments = context.arguments;
+    std::vector<std::string>& words = context.resolved_arguments;
     for (size_t i = words.size(); i-- > 1;) {
         // A topic can have the name of a location, such as `end`.
         if (words[i - 1] == "--topic") continue;

@@ -112,15 +112,12 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     return effect;
 }
 
-Result<TrimResult> trim_as_previewed(Client& client, Lsn before, const Result<TrimEffect>& effect) {
-    if (!effect || effect->hold.cursor.empty()) return client.trim(before);
+Result<client::TrimOutcome> trim_as_previewed(Client& client, Lsn before, const Result<TrimEffect>& effect) {
+    if (!effect || effect->hold.cursor.empty()) return client::request_trim(client, before);
 
-    TRY(result, client.trim(effect->hold.lsn));
-    if (result.held_by.empty() && result.first_lsn < before) {
-        result.held_at = result.first_lsn;
-        result.held_by = effect->hold.cursor;
-    }
-    return result;
+    TRY(outcome, client::request_trim(client, effect->hold.lsn));
+    if (outcome.held_by.empty() && outcome.result.first_lsn < before) outcome.held_by = effect->hold.cursor;
+    return outcome;
 }
 
 namespace {

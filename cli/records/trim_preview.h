@@ -7,6 +7,7 @@
 
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/connect.h"
+#include "client/retention.h"
 #include "state/trim_rules.h"
 
 namespace raftd::cli {
@@ -41,7 +42,7 @@ struct TrimEffect {
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim);
 /// Trims the log before `before`, but not beyond a hold that has limited the preview `effect`, even if that hold has
 /// moved since. The result then names the hold.
-Result<TrimResult> trim_as_previewed(Client& client, Lsn before, const Result<TrimEffect>& effect);
+Result<client::TrimOutcome> trim_as_previewed(Client& client, Lsn before, const Result<TrimEffect>& effect);
 /// Returns the effect of trimming the topic `scope` before the position `before`. Fails with `not_found` if `before` is
 /// after the topic's next position.
 Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Position before);

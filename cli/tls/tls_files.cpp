@@ -472,10 +472,10 @@ static Result<void> reject_ca_of_replaced_cluster(const ClusterCas& cas, const f
         const std::string old_ca = read_text_or_empty(io::asio::member_tls_files(entry.path()).members_ca);
         if (old_ca.find(cas.members.certificate) == std::string::npos) continue;
 
-        const std::string dir = shell_quote((cas.cluster_dir / kTlsDir / kCaDir).string());
+        const std::string dir = (cas.cluster_dir / kTlsDir / kCaDir).string();
         return error(Errc::conflict,
                      dir + " is the CA of the cluster that this one has replaced, and a lost machine may have its keys",
-                     "rm -r " + dir + " && raftctl tls init");
+                     shell_join({"rm", "-r", dir}) + " && raftctl tls init");
     }
     return {};
 }

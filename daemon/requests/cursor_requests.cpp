@@ -418,13 +418,13 @@ uint64_t CursorRequests::add_cursor_page(const Requester& to, const pb::CursorRe
             if (ends_before(topic, id.name)) return examined;
 
             if (query.of_groups() && !id.name.starts_with(kGroupCursorPrefix)) continue;
-            if (!query.in_all_topics() && !query.of_groups()) lag_.refresh(id, at->second);
-            if (query.of_groups()) lag_.refresh_final_gap(id, at->second);
+            const bool is_for_kafka = query.in_all_topics() || query.of_groups();
+            if (!is_for_kafka) lag_.refresh(id, at->second);
+            if (is_for_kafka) lag_.refresh_final_gap(id, at->second);
 
             pb::CursorInfo& info = *page.add_cursors();
             lag_.describe(id, at->second, info);
-            if (query.of_groups())
-                info.set_end(raw(state::end_of(id.scope(), state_.point().lsn_next, state_.topics())));
+            if (is_for_kafka) info.set_end(raw(state::end_of(id.scope(), state_.point().lsn_next, state_.topics())));
             if (query.in_all_topics()) info.set_metadata(at->second.metadata);
             metadata_bytes += info.metadata().size();
         }

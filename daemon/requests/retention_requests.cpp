@@ -10,6 +10,7 @@
 #include "daemon/requests/topic_policy.h"
 #include "daemon/retention/cleaner_report.h"
 #include "daemon/retention/erasure_judge.h"
+#include "daemon/retention/erasure_remnants.h"
 #include "daemon/retention/trim_finder.h"
 #include "proto/control.pb.h"
 #include "proto/serialize.h"
@@ -50,12 +51,20 @@ bool RetentionRequests::check_not_divergent(const Requester& from) {
     return false;
 }
 
-/// Returns true unless the request relies on a time whose timestamps are unreliable. Otherwise responds with an error.
+/// Returns true unless the request relies on a time that is in the future or whose timestamps are unreliable.
+/// Otherwise responds with an error.
 bool RetentionRequests::check_located_time(const Requester& from, const pb::Request& request) {
     if (!request.has_located_time_ms()) return true;
-    const Result<void> reliable = ages_.check_reliable_at(WallTime{request.located_time_ms()});
-    if (!reliable) send_error(clients_, from, reliable.error());
-    return static_cast<bool>(reliable);
+    Result<void> usable = ages_.check_reliable_at(WallTime{request.located_time_ms()});
+
+    // A future time selects every record, and is most likely a mistake. The margin allows for the client's clock.
+    constexpr uint64_t kAheadMsMax = 60'000;
+    if (usable && request.located_time_ms() > raw(replica_.read_clock(context_).time()) + kAheadMsMax)
+        usable = error(Errc::bad_input, "cannot trim before a time that is more than a minute in the future",
+                       "check the time and its zone; to delete all records, trim before `end`");
+
+    if (!usable) send_error(clients_, from, usable.error());
+    return static_cast<bool>(usable);
 }
 
 void RetentionRequests::handle_trim(const Requester& from, const pb::Request& request) {
@@ -305,6 +314,7 @@ void RetentionRequests::send_erasure(const Requester& to, const pb::ErasureTicke
     pb::Response response = describe_policy({});
     describe_erasure(state_.cleaning().find_erasure_end(Lsn{ticket.before()}), *response.mutable_retained());
     *erasure.mutable_ticket() = ticket;
+    if (erasure.state() == pb::Erasure::DONE) add_remnants(state_, ticket, erasure);
     *response.mutable_retained()->mutable_erasure() = std::move(erasure);
     send_response(clients_, to, response);
 }

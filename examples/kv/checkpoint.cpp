@@ -29,7 +29,9 @@ Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn last_known)
         if (checkpoint.is_complete && checkpoint.upto > last_known) return checkpoint.upto;
 
     TRY(uploaded, client.store_checkpoint(upto, store.save()));
-    TRY_VOID(client.trim(upto + 1));  // the checkpoint replaces these records
+    // The checkpoint replaces these records. Those that a hold keeps go with a later checkpoint.
+    const auto trimmed = client.trim(upto + 1);
+    if (!trimmed && trimmed.error().reason != raftd::Reason::held) return trimmed.error();
     return uploaded.upto;
 }
 

@@ -114,7 +114,8 @@ const FieldSchema kPatternField{"pattern", kString, R"("audit/*")", "A topic's n
     kAgeField{"age_ms", kInteger, "220752000000", "How long the rule keeps a record; null for forever.", kNullable},
     kPartitionBytesField{"bytes", kInteger, "null", "The limit on the size of each partition, if any.", kNullable},
     kCompactField{"compact", kBoolean, "false", "True if only the newest record of each key is kept."},
-    kTombstoneAgeField{"tombstone_age_ms", kInteger, "null", "How long compaction keeps a tombstone.", kNullable},
+    kTombstoneAgeField{"tombstone_age_ms", kInteger, "null", "How long a tombstone stays; 2^53 - 1 for forever.",
+                       kNullable},
     kCompactionLagField{"compaction_lag_ms", kInteger, "null", "Newer records are not compacted.", kNullable};
 
 const ObjectSchema kTopicRuleSchema{
@@ -245,6 +246,8 @@ const ObjectSchema kErasureSchema{
     {kErasureStateField,
      kObstaclesField,
      kErasureMembersField,
+     {"remnants", kObjects, "[]", "With `done`, what policies still keep, such as deleted keys.", kAlways,
+      &kObstacleSchema},
      {"ticket", kString, R"("3f2a9c1e-12.2.all")", "Identifies the erasure; null if the leader is too old.", kNullable},
      {"progress", kInteger, "0", "A number that changes while the members work on the erasure."},
      {"wait_ms", kInteger, "0", "How long the obstacles are expected to last; null if an operator has to act.",
@@ -284,7 +287,7 @@ const ObjectSchema kTrimResultSchema{
     "TrimResult",
     {{"first_lsn", kInteger, "2", "The oldest available LSN of the entire log."},
      {"before_position", kInteger, "", "With `topic`, the position before which the topic has no records.", kOptional},
-     {"held_by", kString, "null", "The cursor whose hold stopped the trim at `first_lsn`, if any.", kNullable},
+     {"held_by", kString, "null", "Always null. A trim that a hold stops fails with the code `held`.", kNullable},
      {"erasable_before_lsn", kInteger, "4",
       "If not null, some of the records stay on disk until the log is trimmed before this LSN.", kNullable},
      {"rules", kObjects, "[]", "Without `topic`, the rules that keep their topics despite the trim.", kAlways,
@@ -500,6 +503,7 @@ const ObjectSchema kErrorDetailsSchema{
      {"committed", kInteger, "", "The number of records of the body that were committed.", kOptional},
      {"unknown", kInteger, "", "The number of further records that may have been committed.", kOptional},
      {"cause", kString, "", "The error code with which the rest of the body failed.", kOptional},
+     {"held_by", kString, "", "The cursor whose hold has stopped a trim at `first_lsn`.", kOptional},
      {"location", kString, "", "The absolute time to use in place of a relative `located_from`.", kOptional},
      {"precondition", kString, "", "A new value for the parameter `precondition`.", kOptional},
      {"resolve", kString, "", "The method and path of a request that resolves the outcome.", kOptional}}};

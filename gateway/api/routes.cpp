@@ -300,7 +300,7 @@ const std::vector<Route> kRoutes{
        "how long to keep a record, such as `7y`, or `forever`, which is the default with `bytes` or `compact`"},
       {"bytes", ParamType::size, "keep this much data in each partition, such as `10GiB`"},
       {"compact", ParamType::flag, "keep only the newest record of each key; see [Compaction](#compaction)"},
-      {"tombstone_age", ParamType::age, "with `compact`, how long to keep a tombstone; the default is `1d`"},
+      {"tombstone_age", ParamType::age, "with `compact`, how long to keep a tombstone; the default is `forever`"},
       kPrecondition},
      "-X PUT 'URL/v1/retention/rules?pattern=audit/*&age=7y'"},
     {"DELETE",
@@ -599,7 +599,6 @@ std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
     if (parsed.flag("tombstone") && !parsed.has("record_key")) return bad_request("`tombstone` requires `record_key`");
 
     if (parsed.route->operation != Operation::set_rule) return std::nullopt;
-    if (parsed.text("tombstone_age") == "forever") return bad_request("`tombstone_age` cannot be `forever`");
     if (parsed.flag("compact")) return std::nullopt;
     if (parsed.has("tombstone_age")) return bad_request("`tombstone_age` requires `compact`");
     if (parsed.has("age") || parsed.has("bytes")) return std::nullopt;

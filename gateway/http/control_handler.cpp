@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "client/checkpoint_parts.h"
 #include "client/decode.h"
+#include "client/retention.h"
 #include "conf/units.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
@@ -165,9 +166,9 @@ pb::Request rule_change_request(const ParsedRequest& parsed, pb::RuleChange::Op 
     change.set_pattern(parsed.text("pattern"));
     change.set_age_ms(parse_age_ms(parsed));
     change.set_bytes_max(conf::parse_bytes(parsed.text("bytes")).value_or(0));
+    const std::chrono::milliseconds tombstone_age(parse_age_ms(parsed, "tombstone_age"));
     if (parsed.flag("compact"))
-        change.set_tombstone_ms(parsed.has("tombstone_age") ? parse_age_ms(parsed, "tombstone_age")
-                                                            : kDefaultTombstoneMs);
+        change.set_tombstone_ms(client::encode_tombstone_age(client::unless_zero(tombstone_age)));
     return request;
 }
 
@@ -519,10 +520,17 @@ private:
 
     bool respond_success(LeaderResponse response, Instant /*now*/) override {
         const pb::RetentionInfo& state = response.message->retained();
-        const bool is_held = !state.held_by().empty() && state.first_lsn() < raw(position_);
+        const client::TrimOutcome outcome =
+            client::decode_trim(state, topic_.scope().is_log() ? as_lsn(position_) : Lsn{});
+        if (const Result<TrimResult> checked = client::check_trim(outcome); !checked) {
+            HttpError http_error{409, checked.error(), {{"first_lsn", state.first_lsn()}}};
+            http_error.string_fields.emplace_back("held_by", outcome.held_by);
+            return respond_error(http_error);
+        }
+
         view::Json json = view::Json::object().add("first_lsn", state.first_lsn());
         if (topic_.scope().is_topic()) json.add("before_position", position_);
-        return respond_json(json.add("held_by", is_held ? std::optional(state.held_by()) : std::nullopt)
+        return respond_json(json.add_null("held_by")
                                 .add("erasable_before_lsn", view::null_if_empty(state.erasable_before()))
                                 .add("rules", rules_to_json(state)));
     }

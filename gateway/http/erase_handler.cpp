@@ -58,7 +58,8 @@ private:
 
         view::Json json = view::Json::object();
         view::add_erasure(json, erasure);
-        return respond_json(json.add("ticket", ticket)
+        return respond_json(json.add("remnants", view::remnants_to_json(erasure))
+                                .add("ticket", ticket)
                                 .add("progress", erasure.progress())
                                 .add("wait_ms", needs_operator ? std::nullopt : std::optional(erasure.wait_ms())));
     }

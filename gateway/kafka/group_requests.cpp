@@ -309,9 +309,11 @@ uint64_t add_commit(const Exchange& exchange, const pb::CursorInfo& cursor, bool
     if (!adds_partitions && (topic == commits.end() || !topic->second.contains(index))) return 0;
 
     const uint64_t topic_bytes = topic == commits.end() ? kListedItemBytes + name.size() : 0;
-    commits[name][index] = {
-        cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()}),
-        cursor.metadata()};
+    // Many clients commit only the offset after a record that they have received. If compaction has removed all records
+    // from that offset on, the end is the same place, and lets tools show that the group has no lag.
+    const Position next{cursor.lag_records() == 0 ? std::max(cursor.lsn(), cursor.end()) : cursor.lsn()};
+    commits[name][index] = {cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(next),
+                            cursor.metadata()};
     return topic_bytes + (adds_partitions ? kListedItemBytes : 0) + cursor.metadata().size();
 }
 

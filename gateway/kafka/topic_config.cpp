@@ -92,7 +92,9 @@ InForce size_in_force(const StoredConfig& topic, const ClusterFacts& cluster) {
 
 // As in Kafka, the next two are only stored while the topic is not compacted.
 InForce tombstone_time_in_force(const StoredConfig& topic, const ClusterFacts&) {
-    return first_nonzero({topic.policy.tombstone_ms(), topic.own.tombstone_ms(), kDefaultTombstoneMs});
+    // Kafka does not allow -1 for this setting, so forever is the largest value.
+    return first_nonzero(
+        {std::min<uint64_t>(topic.policy.tombstone_ms(), INT64_MAX), topic.own.tombstone_ms(), kDefaultTombstoneMs});
 }
 
 InForce lag_in_force(const StoredConfig& topic, const ClusterFacts&) {

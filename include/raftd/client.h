@@ -424,8 +424,8 @@ struct RetentionPolicy {
 struct RuleOptions {
     /// If true, only the newest record of each key is kept.
     bool compact = false;
-    /// How long a tombstone stays after it has been compacted; one day if not set. A reader that takes longer to read
-    /// the topic can miss a deletion. Must be positive, and requires `compact`.
+    /// How long a tombstone stays after it has been compacted; forever if not set. A reader that falls further behind
+    /// can miss a deletion. Must be positive, and requires `compact`.
     std::optional<std::chrono::milliseconds> tombstone_age = {};
     /// If set, each partition loses its oldest records beyond approximately this size. Must be positive.
     std::optional<uint64_t> bytes = {};
@@ -600,10 +600,11 @@ public:
     /// `not_found` and deletes nothing if one of the topics does not exist.
     [[nodiscard]] Result<void> delete_topics(const std::vector<std::string>& names);
 
-    /// Removes the records of the entire log that precede locate(`before`), stopping at the first cursor that has a
-    /// hold. Returns the new start of the log. Fails with `not_found` if `before` is after the log's next LSN.
-    /// Topics with their own age keep their records. Fails with `conflict` if `before` is a time and the members'
-    /// clocks have made the timestamps around that time unreliable.
+    /// Removes the records of the entire log that precede locate(`before`), and returns the new start of the log.
+    /// Topics with their own age keep their records. If a cursor has a hold before that location, removes only the
+    /// records before the hold, and fails with `conflict` and Reason::held. Fails with `not_found` if `before` is after
+    /// the log's next LSN. If `before` is a time, fails with `bad_input` if it is more than a minute ahead, and with
+    /// `conflict` if the members' clocks have made the timestamps around it unreliable.
     ///
     /// If `topic` is a topic, removes only its records before that position, regardless of rules and holds. Readers
     /// of the entire log may see them until they leave the disks. Fails with `not_found` if `before` is after the
@@ -615,7 +616,7 @@ public:
     /// With EraseOptions::wait, succeeds only when every member has erased the records. Otherwise the message names
     /// the obstacles. The error is `conflict` if something keeps the records, such as a hold, a checkpoint or a
     /// compaction lag, and `unavailable` if a member has not finished. Call erase() again once the obstacle is gone.
-    [[nodiscard]] Result<void> erase(const EraseOptions& options = {});
+    [[nodiscard]] Result<EraseResult> erase(const EraseOptions& options = {});
     /// Returns the retention policy and the extent of the log.
     [[nodiscard]] Result<RetentionInfo> retention();
     /// Replaces the entire retention policy and returns the resulting state. Fails with `bad_input` if a limit is set

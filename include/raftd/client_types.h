@@ -56,7 +56,7 @@ struct RetentionRule {
     uint64_t topics = 0;                                          // the number of topics to which the rule applies
     uint64_t data_bytes = 0;                                      // approximate encoded size of their available records
     bool compact = false;                                         // see RuleOptions
-    std::optional<std::chrono::milliseconds> tombstone_age = {};  // set if and only if `compact` is true
+    std::optional<std::chrono::milliseconds> tombstone_age = {};  // only with `compact`; max() for forever
     std::optional<uint64_t> bytes = {};                           // see RuleOptions
 };
 
@@ -65,14 +65,23 @@ enum class PolicySource : uint8_t { prefix_rule, settings, exact_rule };
 
 /// The result of Client::trim().
 struct TrimResult {
-    Lsn first_lsn{};               // the oldest available record after the trim
-    std::optional<Lsn> held_at{};  // set if a hold at this LSN stopped the trim early
-    std::string held_by;           // name of the cursor with that hold
+    Lsn first_lsn{};  // the oldest available record after the trim
     /// Until a topic gets a policy, or is trimmed or deleted, a cluster erases records one archive at a time. If this
     /// is set, some of the trimmed records stay on disk until the entire log is trimmed before this LSN.
     std::optional<Lsn> erasable_before = {};
     std::vector<RetentionRule> rules = {};  // after a trim of the entire log, the rules, whose topics it leaves alone
     Lsn end_lsn{};                          // the trimmed records have lower LSNs than this
+};
+
+/// The result of Client::erase().
+struct EraseResult {
+    /// What a topic's policy keeps despite the erasure, such as the deleted keys in its tombstones.
+    struct Remnant {
+        std::string kind;  // `tombstones_kept`, `tombstone_age`, `compaction_off` or a value of a later version
+        std::string topic;
+        std::string message, hint;  // what remains and how to remove it, for people
+    };
+    std::vector<Remnant> remnants = {};  // empty unless the call has waited for the superseded records
 };
 
 /// A named stream of records within the log. Its records have the positions 1, 2, 3 and so on.
@@ -91,7 +100,7 @@ struct TopicInfo {
     struct Policy {
         std::optional<std::chrono::milliseconds> age = {};             // how long to keep a record; forever if not set
         bool compact = false;                                          // only the newest record of each key is kept
-        std::optional<std::chrono::milliseconds> tombstone_age = {};   // set if and only if `compact` is true
+        std::optional<std::chrono::milliseconds> tombstone_age = {};   // only with `compact`; max() for forever
         std::optional<std::chrono::milliseconds> compaction_lag = {};  // if set, newer records are not compacted
         std::optional<uint64_t> bytes = {};                            // approximate size to keep of each partition
         PolicySource source = PolicySource::exact_rule;                // the most specific source that has an effect

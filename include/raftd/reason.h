@@ -38,6 +38,7 @@ enum class Reason : uint32_t {
     precondition_expired = 27,  // the precondition is no longer valid
     cursor_moved = 28,          // the cursor is not at the expected LSN
     policy_violation = 29,      // a topic's settings contradict a retention rule
+    held = 35,                  // a cursor's hold has stopped a trim, which removed only the earlier records
 
     // Why the cluster does not accept appends
     busy = 40,                 // a queue or quota is full

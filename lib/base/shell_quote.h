@@ -6,6 +6,7 @@
 #include <cstring>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/text.h"
 
@@ -27,6 +28,13 @@ inline std::string shell_quote(std::string_view text) {
         escaped += c;
     }
     return is_printable ? "'" + escaped + "'" : "$'" + escape_unprintable(escaped) + "'";
+}
+
+/// Returns the command that consists of `words`, each of which is quoted. Use this for the command in a hint.
+inline std::string shell_join(const std::vector<std::string>& words) {
+    std::string command;
+    for (const std::string& word : words) command += (command.empty() ? "" : " ") + shell_quote(word);
+    return command;
 }
 
 }  // namespace raftd

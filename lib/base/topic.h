@@ -12,8 +12,8 @@ namespace raftd {
 inline constexpr size_t kTopicNameBytesMax = 255;
 inline constexpr uint64_t kTopicsPerCommandMax = 1024;
 inline constexpr uint32_t kReplicationFactorMax = 64;
-/// How long a compacted topic keeps a tombstone unless its rule or its settings say otherwise. The replicated state
-/// uses this value, so changing it requires a feature level.
+/// How long a topic that only its Kafka settings compact keeps a tombstone by default, as in Kafka. The replicated
+/// state uses this value, so changing it requires a feature level.
 inline constexpr uint64_t kDefaultTombstoneMs = 86'400'000;
 
 /// Returns the name of the topic that stores `partition` of the Kafka topic `name` (docs/guides/kafka.md).

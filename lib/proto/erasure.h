@@ -20,6 +20,10 @@ inline constexpr char kObstacleMemberDown[] = "member_down";          // a membe
 inline constexpr char kObstacleMemberBlocked[] = "member_blocked";    // a member
 inline constexpr char kObstacleMemberDiverged[] = "member_diverged";  // a member
 
+// The kinds of pb::Erasure::remnants are these and kObstacleCompactionOff. The subject is a topic.
+inline constexpr char kRemnantTombstonesKept[] = "tombstones_kept";  // the policy keeps tombstones forever
+inline constexpr char kRemnantTombstoneAge[] = "tombstone_age";      // tombstones have yet to expire
+
 /// The value of pb::Erasure::wait_ms if only an operator can remove an obstacle.
 inline constexpr uint64_t kWaitForOperatorMs = UINT64_MAX;
 

@@ -63,6 +63,8 @@ std::string RuleOperator::change_rule(Random& random) {
     if (random.chance(0.1)) change.set_age_ms(3'600'000);  // outlasts the run and any default
     if (random.chance(0.3)) change.set_bytes_max(random_size_limit(random));
     if (compacts_ && random.chance(0.75)) change.set_tombstone_ms(random.between(1, kShortWaitMaxMs));
+    // Some rules keep their tombstones forever, as a user's rule does by default.
+    if (change.tombstone_ms() % 8 == 7) change.set_tombstone_ms(UINT64_MAX);
     return fmt::format("set {} {} {} {}", change.pattern(), change.age_ms(), change.bytes_max(), change.tombstone_ms());
 }
 

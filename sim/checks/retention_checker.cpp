@@ -372,10 +372,9 @@ void RetentionChecker::check_plan() const {
                      plan.round, committed(), topic.name, kept_from, row != nullptr ? "with" : "without",
                      describe(lost));
 
-        // A topic must keep its last record, or a Kafka consumer might never reach its end. The first feature level
-        // does not have this rule.
+        // At one feature level, a topic must keep its last record, unless it has lost that record at the first level.
         const bool sweeps_end = row != nullptr && row->sweep_before > lsn_of(id, tracked_.at(id).next_position() - 1);
-        if (sweeps_end && !tracked_.at(id).is_of_first_level)
+        if (sweeps_end && replayed_.feature_level() == state::kLastRecordLevel && !tracked_.at(id).is_of_first_level)
             fail_run("round {} of entry {} lets topic {} lose its last record", plan.round, committed(), topic.name);
     }
 }
@@ -526,8 +525,8 @@ bool RetentionChecker::is_overwritten(Lsn lsn, bool trusts_time) const {
 bool RetentionChecker::is_expiring(Lsn lsn, uint64_t tombstone_ms) const {
     if (is_paused_ || !compaction_.at(lsn).is_tombstone || !is_live(lsn, committed())) return false;
     const TopicId id = topics_.locate(lsn).topic;
-    // After the first feature level, the last record of a topic stays even if it is a tombstone.
-    if (replayed_.feature_level() != kFirstFeatureLevel && lsn == topics_.at(id).lsns.back()) return false;
+    // At one feature level, the last record of a topic stays even if it is a tombstone.
+    if (replayed_.feature_level() == state::kLastRecordLevel && lsn == topics_.at(id).lsns.back()) return false;
     const Demands demands = demands_of(id);
     return demands.is_compacted() && demands.tombstone_ms <= tombstone_ms;
 }

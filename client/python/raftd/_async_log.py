@@ -18,7 +18,7 @@ from ._deadline import Deadline
 from ._lanes import LANES_MAX, CallQueue
 from ._log import Log
 from ._producer import keep_unknown
-from ._types import Record, Topic
+from ._types import Erased, Record, Topic
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -84,15 +84,16 @@ def _never_refused_in_queue(resolve: Callable[Concatenate[Log, _P], _T]
     return cast(Any, run)
 
 
-def _ordered_at_start(erase: Callable[Concatenate[Log, _P], None]
-                      ) -> Callable[Concatenate["AsyncLog", _P], Coroutine[Any, Any, None]]:
+def _ordered_at_start(erase: Callable[Concatenate[Log, _P], Erased]
+                      ) -> Callable[Concatenate["AsyncLog", _P], Coroutine[Any, Any, Erased]]:
     """Converts Log.erase() to a coroutine method that is ordered, but whose wait does not delay later calls."""
     start, await_end = _in_thread(Log._start_erasure, is_ordered=True), _in_thread(Log._await_erasure)
 
     @functools.wraps(erase)
     async def run(self, *, wait=False, superseded=True, timeout=None):
         if erasure := await start(self, wait, superseded, timeout):
-            await await_end(self, erasure, timeout or self._log._timeout)
+            return await await_end(self, erasure, timeout or self._log._timeout)
+        return Erased()
 
     return cast(Any, run)
 

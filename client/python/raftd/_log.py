@@ -377,8 +377,8 @@ class Log(CheckpointMethods, RetentionMethods):
 
         The tail of a pattern fails with `trimmed` if a matching topic may have lost records after the start, or is
         deleted before the tail has read it. `first`, `end` and a time accept the earlier losses. Topics that were
-        deleted before the tail started are omitted without an error, so use consume() to resume such a read. In a
-        compacted topic, a tail that falls behind by more than the tombstone age can miss deletions without an error.
+        deleted before the tail started are omitted without an error, so use consume() to resume such a read. If a
+        topic has a tombstone age, a tail that falls behind by more than that can miss deletions without an error.
 
         Args:
             start: The location of the first record. The default is `first` without a topic. With a topic or a
@@ -729,8 +729,8 @@ class Log(CheckpointMethods, RetentionMethods):
 
         The cursor moves only past records for which `handler` has returned. It is updated after 100 records or one
         second, whenever the consumer has caught up, and when this method ends for any reason. After a crash, the
-        records since the last update are delivered again. An exception from `handler` is propagated. In a compacted
-        topic, a consumer that falls behind by more than the tombstone age can miss deletions without an error.
+        records since the last update are delivered again. An exception from `handler` is propagated. If a topic has
+        a tombstone age, a consumer that falls behind by more than that can miss deletions without an error.
 
         Args:
             cursor: The cursor's name. If the cursor does not exist, it is created at 1 if `topic` is set, or else at

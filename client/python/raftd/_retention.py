@@ -9,7 +9,7 @@ from ._arguments import check_location, check_number, check_text
 from ._deadline import Deadline
 from ._http import settle
 from ._topics import is_pattern, parse_rule, topic_query
-from ._types import Error, Refused, Retention, Topic, Trimmed
+from ._types import Erased, Error, Refused, Remnant, Retention, Topic, Trimmed
 
 _ERASURE_POLL_S = 0.1
 
@@ -70,7 +70,7 @@ class RetentionMethods:
                 `bytes` or `compact`; otherwise the default is "forever".
             bytes: The limit on the size of each partition.
             compact: Whether to keep only the newest record of each key.
-            tombstone_age: With `compact`, how long to keep a tombstone. The default is one day.
+            tombstone_age: With `compact`, how long to keep a tombstone. The default is "forever".
 
         Raises:
             Refused: With the code `rule_limit` if the cluster has 1,024 other rules.
@@ -107,12 +107,15 @@ class RetentionMethods:
     def trim(self, before: int | str, *, topic: str | Topic | None = None) -> Trimmed:
         """Deletes the records that precede the location `before`.
 
-        A trim of the entire log stops at the first cursor that has a hold, and spares the topics that have an age of
-        their own. A trim of `topic` ignores rules and holds. Its records stay visible in the entire log for a while.
+        A trim of the entire log spares the topics that have an age of their own. A trim of `topic` ignores rules and
+        holds. Its records stay visible in the entire log for a while.
 
         Raises:
-            Refused: With the code `beyond_end` if `before` is after the next LSN or position, or with the code
-                `conflict` if `before` is a time and the members' clocks have made the timestamps around it unreliable.
+            Refused: With the code `beyond_end` if `before` is after the next LSN or position. If `before` is a time,
+                with the code `bad_input` if it is more than a minute ahead, and with the code `conflict` if the
+                members' clocks have made the timestamps around it unreliable.
+            Error: With the code `held` if the hold of the cursor `details["held_by"]` has stopped the trim. Only the
+                records before `details["first_lsn"]` are deleted.
         """
         check_location("before", before)
         topic_query(topic)  # checks the argument
@@ -128,14 +131,17 @@ class RetentionMethods:
         try:
             found = self._change_retention("POST", "/v1/trim", query, has_precondition=topic is None)
         except Refused as refusal:
+            if refusal.code == "held":  # The trim may have had an effect, which Refused would deny.
+                raise Error(refusal.code, str(refusal), details=refusal.details) from None
             if "location" not in refusal.details:
                 raise
             return self.trim(refusal.details["location"], topic=topic)  # The gateway's clock is ahead of log time.
 
-        return Trimmed(found["first_lsn"], found["held_by"], found["erasable_before_lsn"],
-                       tuple(map(parse_rule, found["rules"])))
+        if cursor := found["held_by"]:  # A gateway of version 0.5.0 reports a hold with status 200.
+            raise Error("held", f"the hold of cursor {cursor} has stopped the trim", details=found)
+        return Trimmed(found["first_lsn"], found["erasable_before_lsn"], tuple(map(parse_rule, found["rules"])))
 
-    def erase(self, *, wait: bool = False, superseded: bool = True, timeout: float | None = None) -> None:
+    def erase(self, *, wait: bool = False, superseded: bool = True, timeout: float | None = None) -> Erased:
         """Makes all members erase the deleted and superseded records from their disks now, not within a day.
 
         Args:
@@ -143,11 +149,14 @@ class RetentionMethods:
             superseded: With `wait`, whether to wait for the superseded records of compacted topics too.
             timeout: With `wait`, how many seconds to wait without progress. The default is the log's timeout.
 
+        Returns:
+            With `wait`, what the topics' policies keep nevertheless, such as the deleted keys in tombstones.
+
         Raises:
             Error: With the code `conflict` if something keeps the records, or `unavailable` if a member has not
                 finished. `details["obstacles"]` has the `kind`, `subject`, `message` and `hint` of each obstacle.
         """
-        self._await_erasure(self._start_erasure(wait, superseded, timeout), timeout)
+        return self._await_erasure(self._start_erasure(wait, superseded, timeout), timeout)
 
     def _start_erasure(self, wait, superseded, timeout):
         """Returns the state of the new erasure, or None without `wait`."""
@@ -172,6 +181,9 @@ class RetentionMethods:
             erasure = self._change_retention("POST", "/v1/erase", {"ticket": erasure["ticket"]}, has_precondition=False)
             if erasure["progress"] != progress:
                 deadline.restart()
+
+        remnants = erasure.get("remnants", ()) if erasure else ()
+        return Erased(tuple(Remnant(each["kind"], each["subject"], each["message"], each["hint"]) for each in remnants))
 
     def _change_retention(self, method, path, query, has_precondition=True):
         gateways, deadline = self._get_producer().gateways, Deadline(self._timeout)

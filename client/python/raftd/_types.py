@@ -71,7 +71,7 @@ class RetentionRule:
         topics: The number of topics to which the rule applies, or None in the rule of a Topic.
         data_bytes: The approximate size of their available records, or None in the rule of a Topic.
         compact: Whether the rule keeps only the newest record of each key.
-        tombstone_age_ms: How long compaction keeps a tombstone in milliseconds, or None without compaction.
+        tombstone_age_ms: How long a tombstone stays in milliseconds, 2**53 - 1 for forever, or None without `compact`.
         bytes: The limit on the size of each partition, or None.
     """
 
@@ -91,7 +91,7 @@ class TopicPolicy:
     Attributes:
         age_ms: How long a record is kept in milliseconds, or None for forever or with `follows_default`.
         compact: Whether only the newest record of each key is kept.
-        tombstone_age_ms: How long compaction keeps a tombstone in milliseconds, or None without compaction.
+        tombstone_age_ms: How long a tombstone stays in milliseconds, 2**53 - 1 for forever, or None without `compact`.
         compaction_lag_ms: The age in milliseconds below which a record is not compacted, or None.
         bytes: The limit on the size of each partition, or None.
         follows_default: Whether the topic has no age of its own, so that the default also applies.
@@ -135,18 +135,44 @@ class Retention:
 
 
 @dataclasses.dataclass(frozen=True)
+class Remnant:
+    """What a topic's policy keeps despite an erasure, such as the deleted keys in its tombstones.
+
+    Attributes:
+        kind: "tombstones_kept", "tombstone_age", "compaction_off" or a value of a later version.
+        topic: The topic's name.
+        message: What remains, for people.
+        hint: How to remove it, for people.
+    """
+
+    kind: str
+    topic: str
+    message: str
+    hint: str
+
+
+@dataclasses.dataclass(frozen=True)
+class Erased:
+    """The result of an erasure.
+
+    Attributes:
+        remnants: What the topics' policies keep. Empty unless the call has waited for the superseded records.
+    """
+
+    remnants: tuple[Remnant, ...] = ()
+
+
+@dataclasses.dataclass(frozen=True)
 class Trimmed:
     """The result of a trim.
 
     Attributes:
         first_lsn: The oldest available LSN of the entire log.
-        held_by: The name of the cursor whose hold stopped the trim at `first_lsn`, or None.
         erasable_before: If not None, some of the records stay on disk until the log is trimmed before this LSN.
         rules: After a trim of the entire log, the rules that still keep their topics.
     """
 
     first_lsn: int
-    held_by: str | None
     erasable_before: int | None
     rules: tuple[RetentionRule, ...]
 

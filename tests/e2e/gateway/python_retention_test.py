@@ -27,7 +27,7 @@ class Retention(OneMember):
         log.append("a", "b", topic="audit/a")
         last = log.append("x", topic="debug").last_lsn
         trimmed, found = log.trim("end"), log.retention()
-        self.assertEqual((trimmed.first_lsn, trimmed.held_by, trimmed.rules), (last + 1, None, found.rules))
+        self.assertEqual((trimmed.first_lsn, trimmed.rules), (last + 1, found.rules))
         self.assertEqual((found.bytes, found.age_ms, found.records), (None, 86_400_000, 10**6))
         self.assertEqual([(rule.pattern, rule.topics) for rule in found.rules], [("audit/*", 1)])
         self.assert_refused("trimmed", list, log.tail(topic="debug"))
@@ -228,7 +228,7 @@ class Compaction(OneMember):
         log.set_retention_rule("swept", compact=True, tombstone_age="1ms")
         log.append(raftd.NewRecord("x", "a"), *(raftd.NewRecord(key=key, is_tombstone=True) for key in "bc"),
                    topic="swept")
-        until(lambda: read() == [1, 3], "the removal of the first tombstone")
+        until(lambda: read() == [1], "the removal of the tombstones")
         log.consume("reader", lambda record: None, follow=False, topic="swept")
         self.assertEqual(log.cursor("reader", topic="swept"), 4)
 

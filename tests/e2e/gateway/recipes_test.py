@@ -71,22 +71,19 @@ class AppendHolder(Forwarder):
 
 
 class ReadProxy(LossyProxy):
-    """Records the paths of reads, and can disconnect its clients or delay a read of records."""
+    """Records the paths of reads, and can disconnect its clients."""
 
     class Handler(Forwarder):
         forwarded_headers = (*Forwarder.forwarded_headers, "Raftd-")
 
         def do_GET(self):
             self.server.reads.append((self.path, self.connection))
-            if self.server.is_holding and self.path.startswith("/v1/records"):
-                self.server.held.set()
-                self.server.resume.wait(TIMEOUT)
             self.forward()
 
     def __init__(self, gateway):
         super().__init__(gateway)
         self.RequestHandlerClass = self.Handler
-        self.reads, self.is_holding, self.held = [], False, threading.Event()
+        self.reads = []
 
     def handle_error(self, *_):
         """Ignores the failures that disconnect() causes."""
@@ -200,13 +197,6 @@ class Recipes(unittest.TestCase):
         self.log.append([raftd.NewRecord(value or "", key, is_tombstone=not value) for key, value in prices.items()],
                         topic="prices")
 
-    def sweep_prices(self):
-        def is_tombstone_gone():
-            self.cluster.run("trim", "--erase", "--timeout", f"{TIMEOUT}s")
-            return not any(record.is_tombstone for record in self.log.tail(topic="prices"))
-
-        until(is_tombstone_gone, "compaction removes the tombstone")
-
     def start_watch(self, proxy):
         """Returns a function that waits for a table and checks it, and the lines of the program's standard error."""
         process = self.start("newest_values.py watch", proxy.url, timeout=2)
@@ -297,10 +287,8 @@ class Recipes(unittest.TestCase):
         self.trim_log()
         self.assertEqual(look_up("tea", "cake"), ["3", "5"])
 
-        self.log.set_retention_rule("prices", compact=True, tombstone_age="1s")
         self.run_example("newest_values.py delete cake")
-        self.run_example("newest_values.py set tea 3")  # A topic keeps its last record, even if that is a tombstone.
-        self.sweep_prices()
+        self.log.erase(wait=True)
         self.assertEqual(look_up("tea", "cake"), ["3", "(none)"])
 
         self.cluster.run("trim", "--yes", "--topic", "prices", "--before", 2)
@@ -347,38 +335,10 @@ class Recipes(unittest.TestCase):
         proxy.loses = ""
         expect(b="2")
 
-    def test_watch_drops_a_key_whose_tombstone_was_swept_during_a_disconnection(self):
-        self.reset_prices(tombstone_age="2s")
-        self.write_prices(tea="1", cake="5")
-        proxy = self.enterContext(ReadProxy(self.cluster.url()))
-        expect, errors = self.start_watch(proxy)
-        expect(tea="1", cake="5")
-
-        proxy.disconnect()
-        self.write_prices(cake=None, tea="2")
-        self.sweep_prices()
-        until(lambda: any(line.startswith("retrying") for line in errors), "the outage outlasts the client's timeout")
-        with self.leader_killed():
-            proxy.loses = ""
-            expect(tea="2")
-
-    def test_refresh_drops_a_key_whose_tombstone_was_swept_during_its_read(self):
-        self.reset_prices()
-        self.write_prices(tea="1", cake="5")
-        proxy = self.enterContext(ReadProxy(self.cluster.url()))
-        reader = self.start("newest_values.py look-up", proxy.url)
-        self.log.set_retention_rule("prices", compact=True, tombstone_age="4s")
-        print("cake", file=reader.stdin, flush=True)
-        self.assertEqual(reader.stdout.readline(), "5\n")
-
-        # The table is still fresh when the refresh decides to continue.
-        proxy.is_holding = True
-        self.write_prices(cake=None, tea="2")
-        print("cake", file=reader.stdin, flush=True)
-        self.assertTrue(proxy.held.wait(TIMEOUT))
-        self.sweep_prices()
-        proxy.resume.set()
-        self.assertEqual(reader.stdout.readline(), "(none)\n")
+    def test_newest_values_refuses_a_rule_that_removes_tombstones(self):
+        self.reset_prices(tombstone_age="1d")
+        self.write_prices(tea="1")
+        self.finish(self.start("newest_values.py watch"), "must keep its tombstones")
 
     def test_dead_letters(self):
         # The handler notes each attempt. `flaky` succeeds at its third attempt, and `crash` kills the handler.

@@ -180,10 +180,10 @@ class Frameworks(unittest.TestCase):
         return table
 
     def wait_for_compaction(self, topic, partition, keeps_tombstones=True):
-        """Waits until every broker serves only the newest record of each key. The last record always stays."""
+        """Waits until every broker serves only the newest record of each key."""
         written = self.model[topic, partition]
         newest = {record.key: offset for offset, record in enumerate(written)}.values()
-        expected = {n for n in newest if keeps_tombstones or written[n].value is not None} | {len(written) - 1}
+        expected = {n for n in newest if keeps_tombstones or written[n].value is not None}
         self.assertLess(len(expected), len(written))
 
         def is_compacted(address):

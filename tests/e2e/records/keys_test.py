@@ -193,7 +193,7 @@ class Keys(unittest.TestCase):
         self.assertIn('"erased":false,"obstacles":[{"kind":"compaction_off","subject":"t"',
                       self.run_(*erase_topic, check=7).stdout)
         self.assertRegex(self.run_("trim", "--erase", "--timeout", "60s", "-q", "-o", "json").stderr,
-                         "no longer compacted keep their superseded values.*: t;")
+                         "topic t is no longer compacted, so it keeps its superseded values")
         self.assertEqual(self.tail(), "SECRET\n\n")
 
         self.rule("t", "--compact", "--yes")

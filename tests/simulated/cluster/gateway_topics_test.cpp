@@ -367,8 +367,9 @@ TEST_F(SimGatewayTopics, ARuleKeepsItsTopicsThroughATrimOfTheLog) {
     EXPECT_EQ(outcome(gate.call("POST", "/v1/trim?before=7")), "416 beyond_end");
     EXPECT_EQ(gate.call("POST", "/v1/trim?before=2").value("held_by"), "null");
     const FakeResponse& trim = gate.call("POST", "/v1/trim?before=end");
-    EXPECT_EQ(trim.value("first_lsn") + " " + trim.value("held_by") + " " + trim.value("pattern"), "5 slow audit/*");
-    EXPECT_EQ(trim.value("erasable_before_lsn"), "null");
+    EXPECT_EQ(outcome(trim) + " " + trim.value("first_lsn") + " " + trim.value("held_by"), "409 held 5 slow");
+    const FakeResponse& at_hold = gate.call("POST", "/v1/trim?before=5");
+    EXPECT_EQ(at_hold.value("pattern") + " " + at_hold.value("erasable_before_lsn"), "audit/* null");
     EXPECT_EQ(other.get("/v1/topics/debug?first").value("first_position"), "2");
     EXPECT_EQ(other.get("/v1/records?topic=audit/a&from=1&format=raw").body, "abc");
     EXPECT_EQ(outcome(gate.call("POST", "/v1/trim?topic=audit/a&before=5")), "416 beyond_end");
@@ -608,7 +609,7 @@ TEST_F(SimGatewayTopics, MetadataIsValidatedAndCountsTowardTheSizeLimits) {
     EXPECT_EQ(outcome(gate.append("format=jsonl&atomic", lines)), "413 too_large");
     const FakeResponse& split = gate.append("format=jsonl", lines);
     EXPECT_EQ(split.value("first_lsn") + " " + split.value("count"), "1 80") << split.body;
-    for (const char* query : {"", "&age=1d&tombstone_age=1h", "&compact&tombstone_age=forever"})
+    for (const char* query : {"", "&age=1d&tombstone_age=1h", "&compact&tombstone_age=0"})
         EXPECT_EQ(gate.call("PUT", std::string("/v1/retention/rules?pattern=t") + query).status, 400) << query;
 }
 
@@ -620,7 +621,8 @@ struct SimGatewayCompaction : SimGatewayPatterns {
         EXPECT_EQ(other.append("topic=t&format=jsonl", lines).status, 200);
     }
     void compact() {
-        EXPECT_EQ(other.call("PUT", "/v1/retention/rules?pattern=t&compact").value("tombstone_age_ms"), "86400000");
+        EXPECT_EQ(other.call("PUT", "/v1/retention/rules?pattern=t&compact").value("tombstone_age_ms"),
+                  "9007199254740991");
         EXPECT_EQ(other.call("POST", "/v1/erase").status, 204);
         run_for(seconds(30));
     }

@@ -116,7 +116,8 @@ event named `trimmed`, whose data is `{"schema":1,"first_position":N}`.
 The default retention policy and a trim of the log spare the topics that have [their own age](../guides/retention.md),
 so set the rules before the default.
 
-- A trim of the entire log stops at the first cursor with a hold. The status is still 200, so check `held_by`.
+- A trim of the entire log stops at the first cursor with a hold, and then fails with 409 and the code `held`.
+- A trim before a time that is more than a minute ahead fails with 400.
 - A read that is in progress may still deliver trimmed records that it has already fetched.
 - If the outcome of a trim is unknown and a retry could delete other records, the status is 424. Send the request in
   `resolve`, which has a number for `before` and the topic's ID.
@@ -193,7 +194,7 @@ so a topic whose `has_gaps` is true has positions without records:
 - `count` counts records, whereas `last` and a cursor's `lag_records` count positions.
 - A response has `Raftd-Last-Position` instead of `Raftd-Count`, unless the count is 0. Read pages as for a
   [pattern](#patterns).
-- A reader of the topic that applies all records in order gets the current table if it finishes within the tombstone
+- A reader of the topic that applies all records in order gets the current table if it finishes within any tombstone
   age. If compaction passes `Raftd-Last-Position` during a read, the response can lack a key. The read is then aborted,
   so that you continue it. The same holds for `Raftd-Last-Lsn` in a read of a pattern that matches the topic. That check
   is omitted with `to`, `count`, `last` or `stale`, and in a read of the entire log.
@@ -354,6 +355,7 @@ An error response has the body `{"schema":1,"error":{"code":…,"message":…,"h
 | 409 | `conflict` | another checkpoint for the same or a later LSN exists |
 | 409 | `conflict` | records cannot be trimmed or erased, because a member's data has diverged |
 | 409 | `conflict` | the cursor belongs to another pattern |
+| 409 | `held` | the hold of the cursor `held_by` has stopped a trim; only the records before `first_lsn` are deleted |
 | 409 | `topic_limit`, `rule_limit`, `cursor_limit` | the cluster cannot hold more topics, retention rules or cursors |
 | 409 | `too_new` | an atomic append needs `raftctl feature raise` |
 | 409 | `wrong_cluster` | `Raftd-Cluster`, `Last-Event-ID`, `key`, `receipt` or `precondition` is another cluster's |

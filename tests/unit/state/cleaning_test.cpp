@@ -120,7 +120,7 @@ TEST_F(CleaningState, TombstonesWaitForAllMembersAndThenForTheirTime) {
     EXPECT_FALSE(is_pending(5));
 }
 
-TEST_F(CleaningState, LastRecordIsSweptOnlyOnceAnotherFollows) {
+TEST_F(CleaningState, LastRecordStaysOnlyAtOneFeatureLevel) {
     const auto sweep = [&] {
         advance();
         for (int i = 0; i < 3; ++i) {
@@ -135,6 +135,8 @@ TEST_F(CleaningState, LastRecordIsSweptOnlyOnceAnotherFollows) {
     EXPECT_EQ(sweep(), 30u);
     append("t");
     EXPECT_EQ(sweep(), 40u);
+    apply(log.raise_feature(state::kLastRecordLevel + 1));
+    EXPECT_EQ(sweep(), 41u);
 }
 
 TEST_F(CleaningState, CompactionRespectsTheLagAndThePause) {
