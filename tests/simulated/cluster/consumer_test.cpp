@@ -72,6 +72,14 @@ TEST_F(PublicConsumer, FollowingConsumerSavesWhenCaughtUp) {
     EXPECT_LT(kernel.now(), start + seconds(2));  // simulated time; two periodic saves would take longer
 }
 
+// A caller that checks only for an error must not believe that the held records are gone.
+TEST_F(PublicConsumer, TrimFailsAtAHoldAndForAFutureTime) {
+    EXPECT_EQ(api->trim(Location::unix_ms(INT64_MAX)).error().code, Errc::bad_input);
+    ASSERT_TRUE(api->set_cursor("c", Lsn{5}, {.hold = true}));
+    EXPECT_EQ(api->trim(Lsn{6}).error().reason, Reason::held);
+    EXPECT_EQ(api->trim(Lsn{5}).value().first_lsn, Lsn{5});
+}
+
 TEST_F(PublicConsumer, PassesAGapOnlyIfItAllowsGaps) {
     for (const char* topic : {"gone", "kept", "gone"}) ASSERT_TRUE(api->append("job", {.topic = topic}));
     ASSERT_TRUE(api->delete_topics({"gone"}));
