@@ -111,6 +111,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         membership/readdress.cpp
         membership/survivor.cpp
         records/atomic_input.cpp
+        records/count_back.cpp
         records/exec_consumer.cpp
         records/input_files.cpp
         records/read_options.cpp

@@ -178,6 +178,8 @@ Lsn Admin::first_gap(const Tail& tail) {
     return stream != nullptr ? stream->first_gap() : Lsn{};
 }
 
+bool Admin::may_have_gaps(const Tail& tail) { return Internals::of(tail).stream->may_have_gaps(); }
+
 Result<void> Admin::check_time(uint64_t time_ms) {
     pb::Request request;
     request.mutable_retention();

@@ -151,6 +151,8 @@ public:
     /// Returns the first LSN that `tail` has skipped because of TailOptions::allow_gaps, or 0 if there is none. The LSN
     /// may follow the record that the tail has returned last.
     static Lsn first_gap(const Tail& tail);
+    /// Returns false if `tail`, which reads the entire log and has returned a record, has met no gap and expects none.
+    static bool may_have_gaps(const Tail& tail);
 
     // Retention.
 

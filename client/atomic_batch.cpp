@@ -24,8 +24,10 @@ bool has_topic(const EncodedBatch& part) { return !part.topic.empty() || part.to
 
 /// Returns the topic of `part`, or nullptr if `topics` does not have it.
 AtomicTopic* find_topic(std::vector<AtomicTopic>& topics, const EncodedBatch& part) {
+    const Scope named(part.topic);
     const auto found = std::ranges::find_if(topics, [&](const AtomicTopic& topic) {
-        return topic.name == part.topic && (!topic.name.empty() || topic.id == part.topic_id);
+        const bool has_name = topic.name.starts_with(named.name()) && Scope(topic.name).name() == named.name();
+        return has_name && (!topic.name.empty() || topic.id == part.topic_id);
     });
     return found == topics.end() ? nullptr : &*found;
 }
@@ -54,6 +56,10 @@ Result<void> add_topic(std::vector<AtomicTopic>& topics, const EncodedBatch& par
     if (topic == nullptr) topic = &topics.emplace_back(AtomicTopic{part.topic, part.topic_id});
     topic->is_written |= part.count != 0;
 
+    // The lookup must see a bare name if any key was sent to it.
+    if (part.has_keys && (!topic->has_keys || is_bare_name(part.topic))) topic->name = part.topic;
+    topic->has_keys |= part.has_keys;
+
     if (Result<void> merged = merge_value(*topic, "IDs", topic->id, part.topic_id); !merged) return merged;
     if (Result<void> merged = merge_value(*topic, "IDs", topic->expected_id, part.expected_topic_id); !merged)
         return merged;
@@ -62,7 +68,7 @@ Result<void> add_topic(std::vector<AtomicTopic>& topics, const EncodedBatch& par
 
 Result<void> check_topic(const AtomicTopic& topic, Lsn expected_lsn) {
     // The lookups would find an invalid name too, but only after they have created the other topics.
-    if (Result<void> valid = topic.name.empty() ? Result<void>() : check_topic_name(topic.name); !valid) {
+    if (Result<void> valid = topic.name.empty() ? Result<void>() : check_topic_text(topic.name); !valid) {
         std::string shown = topic.name.substr(0, kTopicNameBytesMax);
         std::ranges::replace_if(
             shown, [](char byte) { return byte < ' ' || byte > '~'; }, '?');

@@ -15,6 +15,21 @@ ByteView base_time_of(const EncodedBatch& batch) {
     return std::as_bytes(std::span(&kNoProducerTime, batch.has_metadata ? 1u : 0u));
 }
 
+bool has_key(ByteView item) {
+    const std::optional<RecordMetadata> metadata = RecordMetadata::decode(item);
+    return metadata && metadata->key;
+}
+
+/// Returns true if one of `items`, each of which follows its varint length, has a key.
+bool has_any_key(std::string_view items) {
+    while (const std::optional<uint64_t> bytes = take_varint(items)) {
+        const std::string_view item = items.substr(0, *bytes);
+        if (has_key(as_bytes(item))) return true;
+        items.remove_prefix(item.size());
+    }
+    return false;
+}
+
 /// Writes the request header of a batch whose body is complete.
 void write_draft(EncodedBatch& batch) {
     proto::AppendRequest append{};
@@ -37,6 +52,7 @@ EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<c
 
     const uint64_t records_end = kHeaderBytes + body_bytes_for(records.size(), payload_bytes);
     batch.has_metadata = !std::ranges::all_of(metadata, &ByteView::empty);
+    batch.has_keys = std::ranges::any_of(metadata, has_key);
     batch.has_producer_times = base_time_ms.has_value();
     const std::string block =
         batch.has_metadata ? encode_metadata_block(base_time_ms.value_or(kNoProducerTime), metadata) : std::string();
@@ -54,6 +70,7 @@ EncodedBatch EncodedBatch::encode(std::span<const ByteView> records, std::span<c
 EncodedBatch EncodedBatch::encode_packed(std::span<const uint32_t> lengths, ByteView payload, ByteView items) {
     EncodedBatch batch;
     batch.has_metadata = !items.empty();
+    batch.has_keys = has_any_key(as_text(items));
     const ByteView base_time = base_time_of(batch);
     const uint64_t total_bytes =
         kHeaderBytes + body_bytes_for(lengths.size(), payload.size()) + base_time.size() + items.size();
@@ -80,6 +97,7 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
     for (const EncodedBatch& part : parts) {
         total_bytes += part.body_bytes() - base_time.size();
         batch.count += part.count;
+        batch.has_keys |= part.has_keys;
         batch.record_bytes_max = std::max(batch.record_bytes_max, part.record_bytes_max);
     }
     batch.frame = Chunk::allocate(static_cast<uint32_t>(total_bytes));

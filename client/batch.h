@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "base/bare_name.h"
 #include "base/bytes.h"
 #include "base/topic.h"
 #include "proto/client.h"
@@ -45,6 +46,7 @@ struct AtomicTopic {
     Position expected_position{};       // the topic's next position before the append; 0 for any
     bool is_written = false;            // otherwise the topic has only a condition, which must not be 0
     std::vector<uint32_t> drafts = {};  // the numbers of the topic's drafts, from 1
+    bool has_keys = false;              // a record for the topic has a key
 
     /// Returns true if the append creates the topic if that is missing or was deleted.
     bool may_create() const {
@@ -61,7 +63,7 @@ struct EncodedBatch {
     uint64_t record_bytes_max = 0;             // size of the largest record
     Lsn expected_lsn{};                        // the LSN that the first record must get; 0 for any
     std::shared_ptr<BatchSeries> series = {};  // null for an independent batch
-    /// The name of the topic, or empty for none. Appender looks up the ID and creates a missing topic, unless
+    /// Scope::text() of the topic, or empty for none. Appender looks up the ID and creates a missing topic, unless
     /// `expected_position` is above 1 or an ID is expected. Without a name, `topic_id` alone selects the topic.
     std::string topic = {};
     TopicId topic_id = kNoTopic;
@@ -74,6 +76,7 @@ struct EncodedBatch {
     bool is_atomic = false;
     std::vector<AtomicTopic> topics = {};       // each topic once, in the order in which the parts first name them
     std::shared_ptr<const Error> problem = {};  // if set, Appender refuses the batch with this error
+    bool has_keys = false;                      // a record has a key; not set if `is_atomic`
 
     static constexpr uint32_t kHeaderBytes = proto::kFrameHeaderBytes + sizeof(proto::AppendRequest);
     uint64_t body_bytes() const { return frame.size() - kHeaderBytes; }

@@ -55,7 +55,7 @@ AppendResult make_append_result(const AppendReceipt& source) {
 }
 
 void apply_topic(const Scope& topic, client::EncodedBatch& batch) {
-    batch.topic = topic.name();
+    batch.topic = topic.text();
     batch.expected_topic_id = topic.id();
     if (topic.is_topic() && batch.topic.empty())
         batch.problem = client::make_shared_error(Errc::bad_input, "invalid topic name: the name is empty");

@@ -99,11 +99,12 @@ private:
             as_of_ = cursor.as_of;
         }
 
-        Tail tail = client_.tail(client::in_scope(next_, scope_), {.follow = options_.follow,
-                                                                   .topic = scope_,
-                                                                   .accepted_loss = accepted_loss_,
-                                                                   .as_of = as_of_,
-                                                                   .allow_gaps = options_.allow_gaps});
+        Tail tail = client::open_consumer_tail(client_, client::in_scope(next_, scope_),
+                                               {.follow = options_.follow,
+                                                .topic = scope_,
+                                                .accepted_loss = accepted_loss_,
+                                                .as_of = as_of_,
+                                                .allow_gaps = options_.allow_gaps});
 
         uint64_t unsaved = 0;  // records since the last attempt to save
         while (!tail.has_ended() && !should_stop()) {

@@ -87,7 +87,9 @@ TopicInfo decode_topic(const pb::TopicInfo& topic) {
             decode_policy(topic.policy()),
             topic.has_gaps(),
             Lsn{topic.end_lsn()},
-            decode_setting_texts(topic.settings())};
+            decode_setting_texts(topic.settings()),
+            false,
+            topic.has_partitions()};
 }
 
 std::vector<TopicInfo> decode_topics(const pb::Topics& source) {

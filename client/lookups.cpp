@@ -1,5 +1,6 @@
 #include "client/lookups.h"
 
+#include "base/bare_name.h"
 #include "client/client_impl.h"
 #include "client/session/locator.h"
 #include "proto/control.pb.h"
@@ -16,8 +17,9 @@ Result<Position> Client::locate(Location location, const Scope& topic) {
 namespace raftd::client {
 
 Result<TopicInfo> find_topic(Client& client, const Scope& scope) {
-    TRY(topic, client.topic(scope.name()));
+    TRY(topic, client.topic(scope.text()));
     if (scope.id() != kNoTopic && scope.id() != topic.id) return wrong_topic_id_error(scope.name(), scope.id());
+    TRY_VOID(check_bare_name(scope, topic.has_partitions));
     return topic;
 }
 

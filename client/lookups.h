@@ -9,8 +9,8 @@
 
 namespace raftd::client {
 
-/// Returns the topic that `scope` names, using a linearizable read. Fails with the errors of Client::topic(), and with
-/// Reason::no_topic if `scope` has another ID.
+/// Returns the topic that `scope` names, using a linearizable read. Fails with the errors of Client::topic(), with
+/// Reason::no_topic if `scope` has another ID, and with bare_name_error() for the bare name of a partitioned topic.
 Result<TopicInfo> find_topic(Client& client, const Scope& scope);
 
 /// The result of find_start().
@@ -34,6 +34,10 @@ struct FoundRecord {
 /// Reads the record at `position` in `scope`. Fails with the errors of a tail, except that a position outside the scope
 /// is not an error.
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position);
+
+/// Like Client::tail(), but returns deleted records for as long as the log has them, as a consumer expects. Requires
+/// valid arguments. Is implemented in tail.cpp.
+Tail open_consumer_tail(Client& client, const Location& from, const TailOptions& options);
 
 /// Returns the name of a topic that has a cursor called `name`, or an empty string if there is no such topic.
 Result<std::string> find_topic_of_cursor(Client& client, std::string_view name);

@@ -1,16 +1,34 @@
 #include "client/partitions.h"
 
 #include <algorithm>
+#include <set>
 
-#include "base/topic.h"
+#include "base/bare_name.h"
+#include "base/kafka_numbers.h"
+#include "client/batch.h"
+#include "client/lookups.h"
 #include "proto/control.pb.h"
 
 namespace raftd::client {
+namespace {
+
+/// Returns the partitions of `name`. If partition 0 has been deleted, returns all that remain, regardless of gaps.
+Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name) {
+    TRY_VOID(check_partitioned_name(name));
+    const auto partitions = find_partitions(client, name);
+    if (partitions || partitions.error().reason != Reason::no_topic) return partitions;
+
+    TRY(remaining, client.topics(name + ":"));
+    std::erase_if(remaining, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
+    if (remaining.empty()) return partitions;
+    return remaining;
+}
+
+}  // namespace
 
 Result<void> check_partitioned_name(std::string_view name) {
-    constexpr size_t kKafkaNameBytesMax = 249;
     TRY_VOID(check_topic_name(name));
-    if (name.size() <= kKafkaNameBytesMax && name.find_first_of(":/") == name.npos) return {};
+    if (can_have_partitions(name)) return {};
     return error(Errc::bad_input, "topic " + std::string(name) + " cannot have partitions",
                  "the name of a partitioned topic has up to 249 letters, digits and the characters . _ -");
 }
@@ -18,6 +36,37 @@ Result<void> check_partitioned_name(std::string_view name) {
 void add_partition_names(pb::Request& request, std::string_view topic, uint64_t count) {
     for (uint64_t index = 0; index < count; ++index)
         request.mutable_create_topics()->add_names(partition_name(topic, index));
+}
+
+Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names) {
+    std::vector<std::string> singles = names;
+    std::erase_if(singles, [](const std::string& text) { return name_of_all_partitions(text).has_value(); });
+    TRY(topics, find_topics_by_name(client, singles));
+    for (size_t index = 0; index < singles.size(); ++index)
+        TRY_VOID(check_bare_name(singles[index], topics[index].has_partitions));
+
+    for (const std::string& text : names) {
+        const std::optional<std::string> name = name_of_all_partitions(text);
+        if (!name) continue;
+        TRY(partitions, find_remaining_partitions(client, *name));
+        topics.insert(topics.end(), partitions.begin(), partitions.end());
+    }
+
+    std::set<TopicId> seen;
+    std::erase_if(topics, [&](const TopicInfo& topic) { return !seen.insert(topic.id).second; });
+    return topics;
+}
+
+Result<void> check_keyed_topics(Client& client, const EncodedBatch& batch) {
+    std::vector<Scope> scopes{scope_of_append(batch.topic, batch.has_keys)};
+    for (const AtomicTopic& topic : batch.topics) scopes.push_back(scope_of_append(topic.name, topic.has_keys));
+
+    for (const Scope& scope : scopes) {
+        if (!is_bare_name(scope)) continue;
+        const Result<TopicInfo> found = find_topic(client, scope);
+        if (!found && found.error().reason != Reason::no_topic) return found.error();
+    }
+    return {};
 }
 
 std::vector<TopicInfo> collect_partitions(const std::vector<TopicInfo>& topics, size_t index) {

@@ -1,8 +1,9 @@
 // Partitioned topics, as Kafka clients and raftctl see them. The partitions of `t` are the topics t, t:1, t:2 and so
 // on, up to the first name that does not exist (docs/guides/topics.md). The functions that take a Client block for at
-// most its timeout, and are implemented in requests.cpp. The others are pure.
+// most its timeout per request, and some are implemented in requests.cpp. The others are pure.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -14,6 +15,14 @@ class Request;
 }
 
 namespace raftd::client {
+
+struct EncodedBatch;
+
+/// Returns NAME if `text` is `NAME@*`, and otherwise std::nullopt.
+inline std::optional<std::string> name_of_all_partitions(std::string_view text) {
+    if (!text.ends_with("@*")) return std::nullopt;
+    return std::string(text.substr(0, text.size() - 2));
+}
 
 /// Fails with `bad_input` unless the topic `name` can have partitions, which requires that Kafka allows the name.
 Result<void> check_partitioned_name(std::string_view name);
@@ -28,6 +37,17 @@ Result<std::vector<TopicInfo>> create_partitioned_topic(Client& client, std::str
 /// Deletes `topics` by their IDs, and returns them with a TopicInfo::end_lsn that covers all records up to the
 /// deletion. That is the highest LSN if their end is unknown.
 Result<std::vector<TopicInfo>> delete_topics(Client& client, std::vector<TopicInfo> topics);
+
+/// Returns the topics `names` in the same order, using one request. Fails with the errors of Client::topic().
+Result<std::vector<TopicInfo>> find_topics_by_name(Client& client, const std::vector<std::string>& names);
+
+/// Returns each topic that `names` select once. `NAME@*` selects all partitions, even if partition 0 has been deleted.
+/// Fails with the errors of Client::topic(), and for the bare name of a partitioned topic.
+Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names);
+
+/// Fails if `batch` has a key for the bare name of a partitioned topic. A session checks this by itself unless the
+/// batch already has the IDs of its topics.
+Result<void> check_keyed_topics(Client& client, const EncodedBatch& batch);
 
 /// Returns the topic `name`, followed by its further partitions. Fails with the errors of Client::topic().
 Result<std::vector<TopicInfo>> find_partitions(Client& client, const std::string& name);

@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <map>
 
+#include "base/bare_name.h"
 #include "base/pattern.h"
 #include "client/checkpoint_parts.h"
 #include "client/client_impl.h"
@@ -89,8 +90,9 @@ Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const s
     if (names.empty()) return std::vector<TopicInfo>();
 
     pb::Request request;
-    for (const std::string& name : names) {
-        TRY_VOID(check_topic_name(name));
+    for (const std::string& text : names) {
+        TRY_VOID(check_topic_text(text));
+        const std::string name = Scope(text).name();
         if (may_create)
             request.mutable_create_topics()->add_names(name);
         else
@@ -102,9 +104,11 @@ Result<std::vector<TopicInfo>> find_topics(Client::Impl& impl, std::span<const s
 
     const auto scope = impl.use_check.enter();
     for (size_t i = 0; i < names.size(); ++i) {
-        if (i == topics.size() || topics[i].name != names[i])
-            return no_topic_error(names[i], response.message->topics().closest());
-        impl.session.topics().remember(names[i], topics[i].id);
+        const Scope named(names[i]);
+        if (i == topics.size() || topics[i].name != named.name())
+            return no_topic_error(named.name(), response.message->topics().closest());
+        impl.session.topics().remember(named.name(), topics[i].id);
+        topics[i].is_partition = named.is_partition();
         topics[i].may_be_new = response.may_have_created && !topics[i].is_new;
     }
     return topics;
@@ -279,7 +283,8 @@ Result<std::vector<TopicInfo>> Client::topics(std::string_view prefix) {
     request.mutable_get_topics()->set_prefix(std::string(prefix));
     for (;;) {
         TRY(response, impl_->call_leader(request.SerializeAsString()));
-        const std::vector<TopicInfo> page = decode_topics(response.message->topics());
+        std::vector<TopicInfo> page = decode_topics(response.message->topics());
+        for (TopicInfo& topic : page) topic.is_partition = topic.has_partitions;
         all.insert(all.end(), page.begin(), page.end());
         if (!response.message->topics().more() || page.empty()) return all;
         request.mutable_get_topics()->set_after(all.back().name);
@@ -288,6 +293,10 @@ Result<std::vector<TopicInfo>> Client::topics(std::string_view prefix) {
 
 Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::string>& names) {
     return find_topics(*impl_, names, true);
+}
+
+Result<std::vector<TopicInfo>> client::find_topics_by_name(Client& client, const std::vector<std::string>& names) {
+    return find_topics(*Internals::of(client), names, false);
 }
 
 Result<std::vector<TopicInfo>> client::create_partitioned_topic(Client& client, std::string_view name, int64_t count) {
@@ -331,7 +340,7 @@ Result<std::vector<TopicInfo>> client::delete_topics(Client& client, std::vector
 }
 
 Result<void> Client::delete_topics(const std::vector<std::string>& names) {
-    TRY(found, find_topics(*impl_, names, false));
+    TRY(found, client::select_topics(*this, names));
     TRY_VOID(client::delete_topics(*this, std::move(found)));
     return {};
 }

@@ -1,5 +1,6 @@
 // Tail, which returns the records of a TailStream (client/session/tail_stream.h) one at a time.
 #include "client/client_impl.h"
+#include "client/lookups.h"
 
 namespace raftd {
 namespace {
@@ -48,6 +49,24 @@ Result<std::optional<Record>> to_result(const client::StreamRecord& source, std:
     return result;
 }
 
+client::TailRequest make_tail_request(const Client::Impl& impl, const Location& from, const TailOptions& options) {
+    client::TailRequest request{
+        .from = from, .scope = options.topic, .accepted_loss = options.accepted_loss, .as_of = options.as_of};
+    if (options.to) {
+        request.to = options.to->number();
+        request.to_ms = options.to->time_ms().value_or(UINT64_MAX);
+    }
+    request.with_topic_names = impl.with_topic_names;
+    request.with_trim_check = true;
+    request.follow = options.follow;
+    request.allow_gaps = options.allow_gaps;
+    request.member = options.member.value_or("");
+    request.linearizable = !options.max_staleness;
+    if (options.max_staleness && options.max_staleness != std::chrono::milliseconds::max())
+        request.max_lag_ms = static_cast<uint32_t>(std::min<int64_t>(options.max_staleness->count(), UINT32_MAX));
+    return request;
+}
+
 }  // namespace
 
 Result<void> client::check_location(const Location& location, const Scope& scope) {
@@ -66,27 +85,14 @@ Tail Client::tail(const TailOptions& options) {
 }
 
 Tail Client::tail(Location from, const TailOptions& options) {
-    client::TailRequest request{
-        .from = from, .scope = options.topic, .accepted_loss = options.accepted_loss, .as_of = options.as_of};
-    if (options.to) {
-        request.to = options.to->number();
-        request.to_ms = options.to->time_ms().value_or(UINT64_MAX);
-    }
-    request.with_topic_names = impl_->with_topic_names;
-    request.with_trim_check = true;
-    request.follow = options.follow;
-    request.allow_gaps = options.allow_gaps;
-    request.member = options.member.value_or("");
-    request.linearizable = !options.max_staleness;
-    if (options.max_staleness && options.max_staleness != std::chrono::milliseconds::max())
-        request.max_lag_ms = static_cast<uint32_t>(std::min<int64_t>(options.max_staleness->count(), UINT32_MAX));
-
     if (const auto checked = check_tail_arguments(from, options, impl_->can_bound_last); !checked) {
         Tail invalid(std::make_unique<Tail::Impl>(impl_));
         invalid.impl_->failure = checked.error();
         return invalid;
     }
 
+    client::TailRequest request = make_tail_request(*impl_, from, options);
+    request.omits_deleted = options.allow_gaps && !options.follow;
     Tail tail = client::Internals::open_tail(*this, std::move(request));
     if (!options.follow || !from.depends_on_end() || !impl_->awaits_tail_start) return tail;
 
@@ -105,6 +111,10 @@ Tail Client::tail(Location from, const TailOptions& options) {
     tail.impl_->failure =
         error(Errc::unavailable, "cannot find the end of the log: the cluster did not respond in time");
     return tail;
+}
+
+Tail client::open_consumer_tail(Client& client, const Location& from, const TailOptions& options) {
+    return Internals::open_tail(client, make_tail_request(*Internals::of(client), from, options));
 }
 
 Tail client::Internals::open_tail(const Client& client, TailRequest request) {

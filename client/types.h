@@ -190,6 +190,13 @@ inline bool is_reversed(const Location& from, const Location& to) {
     return (to.number() && to.number() < from.number()) || (to.time_ms() && to.time_ms() < from.time_ms());
 }
 
+/// Returns the error for a read of the entire log that requires a record at `lsn`, where the log has a gap.
+inline Error gap_error(Lsn lsn) {
+    return error(Errc::not_found, Reason::gap,
+                 "the log has a gap at LSN " + std::to_string(raw(lsn)) +
+                     ": the record has expired, was compacted or was deleted from its topic");
+}
+
 /// How far a tail of a set of topics has received one of them.
 struct TopicProgress {
     TopicId id = kNoTopic;
@@ -236,6 +243,9 @@ struct TailRequest {
     /// If true, a tail of the entire log skips the LSNs that have no record. Otherwise it fails there with Reason::gap.
     /// A tail with `commands_from` or `with_deletions` needs every entry, and fails with Reason::trimmed in any case.
     bool allow_gaps = false;
+    /// If true, the deleted records of the entire log are gaps at once, except from a hold onward. With `follow`, that
+    /// covers the deletions before the tail's start, and `linearizable` applies.
+    bool omits_deleted = false;
     std::string charged_to = {};  // for a gateway: the caller whose share of the member the tail uses
 };
 

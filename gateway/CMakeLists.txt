@@ -20,6 +20,7 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         http/erase_handler.cpp
         http/headers.cpp
         http/middleware.cpp
+        http/partition_deletion_handler.cpp
         http/producer_handler.cpp
         http/read_handler.cpp
         http/read_query.cpp

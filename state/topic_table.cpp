@@ -6,6 +6,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/bare_name.h"
 #include "base/check.h"
 #include "base/codec.h"
 #include "state/state_format.h"
@@ -49,6 +50,10 @@ TopicTable::Slot TopicTable::slot_of(std::string_view name) const {
 const TopicRecord* TopicTable::find(TopicId id) const {
     const size_t row = row_of(id);
     return row == rows_.size() ? nullptr : &rows_[row].record;
+}
+
+bool TopicTable::has_partitions(std::string_view name) const {
+    return can_have_partitions(name) && find(partition_name(name, 1)) != nullptr;
 }
 
 const TopicRecord* TopicTable::find(std::string_view name) const {

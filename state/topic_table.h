@@ -102,6 +102,8 @@ public:
     const TopicRecord* find(TopicId id) const;
     /// Returns the topic with this name, or nullptr if the topic does not exist.
     const TopicRecord* find(std::string_view name) const;
+    /// Returns true if the topic `name` is partition 0 of several (base/bare_name.h).
+    bool has_partitions(std::string_view name) const;
     /// Returns a copy of the topic with this ID, or std::nullopt if the topic does not exist.
     std::optional<NamedTopic> describe(TopicId id) const;
     /// Returns the details of the topic for modification, or nullptr if the topic does not exist. After a change of the

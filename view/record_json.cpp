@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 #include <set>
 
+#include "base/bare_name.h"
 #include "base/format.h"
 #include "base/record_metadata.h"
 #include "base/topic.h"
@@ -33,7 +34,7 @@ public:
         if (is_tombstone_ && !data_.value_or("").empty()) return error(Errc::bad_input, "a tombstone cannot have data");
         if (!is_tombstone_ && !data_)
             return error(Errc::bad_input, R"(the record needs "data", "data_base64" or "tombstone":true)");
-        if (topic_) TRY_VOID(check_topic_name(*topic_));
+        if (topic_) TRY_VOID(check_topic_text(*topic_));
 
         const RecordMetadata metadata{.is_null = is_tombstone_, .key = key_, .headers = headers_};
         return std::optional(
@@ -114,7 +115,7 @@ private:
                                      quote_json(*record_fields_.begin())));
 
         if (!topic_) return error(Errc::bad_input, R"(a condition needs "topic")");
-        TRY_VOID(check_topic_name(*topic_));
+        TRY_VOID(check_topic_text(*topic_));
         return std::optional(InputRecord{"", "", std::move(*topic_), topic_id_, expected_position_});
     }
     bool is_in_condition() const {
@@ -177,7 +178,10 @@ private:
 Result<std::optional<InputRecord>> parse_record_json(std::string_view line) { return RecordParser().parse(line); }
 
 Result<std::string> LineRouter::route(const std::string& named) {
-    const std::string& topic = options_.ignores_topics || named.empty() ? options_.topic : named;
+    // The output of a read names partition 0 without `@0`.
+    const bool is_default =
+        named.empty() || (!options_.topic.empty() && Scope(named).name() == Scope(options_.topic).name());
+    const std::string& topic = options_.ignores_topics || is_default ? options_.topic : named;
     if (!options_.topic.empty() && topic != options_.topic)
         return error(Errc::bad_input, fmt::format("the record belongs to topic {}, not to {}", topic, options_.topic),
                      fmt::format("add {} to copy the records into {}, or name no topic to keep their own",

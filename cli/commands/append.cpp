@@ -197,14 +197,15 @@ private:
 
     /// Looks up the topic of --topic. It may be missing if the first record can create it.
     Result<void> find_topic() {
-        const Result<Scope> found = find_scope(context_, client_, options_.topic, options_.topic_id);
+        // The session refuses the bare name of a partitioned topic once a record has a key.
+        const Result<Scope> found = find_scope(client_, scope_.as_partition().text(), options_.topic_id);
         // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.
         const bool may_create = options_.expect_position <= Position{1} && options_.topic_id == kNoTopic;
         if (!found && found.error().reason == Reason::no_topic && may_create) return {};
         if (!found) return explain_failure(found.error(), "nothing was appended: ");
 
-        scope_ = *found;
-        if (scope_.id() != kNoTopic) topic_ids_[scope_.name()] = scope_.id();
+        scope_ = named_scope(options_.topic, found->id());
+        if (scope_.id() != kNoTopic) topic_ids_[scope_.text()] = scope_.id();
         return {};
     }
 
@@ -214,7 +215,7 @@ private:
         if (const auto known = topic_ids_.find(name); known != topic_ids_.end()) return known->second;
 
         TRY(topic, client_.topic(name));
-        topic_ids_[topic.name] = topic.id;
+        topic_ids_[std::string(name)] = topic.id;
         return topic.id;
     }
 
@@ -311,7 +312,7 @@ private:
 
         // Without any known start, all that is certain is that the records precede the current end.
         if (first_known == Position{})
-            if (const auto end = client_.locate(Location::end(), scope)) first_known = *end;
+            if (const auto end = client_.locate(Location::end(), scope.as_partition())) first_known = *end;
         return records != 0 && expected < first_known && records <= first_known - expected;
     }
 
@@ -557,7 +558,7 @@ private:
             }
 
             if (batcher_.is_full_for(record)) flush_batch();
-            if (record.topic != batcher_.topic().name()) switch_topic(std::string(record.topic));
+            if (record.topic != batcher_.topic().text()) switch_topic(std::string(record.topic));
             if (should_stop()) return;
             batcher_.add(record);
         }

@@ -95,7 +95,7 @@ std::string format_cursors(const std::vector<Cursor>& cursors) {
 
 Result<Report> cursor_list(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
-    TRY(scope, find_scope(context, connection.client, options.topic));
+    TRY(scope, find_scope(connection.client, options.topic));
     TRY(cursors, list_with_lag(connection.client, scope));
 
     Report report = Report::list("cursors", cursors, cursor_to_json);
@@ -104,7 +104,7 @@ Result<Report> cursor_list(const Context& context, const CursorFlags& options) {
 
 Result<Report> cursor_get(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
-    TRY(scope, find_scope(context, connection.client, options.topic));
+    TRY(scope, find_scope(connection.client, options.topic));
     TRY(cursor, connection.client.cursor(options.name, scope));
     return Report(cursor_to_json(cursor)).line("{}", cursor.position);
 }
@@ -122,7 +122,9 @@ std::optional<std::string> describe_skipped(const CursorFlags& options, const Re
 
 /// Returns the cursor that `options` describe, without its position.
 Result<Cursor> parse_cursor(const CursorFlags& options) {
-    Cursor cursor{.name = options.name, .hold = options.hold || !options.hold_max.empty(), .topic = options.topic};
+    Cursor cursor{.name = options.name,
+                  .hold = options.hold || !options.hold_max.empty(),
+                  .topic = named_scope(options.topic).name()};
     const Scope scope = cursor.scope();
     // The cursor of a topic counts in positions, and any other cursor counts in LSNs.
     if (scope.is_topic() ? options.expected_lsn : options.expected_position)
@@ -266,7 +268,7 @@ Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
     Client& client = connection.client;
 
-    TRY(scope, find_scope(context, client, options.topic, options.topic_id));
+    TRY(scope, find_scope(client, options.topic, options.topic_id));
     TRY(position, resolve_cursor_location(context, client, scope, cursor, location, options.next));
     if (location.time_ms()) warn_of_trimmed_time(context, client, scope, position);
     cursor.position = position;
@@ -313,7 +315,7 @@ Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
 
 Result<Report> cursor_delete(const Context& context, const CursorFlags& options) {
     TRY(connection, connect(context));
-    TRY(scope, find_scope(context, connection.client, options.topic));
+    TRY(scope, find_scope(connection.client, options.topic));
     const auto loss = scope.is_log() ? preview_hold_release(connection.client, options.name, {}) : std::string();
     if (auto end = confirm(context, connection, options.confirm, loss)) return *end;
 

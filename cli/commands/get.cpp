@@ -31,8 +31,7 @@ Report report_record(const Context& context, const GetOptions& options, const Ta
     // A program gets the exact bytes, but a terminal must not interpret them.
     const bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
     std::string output;
-    options.columns.write(output, record);
-    write_record(output, is_terminal ? Framing::lines : Framing::raw, as_bytes(record.data), is_terminal);
+    options.columns.write(output, record, {is_terminal ? Framing::lines : Framing::raw, false, is_terminal});
 
     Report report;
     if (record.is_tombstone) print_note(context, "the record is a tombstone, which deletes its key");
@@ -71,7 +70,10 @@ Error with_nearest_hint(Client& client, const Scope& scope, Position nearest, bo
 
 /// Explains why `tail`, which started at `from`, has ended without a record.
 Error missing_record_error(Client& client, const Tail& tail, const Scope& scope, const Location& from, bool stale) {
-    const auto [cause, nearest] = client::Admin::ending(tail);
+    auto [cause, nearest] = client::Admin::ending(tail);
+    if (const Lsn gap = client::Admin::first_gap(tail); !cause && gap != Lsn{} && from.number())
+        cause = client::gap_error(gap);
+
     // If a read of one position ends without an error, the position exists, but its record does not.
     if (!cause && scope.is_topic() && from.number())
         return error(Errc::not_found, "compaction has removed the record",
@@ -95,14 +97,14 @@ Result<Report> run_get(const Context& context, const GetOptions& options) {
 
     TRY(connection, connect(context, {}, options.stale ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    TRY(scope, find_scope(context, connection.client, options.topic));
+    TRY(scope, find_scope(connection.client, options.topic));
     if (!context.is_json()) connection.admin.omit_topic_names();
 
     // A get is a tail that ends with its first record.
     const Location from = client::in_scope(client::start_of_single_read(location), scope);
     TailOptions tail_options{.member = client::unless_zero(options.node), .topic = scope};
     if (from.number()) tail_options.to = from;
-    tail_options.allow_gaps = !from.number();  // `first` and a time mean the next record that exists
+    tail_options.allow_gaps = true;  // omits a deleted record; `first` and a time mean the next record that exists
     if (scope.is_pattern()) tail_options.accepted_loss = Lsn{UINT64_MAX};  // the loss of other records does not matter
     if (options.stale) tail_options.max_staleness = to_max_staleness(max_lag);
 

@@ -50,7 +50,7 @@ Result<void> collect_groups(Client& client, view::GroupListing& listing, GroupOf
             if (offsets == nullptr || !view::is_group_offset(cursor)) continue;
             // The cursor of the entire log appears as the Kafka topic `__all`.
             (*offsets)[partition_of(cursor.topic() == 0 ? kAllTopic : cursor.topic_name())] = {
-                named_scope(cursor.topic_name(), TopicId{cursor.topic()}),
+                named_scope(cursor.topic_name(), TopicId{cursor.topic()}).as_partition(),
                 cursor.negative_offset() != 0 ? cursor.negative_offset() : to_offset(Position{cursor.lsn()}),
                 to_offset(Position{cursor.end()}), cursor.lag_records(), cursor.hold()};
         }
@@ -201,11 +201,11 @@ Result<GroupOffsets> select_partitions(Client& client, const std::string& topic,
 
     for (const std::string& name : names) {
         pb::Request request;
-        request.mutable_get_topics()->add_names(name);
-        request.mutable_get_topics()->set_with_partitions(true);
+        request.mutable_get_topics()->add_names(Scope(name).name());
+        request.mutable_get_topics()->set_with_partitions(!Scope(name).is_partition());
         TRY(response, call_for_groups(client, request));
         for (const pb::TopicInfo& found : response.topics().topics())
-            selected[partition_of(found.name())].scope = Scope(found.name(), TopicId{found.id()});
+            selected[partition_of(found.name())].scope = Scope(found.name(), TopicId{found.id()}).as_partition();
         if (selected.empty()) return no_topic_error(name);
     }
     return selected;

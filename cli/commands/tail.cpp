@@ -2,13 +2,12 @@
 // runs a command for each record instead.
 #include <unistd.h>
 
-#include <deque>
-
 #include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/data_output.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
+#include "cli/records/count_back.h"
 #include "cli/records/cursor_hint.h"
 #include "cli/records/exec_consumer.h"
 #include "cli/records/read_options.h"
@@ -50,7 +49,7 @@ constexpr Duration kIdleWait = seconds(1);  // longer than the default interval 
 /// The range of records selected by --from, --to, -n and --count.
 struct TailRange {
     Scope scope;
-    TailOptions options;  // without the scope and the end
+    TailOptions options;  // each read sets the scope and the end
     Location from = Location::first();
     std::optional<Position> to;   // the last record to include
     uint64_t to_ms = UINT64_MAX;  // last timestamp to include, if --to is a time
@@ -209,64 +208,6 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
     return {};
 }
 
-/// Returns the last position of `range`, or std::nullopt if each of the `count` positions that end there has a record.
-/// Leaves errors other than outages to the tail, which reports them or waits.
-Result<std::optional<Position>> find_end_after_gaps(Client& client, const TailRange& range, uint64_t count) {
-    const Position to = range.to.value_or(Position{UINT64_MAX});
-    if (range.scope.is_topic()) {
-        const Result<TopicInfo> topic = client::find_topic(client, range.scope);
-        if (!topic && is_outage(topic.error())) return topic.error();
-        if (!topic || !topic->has_gaps) return std::optional<Position>();
-        return std::optional(std::min(to, topic->next_position - 1));
-    }
-
-    // The entire log has gaps only between its first LSN and `gapless_lsn`.
-    const Result<RetentionInfo> log = client.retention();
-    if (!log && is_outage(log.error())) return log.error();
-    if (!log || log->gapless_lsn <= log->first_lsn) return std::optional<Position>();
-
-    const Position last = std::min(to, as_position(log->next_lsn) - 1);
-    const Position gapless = as_position(log->gapless_lsn);
-    const bool is_gapless = last >= gapless && last - gapless + 1 >= count;
-    return is_gapless ? std::nullopt : std::optional(last);
-}
-
-/// Moves the start of `range` back until the range has `count` records. Members count back in positions, and some
-/// positions of a compacted topic, or LSNs of the entire log, have no record.
-Result<void> count_back_over_gaps(Client& client, TailRange& range, uint64_t count) {
-    if (range.scope.is_pattern() || range.count == 0) return {};
-    TRY(end, find_end_after_gaps(client, range, count));
-    if (!end) return {};
-
-    const Position last = *end;
-    TRY(first, client.locate(Location::first(), range.scope));
-    if (last < first) return {};
-
-    TailOptions options = range.options;
-    options.follow = false;
-    options.allow_gaps = true;  // the main read reports them
-    options.to = client::in_scope(last, range.scope);
-    options.topic = range.scope;
-
-    // Read a span that ends at `last`, and keep the positions of its last `count` records. If there are too few, read a
-    // span that is four times as long, until it reaches the first record.
-    std::deque<Position> found;
-    for (uint64_t span = count, start = 0; found.size() < count && start != raw(first); span *= 4) {
-        start = raw(last) - std::min(span - 1, last - first);
-        found.clear();
-        for (Tail tail = client.tail(client::in_scope(Position{start}, range.scope), options); !tail.has_ended();) {
-            TRY(record, tail.next(std::chrono::milliseconds(100)));
-            if (is_interrupted()) return error(Errc::failed, "interrupted");
-            if (record) found.push_back(record->position_in(range.scope));
-            if (found.size() > count) found.pop_front();
-        }
-    }
-
-    // With fewer than `count` records in all, show all of them.
-    range.from = found.size() == count ? From(found.front()) : From::first();
-    return {};
-}
-
 /// Says so if a read of the entire log reaches back to its start, but topics may have kept earlier records. Leaves
 /// errors other than outages to the tail.
 Result<void> note_earlier_topics(const Context& context, Client& client, const TailRange& range) {
@@ -307,7 +248,7 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
                                 TailRange range) {
     Client& client = connection.client;
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    TRY(scope, find_scope(context, client, options.topic));
+    TRY(scope, find_scope(client, options.topic));
     range.scope = scope;
 
     // Remember -n first, because resolve_range_end() replaces it with a position.
@@ -318,7 +259,11 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
     // Only the leader reports where the log has gaps, so a read of it that need not reach the leader counts LSNs.
     const bool can_find_gaps = (!options.stale && options.node.empty()) || !range.scope.is_log();
     if (can_find_gaps && options.cursor.empty()) TRY_VOID(note_earlier_topics(context, client, range));
-    if (last_count && can_find_gaps) TRY_VOID(count_back_over_gaps(client, range, *last_count));
+    if (last_count && can_find_gaps && range.count != 0) {
+        range.options.topic = range.scope;
+        TRY(start, count_back_over_gaps(client, range.options, range.to, *last_count));
+        range.from = start.value_or(range.from);
+    }
 
     if (!options.exec.empty()) {
         TRY(cursor, prepare_cursor(context, client, range.scope, options.cursor));
@@ -465,6 +410,7 @@ private:
     }
 
     bool has_cursor() const { return !options_.cursor.empty(); }
+    bool has_numbered_start() const { return !options_.from.empty() && range_.from.number(); }
 
     /// Returns true if a trimmed start is an error. `first` means whatever is left, and so does -n without a topic.
     bool is_strict() const {
@@ -557,8 +503,8 @@ private:
             if (options_.with_lsn) output_ += std::to_string(raw(record.lsn)) + "\t";
             if (options_.with_position) output_ += std::to_string(raw(*record.position)) + "\t";
             if (options_.with_time) output_ += format_time_ms(record.time.time_since_epoch().count()) + "\t";
-            options_.columns.write(output_, record);
-            write_record(output_, options_.framing, as_bytes(record.data), escape_);
+            const bool has_columns = options_.with_lsn || options_.with_position || options_.with_time;
+            options_.columns.write(output_, record, {options_.framing, has_columns, escape_});
             return;
         }
 
@@ -625,11 +571,11 @@ private:
     }
 
     /// If the start of the range was trimmed, moves the start to `first`, the oldest available record, and
-    /// returns true. Returns false if `failure` must be reported instead, for example with --strict. A reader
+    /// returns true. Returns false if `failure` must be reported instead, as for a number in --from. A reader
     /// with a cursor skips records only with --skip-trimmed, but then also in the middle of the range.
     bool skip_trimmed_records(const Error& failure, Position first) {
         // A gap is not a trim. Only TailOptions::allow_gaps skips it.
-        if (failure.reason == Reason::gap) return false;
+        if (failure.reason == Reason::gap || has_numbered_start()) return false;
 
         bool is_trimmed = failure.code == Errc::not_found && raw(first) > 0 && range_.from != From::first() &&
                           range_.from.number() <= first;
@@ -655,7 +601,8 @@ private:
     }
 
     ExitCode fail_tail(Error failure, Position nearest) {
-        if (range_.scope.is_pattern() && failure.reason == Reason::trimmed)
+        const bool can_start_at_first = range_.scope.is_pattern() || (has_numbered_start() && printed_ == 0);
+        if (can_start_at_first && failure.reason == Reason::trimmed)
             failure.hint = has_cursor() ? skip_trimmed_hint(range_.scope)
                                         : fmt::format("raftctl tail{} --from first", topic_flag(range_.scope));
         else if (has_cursor() && failure.reason == Reason::trimmed && !options_.skip_trimmed)
@@ -768,7 +715,7 @@ void add_tail(Command& raftctl) {
                        Patterns::accepted);
     command
         .add_flag("--all-partitions", options.all_partitions,
-                  "read all partitions of --topic instead of partition 0; short for the pattern 'TOPIC@*'")
+                  "read all partitions of --topic; short for 'TOPIC@*', whereas TOPIC@0 is only partition 0")
         .needs(topic);
     command.add_string("--from LOCATION", options.from, "where to start: an LSN, first, end, @TIME or -2h");
     command.add_string("--to LOCATION", options.to, "where to stop, inclusive: an LSN, end, @TIME or -2h");
@@ -788,8 +735,9 @@ void add_tail(Command& raftctl) {
                                   "read from a member without contacting the leader; results may be stale");
     command.add_duration("--max-lag DUR", options.max_lag,
                          "with --stale, exit with code 4 if the member may be lagging by more than this duration");
-    Flag strict = command.add_flag("--strict", options.strict,
-                                   "fail if the start of the range was trimmed, or at a gap in the entire log");
+    Flag strict =
+        command.add_flag("--strict", options.strict,
+                         "fail if a time or -n reaches back to trimmed records, or at a gap in the entire log");
 
     Flag cursor =
         command.add_string("--cursor CURSOR", options.cursor, "start at this cursor, which only --exec advances");

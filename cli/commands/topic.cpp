@@ -2,8 +2,8 @@
 #include <algorithm>
 #include <set>
 
+#include "base/bare_name.h"
 #include "base/format.h"
-#include "base/kafka_numbers.h"
 #include "base/pattern.h"
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
@@ -29,22 +29,45 @@ struct TopicOptions {
 
 Json topic_identity_json(const TopicInfo& topic) { return topic_to_json(topic.name, topic.id, topic.next_position); }
 
-/// Returns `names` without duplicates. Fails with `bad_input` if a name is invalid or there are too many.
-Result<std::vector<std::string>> distinct_topic_names(std::vector<std::string> names) {
-    for (const std::string& name : names) TRY_VOID(check_topic_name(name));
-    std::set<std::string> seen;
-    std::erase_if(names, [&](const std::string& name) { return !seen.insert(name).second; });
-    if (names.size() <= kTopicsPerCommandMax) return names;
+Result<void> check_topic_limit(size_t count) {
+    if (count <= kTopicsPerCommandMax) return {};
     return error(Errc::bad_input,
-                 fmt::format("the command names {} topics, but the limit is {}", names.size(), kTopicsPerCommandMax),
+                 fmt::format("the command names {} topics, but the limit is {}", count, kTopicsPerCommandMax),
                  "split the list, for example with xargs -n 1000");
 }
 
-/// Returns distinct_topic_names() of the arguments. With a flag for partitions, each name must allow partitions.
+/// Returns `names` without duplicates. Fails with `bad_input` if there are too many.
+Result<std::vector<std::string>> distinct_topic_names(std::vector<std::string> names) {
+    std::set<std::string> seen;
+    std::erase_if(names, [&](const std::string& name) { return !seen.insert(name).second; });
+    TRY_VOID(check_topic_limit(names.size()));
+    return names;
+}
+
+/// Returns distinct_topic_names() of the arguments of a creation. With --partitions, each name must allow partitions.
 Result<std::vector<std::string>> check_topic_arguments(const TopicOptions& options) {
-    if (options.partitions != 0 || options.all_partitions)
-        for (const std::string& name : options.names) TRY_VOID(client::check_partitioned_name(name));
+    for (const std::string& name : options.names)
+        TRY_VOID(options.partitions != 0 ? client::check_partitioned_name(name) : check_topic_name(name));
     return distinct_topic_names(options.names);
+}
+
+/// Returns the arguments of a deletion for client::select_topics(). --all-partitions stands for `NAME@*`.
+Result<std::vector<std::string>> check_deletion_arguments(const TopicOptions& options) {
+    std::vector<std::string> names = options.names;
+    for (std::string& name : names) {
+        if (options.all_partitions && !client::name_of_all_partitions(name)) name += "@*";
+        const std::optional<std::string> partitioned = client::name_of_all_partitions(name);
+        TRY_VOID(partitioned ? client::check_partitioned_name(*partitioned) : check_topic_text(name));
+    }
+    return distinct_topic_names(std::move(names));
+}
+
+/// Returns the names in the arguments of a deletion, except for `NAME@0`, which leaves other partitions on purpose.
+std::vector<std::string> names_of_entire_topics(const std::vector<std::string>& arguments) {
+    std::vector<std::string> names;
+    for (const std::string& text : arguments)
+        if (!Scope(text).is_partition()) names.push_back(client::name_of_all_partitions(text).value_or(text));
+    return names;
 }
 
 bool has_one_policy(const std::vector<TopicInfo>& partitions) {
@@ -149,7 +172,7 @@ Result<std::vector<TopicExtent>> find_extents(Client& client, const std::vector<
     std::vector<TopicExtent> extents;
     for (const TopicInfo& topic : partitions) {
         TopicExtent& extent = extents.emplace_back(TopicExtent{topic});
-        const auto located = client.locate(Location::first(), topic.scope());
+        const auto located = client.locate(Location::first(), topic.scope().as_partition());
         // Without the read permission, the extent stays unknown.
         if (!located && located.error().code != Errc::denied) return located.error();
         if (!located) continue;
@@ -196,9 +219,11 @@ std::string format_topic_description(const std::vector<TopicExtent>& extents, co
 }
 
 Result<Report> topic_describe(const Context& context, const TopicOptions& options) {
-    TRY_VOID(check_topic_name(options.name));
+    const Scope named(client::name_of_all_partitions(options.name).value_or(options.name));
+    TRY_VOID(check_topic_text(named.text()));
     TRY(connection, connect(context));
-    TRY(partitions, client::find_partitions(connection.client, options.name));
+    TRY(partitions, client::find_partitions(connection.client, named.name()));
+    if (named.is_partition()) partitions.resize(1);
     TRY(extents, find_extents(connection.client, partitions));
 
     Json json = extents.front().to_json();
@@ -302,7 +327,7 @@ Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<Topi
     uint64_t cursor_count = 0;
     for (const TopicInfo& topic : topics) {
         effect.topic_end = std::max(effect.topic_end, topic.end_lsn);
-        const auto cursors = client.cursors(topic.name);
+        const auto cursors = client.cursors(Scope(topic.name).as_partition());
         if (!cursors && cursors.error().code != Errc::denied) return cursors.error();
         effect.are_cursors_known &= cursors.has_value();  // an `admin` grant allows the deletion, but not this list
         if (!cursors) continue;
@@ -321,48 +346,6 @@ Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<Topi
     if (!effect.overtaken.empty())
         effect.loss += ", and take unread records from " + format_overtaken_cursors(effect.overtaken);
     return effect;
-}
-
-/// Returns the partitions of `name`. If partition 0 has been deleted, returns all that remain, regardless of gaps.
-Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name) {
-    const auto partitions = client::find_partitions(client, name);
-    if (partitions || partitions.error().reason != Reason::no_topic) return partitions;
-
-    TRY(remaining, client.topics(name + ":"));
-    std::erase_if(remaining, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
-    if (remaining.empty()) return partitions;
-    return remaining;
-}
-
-/// Returns the topics `names`, with their partitions if `--all-partitions` is set. Otherwise warns of partitions that
-/// would remain, unless check_no_partition_remains() is going to refuse them.
-Result<std::vector<TopicInfo>> select_deleted_topics(const Context& context, Client& client,
-                                                     const std::vector<std::string>& names,
-                                                     const TopicOptions& options) {
-    const bool all_partitions = options.all_partitions;
-    std::vector<std::string> selected;
-    for (const std::string& name : names) {
-        TRY(partitions,
-            all_partitions ? find_remaining_partitions(client, name) : client::find_partitions(client, name));
-        for (const TopicInfo& partition : partitions) {
-            if (all_partitions || partition.name == name) {
-                selected.push_back(partition.name);
-            } else if (!options.erase && std::ranges::count(names, partition.name) == 0) {
-                print_warning(context, fmt::format("{} has {} partitions, and {} is not deleted; add "
-                                                   "--all-partitions to delete them all",
-                                                   name, partitions.size(), partition.name));
-                break;
-            }
-        }
-    }
-
-    TRY(distinct, distinct_topic_names(std::move(selected)));
-    std::vector<TopicInfo> topics;
-    for (const std::string& name : distinct) {
-        TRY(topic, client.topic(name));
-        topics.push_back(topic);
-    }
-    return topics;
 }
 
 /// Fails if the deletion of `selected` would leave a partition of one of `names`, whose records would seem erased.
@@ -442,13 +425,15 @@ Report report_deletion(const std::vector<TopicInfo>& topics, const std::optional
 }
 
 Result<Report> topic_delete(const Context& context, const TopicOptions& options) {
-    TRY(given, check_topic_arguments(options));
+    TRY(arguments, check_deletion_arguments(options));
+    const std::vector<std::string> given = names_of_entire_topics(arguments);
     TRY(connection, connect(context));
     // Refuse before anything is deleted if the erasure could not follow.
     if (options.erase) TRY_VOID(check_may_erase(connection.client));
-    const auto found = select_deleted_topics(context, connection.client, given, options);
+    const auto found = client::select_topics(connection.client, arguments);
     if (!found) return options.erase ? with_erasure_hint(found.error()) : found.error();
     const std::vector<TopicInfo>& selected = *found;
+    TRY_VOID(check_topic_limit(selected.size()));
     if (options.erase) TRY_VOID(check_no_partition_remains(connection.client, given, selected));
 
     auto effect = preview_topic_deletion(connection.client, selected);
@@ -506,8 +491,9 @@ void add_topic(Command& raftctl) {
                               .summary = "delete topics and their cursors",
                               .examples = "raftctl topic delete orders --dry-run\nraftctl topic delete orders --yes"});
     TopicOptions& options = remove.set_handler(topic_delete);
-    remove.add_string("TOPIC", options.names, "topics to delete with all their records").required();
-    remove.add_flag("--all-partitions", options.all_partitions, "delete all partitions instead of only partition 0");
+    remove.add_string("TOPIC", options.names, "topics to delete with all their records; TOPIC@0 is only partition 0")
+        .required();
+    remove.add_flag("--all-partitions", options.all_partitions, "delete all partitions; short for 'TOPIC@*'");
     remove.add_flag("--erase", options.erase,
                     "erase the records from the members' disks now instead of within a day, and wait for it; exits "
                     "with code 7 if something keeps them, or if a partition would remain");

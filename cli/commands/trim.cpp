@@ -131,7 +131,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     TRY_VOID(check_unambiguous_target(context, connection.cluster));
     // Refuse before anything is trimmed if the erasure could not follow.
     if (options.erase) TRY_VOID(check_may_erase(client));
-    TRY(scope, find_scope(context, client, options.topic));
+    TRY(scope, find_scope(client, options.topic));
 
     // An erasure must not leave records in other partitions that the user may have meant. Only a number belongs to one
     // partition, whereas `end` and a time apply to all.
@@ -142,7 +142,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     const Lsn before = as_lsn(position);
     auto effect = scope.is_topic() ? predict_topic_trim(client, scope, position) : predict_trim_before(client, before);
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
-    Json json = scope.is_topic() ? Json::object().add("topic", options.topic).add("before_position", position)
+    Json json = scope.is_topic() ? Json::object().add("topic", scope.name()).add("before_position", position)
                                  : Json::object().add("before_lsn", before);
 
     if (options.confirm.dry_run && effect && !effect->loss.empty()) print_note(context, kWholeFilesNote);

@@ -23,7 +23,7 @@ Result<ExpectedPosition> parse_expected_position(const std::string& text) {
     if (parse_error != std::errc() || parsed_end != end || position == 0) return invalid;
 
     const std::string name = text.substr(0, equals);
-    if (const Result<void> valid = check_topic_name(name); !valid)
+    if (const Result<void> valid = check_topic_text(name); !valid)
         return with_prefix(fmt::format("--expect {}: ", text), valid.error());
     return ExpectedPosition{name, Position{position}};
 }
@@ -40,7 +40,7 @@ Result<void> AtomicInput::add(const DecodedRecord& line) {
                         bytes_, limits_.batch_bytes_max));
 
     records_.push_back({std::string(as_text(line.data)), std::string(as_text(line.metadata)), std::string(line.topic)});
-    if (!line.topic.empty()) topics_[records_.back().topic].is_written = true;
+    if (!line.topic.empty()) topics_[Scope(line.topic).name()].is_written = true;
     return {};
 }
 
@@ -98,7 +98,8 @@ Result<client::EncodedBatch> AtomicInput::encode() const {
 
 Result<client::EncodedBatch> AtomicInput::prepare(const Context& context, Client& client) {
     // Invalid input and a missing topic are found before anything is created.
-    if (const Result<client::EncodedBatch> valid = encode(); !valid) return valid.error();
+    TRY(valid, encode());
+    TRY_VOID(client::check_keyed_topics(client, valid));
 
     // Records without a topic may have conditions, but more often the user has forgotten the format.
     const auto is_written = [](const auto& topic) { return topic.second.is_written; };
@@ -113,7 +114,7 @@ Result<client::EncodedBatch> AtomicInput::prepare(const Context& context, Client
             continue;
         }
 
-        TRY(found, client::find_topic(client, {name, topic.id}));
+        TRY(found, client::find_topic(client, Scope(name, topic.id).as_partition()));
         topic.id = found.id;
     }
 

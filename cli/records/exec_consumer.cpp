@@ -86,7 +86,12 @@ private:
             return wrap_error(result.error(), Errc::not_found, result.error().message, kAllowGapsHint);
         }
         if (result || result.error().reason != Reason::trimmed) return result;
-        return wrap_error(result.error(), Errc::not_found, result.error().message, skip_trimmed_hint(scope_));
+
+        // A consumer that has processed nothing accepts the loss once, whereas the flag would also accept later ones.
+        const bool is_new = scope_.is_topic() && next_ == Position{1};
+        return wrap_error(
+            result.error(), Errc::not_found, result.error().message,
+            is_new ? cursor_set_command(options_.cursor, "first", topic_flag(scope_)) : skip_trimmed_hint(scope_));
     }
 
     std::string retry_hint(Position failed) const {
@@ -106,26 +111,16 @@ private:
     bool has_noted_gap_ = false;
 };
 
-/// Tells the user where a new cursor starts, because earlier records may have been trimmed, and because a cursor that
-/// was deleted or lost in a restore causes all records to be delivered again.
+/// Tells the user where Client::consume() is going to create the cursor, because a cursor that was deleted or lost in a
+/// restore causes all records to be delivered again.
 Result<Cursor> announce_new_cursor(const Context& context, Client& client, const Scope& scope,
                                    const std::string& name) {
     const std::string hint = "add --topic; to consume the entire log, first run " + cursor_set_command(name, "first");
-    TRY(first, scope.is_topic() ? client.locate(Location::first(), scope)
-                                : client::find_new_cursor_start(client, scope, name, hint));
+    TRY(first, client::find_new_cursor_start(client, scope, name, hint));
     print_note(
         context,
         fmt::format("cursor {} does not exist; creating it at the first record{}", escape_unprintable(name),
                     first == Position{1} ? "" : fmt::format(" that was not trimmed, {} {}", scope.unit(), first)));
-
-    // Client::consume() would create the cursor of a topic at position 1, because it cannot tell the user about the
-    // gap.
-    if (scope.is_topic()) {
-        const Result<void> created = client.set_cursor(name, first, {.must_not_exist = true, .topic = scope});
-        // An earlier attempt that timed out may have taken effect by now.
-        if (!created && created.error().reason == Reason::cursor_moved) return client.cursor(name, scope);
-        if (!created) return created.error();
-    }
 
     Cursor cursor;
     cursor.position = first;

@@ -3,6 +3,17 @@
 #include "view/text.h"
 
 namespace raftd::cli {
+namespace {
+
+/// Returns `bytes` without any character that separates rows or columns.
+std::string escape_cell(std::string_view bytes) {
+    std::string cell;
+    for (const char byte : escape_unprintable(bytes))
+        cell += byte == '\t' ? std::string_view("\\x09") : std::string_view(&byte, 1);
+    return cell;
+}
+
+}  // namespace
 
 Result<void> check_data_flag(const Context& context, DataEncoding data, const std::string& command) {
     if (context.output != Output::text || data == DataEncoding::automatic) return {};
@@ -38,13 +49,14 @@ std::array<Flag, 2> MetadataColumns::add_flags(Command& command) {
             command.add_flag("--with-headers", headers, "show the headers, as JSON, before the key and the data")};
 }
 
-void MetadataColumns::write(std::string& into, const Record& record) const {
-    if (headers) into += escape_unprintable(headers_to_json(record)) + "\t";
-    if (!key) return;
+void MetadataColumns::write(std::string& into, const Record& record, const RowFormat& format) const {
+    if (headers) into += escape_cell(headers_to_json(record)) + "\t";
+    if (key) into += escape_cell(record.key.value_or("")) + (record.is_tombstone ? "" : "\t");
 
-    for (const char byte : escape_unprintable(record.key.value_or("")))
-        into += byte == '\t' ? std::string_view("\\x09") : std::string_view(&byte, 1);
-    if (!record.is_tombstone) into += '\t';
+    if (key || headers || format.has_other_columns)
+        write_record(into, format.framing, as_bytes(escape_cell(record.data)), false);
+    else
+        write_record(into, format.framing, as_bytes(record.data), format.is_terminal);
 }
 
 void add_data_flag(Command& command, DataEncoding& encoding) {

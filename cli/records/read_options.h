@@ -23,15 +23,23 @@ inline uint64_t timestamp_ms(const Record& record) {
 /// Returns the headers of `record` as a JSON array.
 std::string headers_to_json(const Record& record);
 
+/// How text output shows a record.
+struct RowFormat {
+    Framing framing = Framing::lines;
+    bool has_other_columns = false;  // the caller has written columns of its own
+    bool is_terminal = false;
+};
+
 /// The columns that text output shows before the data of a record.
 struct MetadataColumns {
     bool key = false, headers = false;
 
     /// Declares --with-key and --with-headers, and returns them.
     std::array<Flag, 2> add_flags(Command& command);
-    /// Appends each selected column and a tab to `into`. With the key, a tombstone lacks the last tab, which
-    /// distinguishes it from a record with empty data.
-    void write(std::string& into, const Record& record) const;
+    /// Appends each selected column and a tab to `into`, and then the data. With the key, a tombstone lacks the last
+    /// tab, which distinguishes it from a record with empty data. With any column, the output is a table, so the data
+    /// is escaped and cannot forge a row or a column.
+    void write(std::string& into, const Record& record, const RowFormat& format) const;
 };
 
 /// Declares --data, which selects the `encoding` of records in JSON output.

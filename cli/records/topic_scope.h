@@ -4,6 +4,7 @@
 
 #include <string>
 
+#include "base/bare_name.h"
 #include "base/pattern.h"
 #include "base/topic.h"
 #include "cli/framework/flags.h"
@@ -21,19 +22,13 @@ inline Scope named_scope(const std::string& name, TopicId id = kNoTopic) {
 /// Returns the flag that selects `scope` in a hint, with a leading space, or an empty string.
 inline std::string topic_flag(const Scope& scope) {
     if (scope.is_log()) return {};
-    return (scope.name().starts_with('-') ? " --topic=" : " --topic ") + shell_quote(scope.name());
+    return (scope.name().starts_with('-') ? " --topic=" : " --topic ") + shell_quote(scope.text());
 }
 
 /// Returns named_scope() with the topic's current ID, if it is a topic. Fails with the errors of client::find_topic().
-/// Prints a warning if the topic is only the first of several partitions.
-inline Result<Scope> find_scope(const Context& context, Client& client, const std::string& name,
-                                TopicId expected_id = kNoTopic) {
+inline Result<Scope> find_scope(Client& client, const std::string& name, TopicId expected_id = kNoTopic) {
     if (!named_scope(name).is_topic()) return named_scope(name);
-
     TRY(topic, client::find_topic(client, {name, expected_id}));
-    if (client::check_partitioned_name(name) && client.topic(partition_name(name, 1)))
-        print_warning(context, "--topic selects only partition 0 of " + name + "; partition 1 is " +
-                                   partition_name(name, 1) + ", and tail --all-partitions reads them all");
     return topic.scope();
 }
 
@@ -51,7 +46,7 @@ inline Flag add_topic_flag(Command& command, std::string& target, const std::str
                            Patterns patterns = Patterns::refused) {
     return command.add_custom("--topic TOPIC", description, [&target, patterns](const std::string& text) {
         const auto check = [&]() -> Result<void> {
-            if (text.find('*') == std::string::npos) return check_topic_name(text);
+            if (text.find('*') == std::string::npos) return check_topic_text(text);
             if (patterns == Patterns::refused)
                 return error(Errc::bad_input, "this command needs the name of one topic, not a pattern");
             TRY_VOID(Pattern::parse(text));

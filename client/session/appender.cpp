@@ -124,9 +124,9 @@ uint64_t Appender::submit(EncodedBatch&& batch, Instant now) {
         refuse(pending, make_shared_error(Errc::bad_input, problem), now);
         skip_done();
     } else if (pending.batch.is_atomic) {
-        pending.atomic_lookups.start(topics_, pending.batch, kNoTopic);
+        pending.atomic_lookups.start(topics_, pending.batch, kNoTopic, now);
     } else if (!pending.batch.topic.empty() && pending.batch.topic_id == kNoTopic) {
-        look_up_topic(pending);
+        look_up_topic(pending, now);
     }
     if (halt_error_) refuse_unsent(halt_error_, now);
     return first_ticket_ + window_.size() - 1;
@@ -728,13 +728,14 @@ bool Appender::has_deleted_topic(const Pending& pending) const {
 }
 
 /// Takes the ID of the batch's topic from the cache, or starts a lookup.
-void Appender::look_up_topic(Pending& pending) {
+void Appender::look_up_topic(Pending& pending, Instant now) {
     EncodedBatch& batch = pending.batch;
-    if (batch.is_atomic) return pending.atomic_lookups.start(topics_, batch, deleted_topic_);
+    if (batch.is_atomic) return pending.atomic_lookups.start(topics_, batch, deleted_topic_, now);
 
-    const TopicId cached = topics_.find_cached(batch.topic);
+    const Scope scope = scope_of_append(batch.topic, batch.has_keys);
+    const TopicId cached = topics_.find_cached(scope, now);
     batch.topic_id = batch.expected_topic_id == kNoTopic || batch.expected_topic_id == cached ? cached : kNoTopic;
-    if (batch.topic_id == kNoTopic) pending.lookup = topics_.look_up({}, batch.topic, batch.may_create_topic());
+    if (batch.topic_id == kNoTopic) pending.lookup = topics_.look_up({}, scope, batch.may_create_topic());
 }
 
 /// Returns true if the batch has the ID of its topic or needs none. Otherwise refuses the batch. Requires that the
@@ -822,7 +823,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
         if (has_failed_series && pending.state != State::done && pending.sequence() == 0)
             refuse(pending,
                    make_shared_error(Errc::unavailable, "the batch was not sent because an earlier batch failed"), now);
-        if (has_deleted_topic(pending)) look_up_topic(pending);
+        if (has_deleted_topic(pending)) look_up_topic(pending, now);
         if (pending.lookup && !pending.lookup->is_done()) break;
         if (pending.batch.is_atomic && pending.atomic_lookups.must_wait(pending.batch)) break;
         if (pending.state == State::done || !check_size_limits(pending, now) || !check_topic(pending, now)) {

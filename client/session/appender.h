@@ -209,7 +209,7 @@ private:
     }
     void send(ConnectionPool::Link& link, Instant now);
     bool has_deleted_topic(const Pending& pending) const;
-    void look_up_topic(Pending& pending);
+    void look_up_topic(Pending& pending, Instant now);
     bool check_topic(Pending& pending, Instant now);
     bool can_combine(const Pending& pending, const EncodedBatch& first) const;
     void combine_waiting();

@@ -9,10 +9,10 @@ using proto::AppendCode;
 
 std::shared_ptr<const Error> find_lookup_error(const TopicLookup& lookup, TopicId expected) {
     if (lookup.id == kNoTopic || expected == kNoTopic || expected == lookup.id) return lookup.error;
-    return std::make_shared<const Error>(wrong_topic_id_error(lookup.name, expected));
+    return std::make_shared<const Error>(wrong_topic_id_error(lookup.topic.name(), expected));
 }
 
-void AtomicLookups::start(TopicResolver& resolver, EncodedBatch& batch, TopicId deleted) {
+void AtomicLookups::start(TopicResolver& resolver, EncodedBatch& batch, TopicId deleted, Instant now) {
     // Only adjacent lookups of one kind share a request. The topics that must exist come first, because the append then
     // usually fails before it has created the others.
     for (const bool may_create : {false, true}) {
@@ -22,9 +22,10 @@ void AtomicLookups::start(TopicResolver& resolver, EncodedBatch& batch, TopicId 
             const bool is_pending = std::ranges::count(lookups_, index, &Lookup::topic) != 0;
             if (topic.may_create() != may_create || has_id || is_pending) continue;
 
-            const TopicId cached = resolver.find_cached(topic.name);
+            const Scope scope = scope_of_append(topic.name, topic.has_keys);
+            const TopicId cached = resolver.find_cached(scope, now);
             topic.id = topic.expected_id == kNoTopic || topic.expected_id == cached ? cached : kNoTopic;
-            if (topic.id == kNoTopic) lookups_.push_back({index, resolver.look_up({}, topic.name, may_create)});
+            if (topic.id == kNoTopic) lookups_.push_back({index, resolver.look_up({}, scope, may_create)});
         }
     }
 }

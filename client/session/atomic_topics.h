@@ -19,7 +19,7 @@ class AtomicLookups {
 public:
     /// Takes the missing IDs of `batch` from the cache, or starts their lookups. The ID `deleted` counts as missing if
     /// the append may create that topic again.
-    void start(TopicResolver& resolver, EncodedBatch& batch, TopicId deleted);
+    void start(TopicResolver& resolver, EncodedBatch& batch, TopicId deleted, Instant now);
     /// Returns true until all lookups have succeeded or one has failed.
     bool must_wait(const EncodedBatch& batch) const;
     /// Stores the IDs in `batch` and drops the lookups. If one has failed, returns its error and sets

@@ -61,9 +61,7 @@ bool TailStream::pass_gap(Position available) {
     }
 
     nearest_ = available;
-    finish(error(Errc::not_found, Reason::gap,
-                 "the log has a gap at LSN " + std::to_string(raw(next_)) +
-                     ": the record has expired, was compacted or was deleted from its topic"));
+    finish(gap_error(as_lsn(next_)));
     discard_buffer();
     return false;
 }

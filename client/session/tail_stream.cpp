@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <tuple>
 
+#include "base/bare_name.h"
 #include "base/check.h"
 #include "base/codec.h"
 #include "base/pattern.h"
@@ -81,7 +82,7 @@ TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver
     }
 
     if (topic_.id == kNoTopic && scope().is_topic()) {
-        topic_.id = topics_.find_cached(scope().name());
+        topic_.id = topics_.find_cached(scope().as_partition());  // the member refuses a bare name
         if (topic_.id == kNoTopic) state_ = State::resolving;
     }
 
@@ -182,11 +183,12 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     failover_.awaits_pong = false;
     failover_.avoid_conn = io::kNoConn;
 
+    // Only the first stream asks for the omission. Otherwise a series of deletions could keep the tail from ending.
+    const bool omits_deleted = tail_options_.omits_deleted && scope().is_log() && !received_.log_point;
     proto::TailOpen params{};
-    if (tail_options_.follow)
-        params.flags = proto::kTailFollow;
-    else if (tail_options_.linearizable)
-        params.flags = proto::kTailLinearizable;
+    if (tail_options_.follow) params.flags = proto::kTailFollow;
+    if (tail_options_.linearizable && (!tail_options_.follow || omits_deleted))
+        params.flags |= proto::kTailLinearizable;
     if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
     if (scope().is_pattern()) params.flags |= proto::kTailPattern;
     if (reads_set()) params.flags |= proto::kTailTopicSet;
@@ -219,7 +221,9 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
     const uint64_t extras = (tail_options_.with_topic_names ? proto::kTailTopicNames : 0) |
                             (tail_options_.by_record_time ? proto::kTailRecordTime : 0) |
-                            (tail_options_.charged_to.empty() ? 0 : proto::kTailChargedTo);
+                            (tail_options_.charged_to.empty() ? 0 : proto::kTailChargedTo) |
+                            (is_bare_name(scope()) ? proto::kTailBareName : 0) |
+                            (omits_deleted ? proto::kTailOmitDeleted : 0);
     request.put(proto::TailOpenWithOptions{params, extras});
     request.put_bytes(selection.view());
 
@@ -348,7 +352,7 @@ void TailStream::resolve_topic(Instant now) {
     const bool can_wait = tail_options_.follow && tail_options_.wait_for_topic;
     if (can_wait && pool_.has_ready()) progress_.has_reached_member = true;
 
-    if (!topic_.lookup) topic_.lookup = topics_.look_up(tail_options_.charged_to, scope().name(), false);
+    if (!topic_.lookup) topic_.lookup = topics_.look_up(tail_options_.charged_to, scope(), false);
     if (const std::shared_ptr<const Error> cause = topic_.lookup->error)
         return can_wait && cause->reason == Reason::no_topic ? await_topic(now) : finish(*cause);
     if (topic_.lookup->id == kNoTopic) return;
@@ -410,6 +414,9 @@ void TailStream::on_end(ByteView payload, Instant now) {
             if (reads_set()) return finish(deleted_topic_error({}));
             if (topic_.id == kNoTopic) break;
             return on_no_topic();
+        case TailCode::partitioned:
+            topics_.forget(scope().name(), topic_.id);
+            return finish(bare_name_error(scope().name()));
 
         // Another member, or a later attempt, may be able to serve the tail.
         case TailCode::unavailable:

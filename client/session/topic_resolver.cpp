@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/bare_name.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 
@@ -11,6 +12,7 @@ namespace {
 /// Members accept a request of 4 KiB from any client and with any settings.
 constexpr size_t kLookupNameBytesMax = 4000, kEncodedNameOverheadBytes = 3;
 constexpr uint64_t kCacheEntryBytes = 100;  // estimated, without the name
+constexpr Duration kUnpartitionedTime = seconds(1);
 
 bool is_abandoned(const std::shared_ptr<TopicLookup>& lookup) { return lookup.use_count() == 1; }
 
@@ -28,16 +30,17 @@ Error wrong_topic_id_error(std::string_view name, TopicId expected) {
                  "raftctl topic list -o json");
 }
 
-TopicId TopicResolver::find_cached(const std::string& name) const {
-    const auto found = ids_.find(name);
-    return found == ids_.end() ? kNoTopic : found->second;
+TopicId TopicResolver::find_cached(const Scope& topic, Instant now) const {
+    const auto found = ids_.find(topic.name());
+    if (found == ids_.end()) return kNoTopic;
+    return !is_bare_name(topic) || now < found->second.unpartitioned_until ? found->second.id : kNoTopic;
 }
 
-std::shared_ptr<const TopicLookup> TopicResolver::look_up(const std::string& charged_to, std::string name,
-                                                          bool may_create, std::optional<Principal> caller) {
+std::shared_ptr<const TopicLookup> TopicResolver::look_up(const std::string& charged_to, Scope topic, bool may_create,
+                                                          std::optional<Principal> caller) {
     auto lookup = std::make_shared<TopicLookup>(
-        TopicLookup{charged_to, std::move(name), may_create, kNoTopic, nullptr, std::move(caller)});
-    if (const Result<void> valid = check_topic_name(lookup->name); !valid) {
+        TopicLookup{charged_to, std::move(topic), may_create, kNoTopic, nullptr, std::move(caller)});
+    if (const Result<void> valid = check_topic_name(lookup->topic.name()); !valid) {
         lookup->error = std::make_shared<const Error>(valid.error());
         return lookup;
     }
@@ -64,11 +67,21 @@ void TopicResolver::remember(const std::string& name, TopicId id) {
         ids_.clear();
         cached_bytes_ = 0;
     }
-    if (ids_.insert_or_assign(name, id).second) cached_bytes_ += kCacheEntryBytes + name.size();
+    const auto [entry, is_new] = ids_.try_emplace(name);
+    if (is_new) cached_bytes_ += kCacheEntryBytes + name.size();
+    if (entry->second.id != id) entry->second = {id};
+
+    // A partition shows at once that its topic has several.
+    if (!name.ends_with(":1")) return;
+    if (const auto base = ids_.find(std::string(base_name_of(name))); base != ids_.end())
+        base->second.unpartitioned_until = kDistantPast;
 }
 
-void TopicResolver::forget(const std::string& name, TopicId id) {
-    if (find_cached(name) == id && ids_.erase(name) != 0) cached_bytes_ -= kCacheEntryBytes + name.size();
+void TopicResolver::forget(const Scope& topic, TopicId id) {
+    const auto found = ids_.find(topic.name());
+    if (found == ids_.end() || found->second.id != id) return;
+    ids_.erase(found);
+    cached_bytes_ -= kCacheEntryBytes + topic.name().size();
 }
 
 void TopicResolver::run(Instant now) {
@@ -113,11 +126,12 @@ void TopicResolver::take_lookups(Lookups& line, RequestNames& request) {
         if (is_abandoned(lookup)) continue;
         if (!sent_.empty() && !can_share_request(*sent_.front(), *lookup)) return;
 
-        const size_t bytes = request.names.contains(lookup->name) ? 0 : lookup->name.size() + kEncodedNameOverheadBytes;
+        const size_t bytes =
+            request.names.contains(lookup->topic.name()) ? 0 : lookup->topic.name().size() + kEncodedNameOverheadBytes;
         if (request.bytes + bytes > kLookupNameBytesMax) return;
 
         request.bytes += bytes;
-        request.names.insert(lookup->name);
+        request.names.insert(lookup->topic.name());
         sent_.push_back(lookup);
     }
 }
@@ -145,13 +159,26 @@ void TopicResolver::start_request() {
 
 bool TopicResolver::on_frame(const io::Frame& frame, Instant now) {
     if (!call_.on_frame(frame, now)) return false;
-    if (const auto response = call_.take_response()) on_response(*response);
+    if (const auto response = call_.take_response()) on_response(*response, now);
     return true;
+}
+
+/// Completes `lookup` with the topic that the leader has found, unless its name is ambiguous.
+void TopicResolver::complete(TopicLookup& lookup, const pb::TopicInfo& info, Instant now) {
+    remember(info.name(), TopicId{info.id()});
+    ids_.at(info.name()).unpartitioned_until = info.has_partitions() ? kDistantPast : now + kUnpartitionedTime;
+
+    if (const Result<void> allowed = check_bare_name(lookup.topic, info.has_partitions()); !allowed) {
+        lookup.error = std::make_shared<const Error>(allowed.error());
+        return;
+    }
+    lookup.id = TopicId{info.id()};
+    lookup.info = std::make_shared<const pb::TopicInfo>(info);
 }
 
 /// Completes each lookup of the request with its topic or an error, or queues the lookups again if the response does
 /// not settle them.
-void TopicResolver::on_response(const LeaderResponse& response) {
+void TopicResolver::on_response(const LeaderResponse& response, Instant now) {
     const auto sent = std::exchange(sent_, {});
 
     // The appends need a definite answer, which another request gets.
@@ -172,20 +199,19 @@ void TopicResolver::on_response(const LeaderResponse& response) {
 
     std::string_view first_missing;  // in request order, which is the name that `closest` refers to
     for (const auto& lookup : sent)
-        if (!infos.contains(lookup->name) && (first_missing.empty() || lookup->name < first_missing))
-            first_missing = lookup->name;
+        if (!infos.contains(lookup->topic.name()) && (first_missing.empty() || lookup->topic.name() < first_missing))
+            first_missing = lookup->topic.name();
 
     for (const auto& lookup : sent) {
-        if (const auto info = infos.find(lookup->name); info != infos.end() && info->second->id() != 0) {
-            lookup->id = TopicId{info->second->id()};
-            lookup->info = std::make_shared<const pb::TopicInfo>(*info->second);
-            remember(lookup->name, lookup->id);
+        if (const auto info = infos.find(lookup->topic.name()); info != infos.end() && info->second->id() != 0) {
+            complete(*lookup, *info->second, now);
             continue;
         }
 
-        const std::string_view closest = lookup->name == first_missing ? std::string_view(found.closest()) : "";
-        lookup->error = std::make_shared<const Error>(response.error.value_or(no_topic_error(lookup->name, closest)));
-        if (!response.error) forget(lookup->name, find_cached(lookup->name));
+        const std::string_view closest = lookup->topic.name() == first_missing ? std::string_view(found.closest()) : "";
+        lookup->error =
+            std::make_shared<const Error>(response.error.value_or(no_topic_error(lookup->topic.name(), closest)));
+        if (!response.error) forget(lookup->topic, find_cached(lookup->topic.as_partition()));
     }
 }
 

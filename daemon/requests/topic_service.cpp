@@ -30,6 +30,7 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const state::State& state,
     info.set_replication_factor(topic.details.replication_factor);
     info.set_end_lsn(raw(topic.details.end_lsn));
     info.set_has_gaps(topic.details.has_gaps != 0);
+    info.set_has_partitions(state.topics().has_partitions(topic.name));
 
     info.set_bytes(state::estimate_live_bytes(topic, state.trim_point()));
     info.set_appended_bytes(topic.details.bytes);

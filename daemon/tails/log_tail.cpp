@@ -9,12 +9,19 @@ namespace raftd::daemon {
 using proto::TailCode;
 using proto::TailFrom;
 
-LogTail::LogTail(TailContext& shared, const TailRequest& request, bool wants_names)
+LogTail::LogTail(TailContext& shared, const TailRequest& request, uint64_t options)
     : Tail(shared, request),
       from_(request.open.from),
       from_value_(request.open.value),
       to_(Lsn{request.open.to_lsn}),
-      wants_names_(wants_names) {}
+      wants_names_((options & proto::kTailTopicNames) != 0),
+      omits_deleted_((options & proto::kTailOmitDeleted) != 0) {}
+
+Index LogTail::last_readable() const {
+    // Only the applied state knows of a deletion.
+    const bool needs_state = omits_deleted_ && phase_ == Phase::catching_up;
+    return needs_state ? state_.applied() : shared_.committed.index;
+}
 
 /// Returns true if the tail follows the log from a future LSN or time. The client would discard every entry
 /// that is committed before then.
@@ -39,6 +46,14 @@ void LogTail::wait_for_start() {
     ++context_.counters.tail_frames;
 }
 
+/// Returns an LSN that follows the deleted records which the client must not get, or 0 if there are none. A hold
+/// promises its consumer every record, so the result never exceeds the first hold.
+Lsn LogTail::find_omitted_end() const {
+    const state::CleaningRecord& cleaning = state_.cleaning().record();
+    if (!omits_deleted_ || cleaning.erasure.last_death == Index{}) return {};
+    return state_.retention().trim_limit(state_.archives(), cleaning.dirty_end).lsn;
+}
+
 /// Resolves the requested start to an entry.
 void LogTail::find_start() {
     if (shared_.has_later_files()) return end(TailCode::lagging);
@@ -49,11 +64,12 @@ void LogTail::find_start() {
     const Lsn first = shared_.trim_point();
     if (!follows_) stop_at_ = shared_.committed.index;
     initial_end_ = end_lsn;
+    omitted_end_ = find_omitted_end();
 
     // Start at once where the entry is known, because a lookup by LSN or time may have to read files.
     switch (from_) {
         case TailFrom::first:
-            if (first < shared_.gapless_lsn()) return end_before_gapless(first);
+            if (first < gapless_lsn()) return end_before_gapless(first);
             if (first == shared_.reader.base().lsn_next) return start_streaming(shared_.reader.base().index + 1);
             if (first >= end_lsn) return start_streaming(end_index);
             return start_at_lsn(first);
@@ -77,7 +93,7 @@ void LogTail::start_at_lsn(Lsn lsn) {
         return end_at(TailCode::beyond_end, last_committed_lsn());
     }
 
-    if (lsn < shared_.gapless_lsn()) return end_before_gapless(lsn);
+    if (lsn < gapless_lsn()) return end_before_gapless(lsn);
     if (auto index = shared_.replica.buffer().index_of(lsn)) return start_streaming(*index);
     locate(wal::ReadRequest::By::lsn, raw(lsn));
 }
@@ -96,7 +112,7 @@ void LogTail::start_at_time() {
 /// Returns true if the requested time, which a lookup has found directly after `before`, may precede the complete part
 /// of the log. The lookup does not see the kept files, so it cannot find an earlier point than their end.
 bool LogTail::may_start_earlier(const LogPoint& before) const {
-    const Lsn gapless = shared_.gapless_lsn();
+    const Lsn gapless = gapless_lsn();
     return shared_.trim_point() < gapless ? before.lsn_next <= gapless : before.lsn_next < gapless;
 }
 
@@ -203,7 +219,7 @@ void LogTail::on_read(const wal::ReadResult& result) {
 void LogTail::on_overtaken(const LogPoint& before) {
     // A tail that has not announced its start can move up to the complete log if that skips no record.
     const bool is_start_open = !is_announced_ && from_ != TailFrom::index;
-    if (is_start_open && before.lsn_next >= shared_.gapless_lsn())
+    if (is_start_open && before.lsn_next >= gapless_lsn())
         return start_streaming(state_.retention().advanced_to().first);  // only internal entries are skipped
     end_before_gapless();
 }
@@ -213,8 +229,8 @@ void LogTail::end_before_gapless(std::optional<Lsn> next) {
     if (shared_.has_later_files()) return end(TailCode::lagging);
     const Lsn first = shared_.trim_point();
     // The records are either trimmed, or still live in a part of the log that the client must read with a sparse tail.
-    if (first == shared_.gapless_lsn() || next.value_or(first) < first) return end_at(TailCode::trimmed, first);
-    end_at(TailCode::has_gaps, shared_.gapless_lsn());
+    if (first == gapless_lsn() || next.value_or(first) < first) return end_at(TailCode::trimmed, first);
+    end_at(TailCode::has_gaps, gapless_lsn());
 }
 
 /// Sends `entries`, which lie between the log points `before` and `after`.
@@ -223,7 +239,7 @@ void LogTail::send(const LogPoint& before, const LogPoint& after, const std::vec
 
     // The requested record may have been trimmed during the lookup, and the gapless point may have passed the entries
     // during a read.
-    if (!is_announced_ && from_ == TailFrom::lsn && Lsn{from_value_} < shared_.gapless_lsn())
+    if (!is_announced_ && from_ == TailFrom::lsn && Lsn{from_value_} < gapless_lsn())
         return end_before_gapless(Lsn{from_value_});
     if (!entries.empty() && before.index + 1 < state_.retention().advanced_to().first) return on_overtaken(before);
 

@@ -3,7 +3,8 @@
 // buffer without being copied, and older ones from segments and archives. Loop thread only.
 //
 // Before the gapless point, the files may omit dead records. The tail then ends, and the client reads that part with a
-// SparseLogTail (daemon/tails/sparse_log_tail.h).
+// SparseLogTail (daemon/tails/sparse_log_tail.h). A client that wants no deleted records is sent there for as much of
+// the log as may have any.
 // Read next: daemon/tails/filtered_tail.h.
 #pragma once
 
@@ -18,10 +19,10 @@ namespace raftd::daemon {
 /// - Only a tail that follows the log from an LSN or a time waits for its start.
 class LogTail final : public Tail {
 public:
-    /// If `wants_names` is true, each frame has the names of the topics of its entries.
-    LogTail(TailContext& shared, const TailRequest& request, bool wants_names);
+    /// `options` are those of proto::TailOpenWithOptions.
+    LogTail(TailContext& shared, const TailRequest& request, uint64_t options);
 
-    Index last_readable() const override { return shared_.committed.index; }
+    Index last_readable() const override;
     void seek(uint64_t&) override { find_start(); }
     bool serve(uint64_t& budget) override;
     bool waits_for_commit() const override;
@@ -35,6 +36,9 @@ private:
     bool starts_in_future() const;
     void wait_for_start();
     void find_start();
+    Lsn find_omitted_end() const;
+    /// Returns the LSN before which the client needs a sparse tail.
+    Lsn gapless_lsn() const { return std::max(shared_.gapless_lsn(), omitted_end_); }
     void start_at_lsn(Lsn lsn);
     void start_at_time();
     bool may_start_earlier(const LogPoint& before) const;
@@ -57,6 +61,8 @@ private:
     const uint64_t from_value_;  // an LSN, an index, a count or a time, depending on from_
     const Lsn to_;               // the last requested record, or 0 for no limit
     const bool wants_names_;
+    const bool omits_deleted_;  // see proto::kTailOmitDeleted
+    Lsn omitted_end_{};         // find_omitted_end() at the time of the seek
     Index stop_at_ = kNoEnd;    // the last entry to send
     Lsn initial_end_{1};        // the LSN after the last record at the time of the seek
     Index awaited_creation_{};  // no entries are sent until this entry, which names a topic, is applied

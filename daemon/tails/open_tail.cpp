@@ -47,7 +47,7 @@ bool is_valid(const proto::TailOpen& open) {
 
 /// Returns a tail that has ended with `code`. It occupies its stream until the end of the turn, like any other.
 std::shared_ptr<Tail> refuse(TailContext& shared, const TailRequest& request, TailCode code) {
-    auto tail = std::make_shared<LogTail>(shared, request, false);
+    auto tail = std::make_shared<LogTail>(shared, request, 0);
     tail->end(code);
     return tail;
 }
@@ -58,10 +58,10 @@ std::shared_ptr<Tail> open_log(TailContext& shared, ClientConn& conn, const Tail
         return refuse(shared, request, TailCode::denied);
 
     proto::TailOpenWithOptions open;
-    const bool wants_names = proto::read_fixed(bytes, open) && (open.options & proto::kTailTopicNames) != 0;
+    const uint64_t options = proto::read_fixed(bytes, open) ? open.options : 0;
     if (has_flag(request.open, proto::kTailSparse))
-        return std::make_shared<SparseLogTail>(shared, request, wants_names);
-    return std::make_shared<LogTail>(shared, request, wants_names);
+        return std::make_shared<SparseLogTail>(shared, request, (options & proto::kTailTopicNames) != 0);
+    return std::make_shared<LogTail>(shared, request, options);
 }
 
 std::shared_ptr<Tail> open_pattern(TailContext& shared, ClientConn& conn, const TailRequest& request, ByteView bytes) {
@@ -83,8 +83,7 @@ std::shared_ptr<Tail> open_topic(TailContext& shared, const TailRequest& request
     proto::TopicTailOpen open;
     if (!proto::read_fixed(bytes, open)) return nullptr;
     if (!is_valid(request.open)) return refuse(shared, request, TailCode::bad_request);
-    const bool by_record_time = (open.request.options & proto::kTailRecordTime) != 0;
-    return std::make_shared<TopicTail>(shared, request, open.topic, by_record_time);
+    return std::make_shared<TopicTail>(shared, request, open.topic, open.request.options);
 }
 
 /// The tail authorizes the client when it seeks, like a tail of one topic.

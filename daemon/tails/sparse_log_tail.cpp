@@ -24,7 +24,12 @@ void SparseLogTail::seek(uint64_t&) {
 
     frame_start_ = next_lsn_;
     report_at_ = context_.now + kProgressInterval;
-    start_streaming(Index{1});
+
+    // A start in the complete part of the log may be in memory, which saves a search of the files.
+    const bool is_in_complete_log = time_ms_ == 0 && next_lsn_ >= shared_.gapless_lsn() && !is_finished();
+    const std::optional<Index> index = is_in_complete_log ? shared_.replica.buffer().index_of(next_lsn_) : std::nullopt;
+    is_located_ = index.has_value();
+    start_streaming(index.value_or(Index{1}));
 }
 
 bool SparseLogTail::serve(uint64_t& budget) {

@@ -7,16 +7,24 @@ namespace raftd::daemon {
 using proto::TailCode;
 using proto::TailFrom;
 
-TopicTail::TopicTail(TailContext& shared, const TailRequest& request, TopicId topic, bool by_record_time)
+TopicTail::TopicTail(TailContext& shared, const TailRequest& request, TopicId topic, uint64_t options)
     : IndexedTail(shared, request),
       from_(request.open.from),
       from_value_(request.open.value),
       to_(Position{request.open.to_lsn}),
-      read_{.id = topic, .by_record_time = by_record_time} {}
+      is_bare_name_((options & proto::kTailBareName) != 0),
+      read_{.id = topic, .by_record_time = (options & proto::kTailRecordTime) != 0} {}
+
+/// Ends the tail and returns true if the client means the entire topic, but would get only one of its partitions.
+bool TopicTail::end_if_partitioned(const state::NamedTopic& topic) {
+    if (!is_bare_name_ || !state_.topics().has_partitions(topic.name)) return false;
+    end(TailCode::partitioned);
+    return true;
+}
 
 void TopicTail::seek(uint64_t&) {
     const std::optional<state::NamedTopic> topic = start_read(read_);
-    if (!topic) return;
+    if (!topic || end_if_partitioned(*topic)) return;
 
     const Position next = topic->record.next_position;
     initial_end_ = next;
@@ -48,7 +56,7 @@ void TopicTail::seek(uint64_t&) {
 bool TopicTail::serve(uint64_t& budget) {
     while (is_streaming()) {
         const std::optional<state::NamedTopic> topic = refresh(read_);
-        if (!topic) return false;
+        if (!topic || end_if_partitioned(*topic)) return false;
         const state::TopicRecord& record = topic->record;
         next_ = skip_dead_entries(read_, *topic);
 

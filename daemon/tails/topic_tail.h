@@ -14,8 +14,8 @@ namespace raftd::daemon {
 /// - Only a tail without `follow` and without a last position moves its end with compaction.
 class TopicTail final : public IndexedTail {
 public:
-    /// If `by_record_time` is true, a start time refers to the times of records instead of those of entries.
-    TopicTail(TailContext& shared, const TailRequest& request, TopicId topic, bool by_record_time);
+    /// `options` are those of proto::TailOpenWithOptions.
+    TopicTail(TailContext& shared, const TailRequest& request, TopicId topic, uint64_t options);
 
     bool names_unknown_topic() const override { return creation_index(read_.id) > state_.applied(); }
     void seek(uint64_t& budget) override;
@@ -26,6 +26,7 @@ public:
     bool check_invariants() const override;
 
 private:
+    bool end_if_partitioned(const state::NamedTopic& topic);
     void wait_or_end(const state::TopicRecord& topic);
     void skip_last_positions(const state::TopicRecord& topic);
     void find_ranges();
@@ -38,6 +39,7 @@ private:
     const proto::TailFrom from_;
     const uint64_t from_value_;  // a position, a count or a time, depending on from_
     const Position to_;          // the last requested record, or 0 for no limit
+    const bool is_bare_name_;    // see proto::kTailBareName
     TopicRead read_;
     Position initial_end_{1};  // the position after the last record at the time of the seek
     Lsn initial_log_end_{1};   // the log's next LSN at the time of the seek

@@ -150,6 +150,7 @@ std::vector<FieldSchema> topic_fields(const FieldSchema& extra) {
             {"policy", kObject, "null", "The policy that is in force; null if only the default applies.", kNullable,
              &kTopicPolicySchema},
             {"has_gaps", kBoolean, "false", "True if the topic is or was compacted, so positions may lack records."},
+            {"has_partitions", kBoolean, "", "True if the topic is partition 0 of several.", kOptional},
             {"bytes", kInteger, "0", "The approximate size of the available records."},
             {"last_write_ms", kInteger, "null", "The time of the last append in Unix milliseconds, if it is known.",
              kNullable},

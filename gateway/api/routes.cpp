@@ -4,9 +4,11 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/bare_name.h"
 #include "base/format.h"
 #include "base/pattern.h"
 #include "base/topic.h"
+#include "client/partitions.h"
 #include "conf/units.h"
 #include "view/location.h"
 
@@ -75,7 +77,8 @@ const std::vector<Route> kRoutes{
      "follows the log.",
      {{"from", ParamType::location, "where to start: an LSN, `first`, `end`, `@TIME` or `-2h`"},
       {"last", ParamType::number,
-       "start this many records before the end of the log; the default is 10 unless `from` is given"},
+       "start this many records before the end. Without a start, a read of a topic that does not follow starts at "
+       "position 1, and the default is otherwise 10"},
       {"to", ParamType::location, "where to stop, inclusive: an LSN, `end`, `@TIME` or `-2h`"},
       {"count", ParamType::number, "stop after this many records"},
       {"follow", ParamType::flag, "keep the response open and send new records as they are committed"},
@@ -136,7 +139,8 @@ const std::vector<Route> kRoutes{
      "/v1/topics/NAME",
      Operation::delete_topic,
      Permission::admin,
-     "Deletes a topic and its cursors, and aborts its readers. Its records leave [gaps](#gaps) in the log later. "
+     "Deletes a topic and its cursors, and aborts its readers. `NAME@*` deletes all partitions. "
+     "The records leave [gaps](#gaps) in the log. "
      "Readers and cursors of [patterns](#patterns) that have not read them fail as after a trim. Later backups may "
      "be unable to [restore](../guides/backups.md#how-far-back-a-restore-reaches) any earlier point.",
      {kTopicId},
@@ -441,7 +445,7 @@ Error invalid_choice_error(std::string_view value, std::span<const std::string_v
 
 std::optional<Error> validate_topic(std::string_view value, bool allows_pattern) {
     if (value.find('*') == std::string_view::npos) {
-        const Result<void> valid = check_topic_name(value);
+        const Result<void> valid = check_topic_text(value);
         return valid ? std::nullopt : std::optional(valid.error());
     }
     if (!allows_pattern) return error(Errc::bad_input, "expected the name of one topic, not a pattern");
@@ -608,7 +612,11 @@ std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
 /// Checks the topic in the path, and the parameters that depend on whether the request has a topic.
 std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
     if (has_topic_in_path(*parsed.route)) {
-        const Result<void> valid = check_topic_name(parsed.path_param);
+        const std::optional<std::string> partitioned = client::name_of_all_partitions(parsed.path_param);
+        const bool deletes_all = partitioned && parsed.route->operation == Operation::delete_topic;
+        if (deletes_all && parsed.has("topic_id")) return bad_request("cannot use `topic_id` with a pattern");
+        const Result<void> valid =
+            deletes_all ? client::check_partitioned_name(*partitioned) : check_topic_text(parsed.path_param);
         return valid ? std::nullopt : std::optional(HttpError{400, valid.error()});
     }
 

@@ -325,7 +325,7 @@ void TailFanout::release_memory(Channel& channel) {
 /// comes later in the log than anything that the shared tail has passed or skipped.
 void TailFanout::verify_topic(Channel& channel) {
     if (!has_position_) return;
-    if (!channel.lookup_) channel.lookup_ = session_.topics().look_up({}, channel.format_.scope.name(), false);
+    if (!channel.lookup_) channel.lookup_ = session_.topics().look_up({}, channel.format_.scope.as_partition(), false);
     if (!channel.lookup_->is_done()) return;
     channel.is_verified_ = std::exchange(channel.lookup_, nullptr)->id == channel.format_.scope.id();
     if (!channel.is_verified_) close_topic(channel.format_.scope.id());

@@ -344,6 +344,8 @@ private:
             topic_.select(unsubmitted_.front().topic);
             count_before_topic_ = record_count_;
         }
+        const auto has_keys = [&](const Sealed& next) { return next.batch.has_keys && next.topic == topic_.name(); };
+        if (std::ranges::any_of(unsubmitted_, has_keys)) topic_.expect_keys();
         // A topic is created only if the request can succeed in a new one, whose first position is 1.
         error_ = topic_.resolve(now, expected_position_ <= Position{1});
     }
@@ -608,7 +610,7 @@ private:
 
         const TopicSelector* const topic = atomic_ ? atomic_->find_only_written() : &topic_;
         if (topic != nullptr && !topic->name().empty() && count_before_topic_ == 0)
-            json.add("topic", topic->name())
+            json.add("topic", topic->scope().name())
                 .add("topic_id", view::null_if_empty(topic->id()))
                 .add("first_position", view::null_if_empty(first_position_))
                 .add("last_position", view::null_if_empty(last_position_));

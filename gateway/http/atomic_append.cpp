@@ -80,6 +80,7 @@ AtomicTopics::AtomicTopics(const TopicSelector& unused, const EncodedBatch& batc
     for (const client::AtomicTopic& topic : batch.topics) {
         topics_.push_back({unused, topic.is_written, topic.may_create()});
         topics_.back().selector.select(topic.name, topic.expected_id);
+        if (topic.has_keys) topics_.back().selector.expect_keys();
     }
 }
 
@@ -183,7 +184,8 @@ view::Json AtomicTopics::confirmed_json(bool is_duplicate) const {
     view::Json json = view::Json::array();
     for (const Topic& topic : topics_)
         if (topic.is_written || has_checked_conditions)
-            json.add(view::Json::object().add("name", topic.selector.name()).add("id", raw(topic.selector.id())));
+            json.add(
+                view::Json::object().add("name", topic.selector.scope().name()).add("id", raw(topic.selector.id())));
     return json;
 }
 

@@ -71,6 +71,7 @@ view::Json to_json(pb::TopicInfo source) {
     view::Json json = view::topic_to_json(topic.name, topic.id, topic.next_position);
     json.add("rule", topic.rule ? std::optional(view::rule_to_json(*topic.rule)) : std::nullopt);
     view::add_topic_retention(json, topic);
+    if (topic.has_partitions) json.add("has_partitions", true);
     return json.add("bytes", topic.bytes).add("last_write_ms", topic.last_write_ms);
 }
 
@@ -124,11 +125,12 @@ std::string cursors_request(const std::string& name, TopicId topic, const std::s
 
 /// `topic` is the ID of the topic to delete.
 std::string topics_request(const ParsedRequest& parsed, TopicId topic) {
+    const std::string name = Scope(parsed.path_param).name();
     pb::Request request;
     switch (parsed.route->operation) {
-        case Operation::create_topic: request.mutable_create_topics()->add_names(parsed.path_param); break;
+        case Operation::create_topic: request.mutable_create_topics()->add_names(name); break;
         case Operation::delete_topic: request.mutable_delete_topics()->add_topics()->set_id(raw(topic)); break;
-        case Operation::get_topic: request.mutable_get_topics()->add_names(parsed.path_param); break;
+        case Operation::get_topic: request.mutable_get_topics()->add_names(name); break;
         default:
             pb::GetTopics& query = *request.mutable_get_topics();
             query.set_prefix(parsed.text("prefix"));
@@ -233,7 +235,8 @@ private:
     /// Also updates the cache, so that the caller's next request by name uses the ID in this response.
     bool respond_topic(const LeaderResponse& response, Instant now) {
         const pb::Topics& found = response.message->topics();
-        if (found.topics().empty()) return respond_error(no_topic_error(request_.path_param, found.closest()));
+        if (found.topics().empty())
+            return respond_error(no_topic_error(Scope(request_.path_param).name(), found.closest()));
         const pb::TopicInfo& topic = found.topics(0);
 
         if (request_.flag("first") && TopicId{topic.id()} != topic_.id()) return handle_deleted_topic(now);
@@ -724,7 +727,9 @@ HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedReq
         case Operation::list_topics:
         case Operation::get_topic:
         case Operation::create_topic:
-        case Operation::delete_topic: return std::make_unique<TopicHandler>(context, id, parsed, caller);
+        case Operation::delete_topic:
+            if (parsed.path_param.ends_with('*')) return make_partition_deletion_handler(context, id, parsed, caller);
+            return std::make_unique<TopicHandler>(context, id, parsed, caller);
         case Operation::list_cursors:
         case Operation::get_cursor:
         case Operation::set_cursor:

@@ -100,6 +100,9 @@ private:
 
 /// Creates the handler for POST /v1/erase.
 HandlerPtr make_erase_handler(Context& context, io::HttpId id, const ParsedRequest& parsed, const std::string& caller);
+/// Creates the handler for DELETE /v1/topics/NAME@*.
+HandlerPtr make_partition_deletion_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
+                                           const std::string& caller);
 /// Creates the handler for a producer request.
 HandlerPtr make_producer_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                  const std::string& caller);

@@ -337,7 +337,7 @@ private:
         pb::Request request;
         pb::GetTopics& query = *request.mutable_get_topics();
         if (scope().is_topic()) {
-            query.add_names(topic_.name());
+            query.add_names(scope().name());
         } else {
             query.set_prefix(std::string(pattern().literal()));
             query.set_after(after);
@@ -368,6 +368,8 @@ private:
             options = {.from = next_, .follow = true, .scope = scope()};
             options.accepted_loss = query_.tail.accepted_loss;
             options.as_of = query_.tail.as_of;
+            options.linearizable = query_.tail.linearizable;
+            options.omits_deleted = query_.tail.omits_deleted && has_gaps_;
             if (has_gaps_ && last_ != kNoLast) options.to = last_;
             if (!has_gaps_ && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
@@ -761,6 +763,7 @@ private:
         const bool trimmed = tail.nearest_position() > query_.tail.from.number();
         http_error.status = trimmed ? 410 : 416;
         http_error.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;
+        if (trimmed && !query_.is_single) http_error.error.hint = "to get the remaining records, read with from=first";
         http_error.number_fields.emplace_back(std::string(trimmed ? "first_" : "last_") + scope().key(),
                                               raw(tail.nearest_position()));
         return http_error;

@@ -59,7 +59,10 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     tail.accepted_loss = Lsn{parsed.number("accepted_loss")};
     tail.as_of = Index{parsed.number("as_of")};
     tail.follow = is_event_stream || parsed.flag("follow");
-    tail.linearizable = !parsed.flag("stale") && !tail.follow;
+    // An event stream with an end reads a range, although it waits for records that do not exist yet.
+    const bool is_range = !parsed.flag("follow") && (!is_event_stream || parsed.has("to"));
+    tail.omits_deleted = tail.allow_gaps && is_range && tail.scope.is_log();
+    tail.linearizable = !parsed.flag("stale") && (!tail.follow || tail.omits_deleted);
 
     if (parsed.has("max_lag")) {
         if (!parsed.flag("stale") || tail.follow)
@@ -93,7 +96,9 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (parsed.has("from") && parsed.has("last"))
         parse_error = bad_request("cannot combine `from` and `last`", "remove one of them");
     tail.from = From::last(parsed.has("last") ? parsed.number("last") : kDefaultRecordCount);
-    if (tail.scope.is_pattern()) tail.from = Lsn{1};  // a pattern cannot count back from its end
+    // Without a start, the result is the complete history or an error. A pattern cannot count back from its end.
+    if (tail.scope.is_pattern()) tail.from = Lsn{1};
+    if (tail.scope.is_topic() && !tail.follow && !parsed.has("last")) tail.from = Position{1};
     if (parsed.has("from")) tail.from = *view::parse_location(parsed.text("from"), now_ms);
 
     if (!parsed.has("to") || parsed.text("to") == "end") {

@@ -18,12 +18,16 @@ public:
     /// A lookup fails after the session's timeout. `charged_to` is the name whose quotas the request uses.
     TopicSelector(client::Session& session, const ParsedRequest& parsed, std::string charged_to);
 
+    /// Returns the name as the request has written it, with any `@0`.
     const std::string& name() const { return name_; }
     /// Returns the topic's ID, or kNoTopic until resolve() has succeeded.
     TopicId id() const { return id_; }
     /// Returns the entire log, the pattern, or the topic with its name and id().
     Scope scope() const { return name_.empty() ? Scope() : Scope(name_, id_); }
-    bool is_resolved() const { return name_.empty() || id_ != kNoTopic || name_.ends_with('*'); }
+    bool is_resolved() const { return name_.empty() || (id_ != kNoTopic && !needs_check_) || name_.ends_with('*'); }
+    /// Tells the selector of an append that a record has a key. resolve() may then be necessary again, and refuses the
+    /// bare name of a partitioned topic.
+    void expect_keys();
     /// Returns the ID that the request requires the topic to have, or kNoTopic if any topic with the name is
     /// acceptable.
     TopicId required_id() const { return required_id_; }
@@ -51,14 +55,18 @@ public:
     Instant deadline() const { return lookup_ ? timeout_.deadline() : kNever; }
 
 private:
+    std::optional<HttpError> accept(const client::TopicLookup& lookup);
+
     client::TopicResolver& resolver_;
     const std::string charged_to_;
     std::string name_;
     client::LeaderTimeout timeout_;  // of `lookup_`
-    const bool is_append_, can_read_;
+    const bool is_append_, is_read_, can_read_;
     const std::shared_ptr<const Principal> caller_;  // the leader applies its permissions to a lookup
     TopicId required_id_, id_ = kNoTopic;
     bool is_unconfirmed_ = false, may_use_cache_, trusts_required_id_ = false, is_unauthorized_ = false;
+    bool has_keys_ = false;
+    bool needs_check_ = false;  // id_ was selected before expect_keys()
     std::shared_ptr<const client::TopicLookup> lookup_;
 };
 

@@ -111,7 +111,7 @@ public:
                 item.fail(check_request(request, item));
                 if (item.topic_name == kAllTopic || item.has_failed()) continue;
 
-                item.topic = exchange.backend.session.topics().find_cached(item.partition());
+                item.topic = exchange.backend.session.topics().find_cached(Scope(item.partition()).as_partition());
                 const std::optional<TopicConfig> config =
                     exchange.services.configs.find(item.topic, exchange.backend.registration.lease());
                 item.config = config.value_or(TopicConfig());
@@ -264,7 +264,8 @@ private:
 
     /// Starts to replace the item's topic ID with the current one.
     void start_lookup(Item& item, Instant now) {
-        item.lookup = exchange_.backend.session.topics().look_up(exchange_.caller(), item.partition(), false);
+        item.lookup = exchange_.backend.session.topics().look_up(exchange_.caller(),
+                                                                 Scope(item.partition()).as_partition(), false);
         item.lookup_started_at = now;
         exchange_.wake_at(now);
     }

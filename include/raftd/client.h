@@ -264,6 +264,7 @@ struct TailOptions {
     Index as_of{};
     /// If true, a tail of the entire log skips the LSNs whose records were deleted from their topics, so the next
     /// record has a higher LSN. Otherwise the tail fails there with Reason::gap. Has no effect on a topic or a pattern.
+    /// Without `follow`, a record is skipped as soon as it is deleted, unless a hold precedes it.
     bool allow_gaps = false;
 };
 

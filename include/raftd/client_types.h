@@ -128,9 +128,11 @@ struct TopicInfo {
     std::map<std::string, std::string> setting_texts = {};
     /// True instead of `is_new` if it is unknown whether the call created the topic, because a response was lost.
     bool may_be_new = false;
+    bool has_partitions = false;  // the topic is partition 0 of several, and this value describes only that partition
+    bool is_partition = false;    // scope() is `NAME@0`, because the topic was looked up in that form or was listed
 
     /// Returns a scope that selects this topic, and never a newer one with the same name.
-    [[nodiscard]] Scope scope() const { return {name, id}; }
+    [[nodiscard]] Scope scope() const { return is_partition ? Scope(name, id).as_partition() : Scope(name, id); }
 };
 
 /// A named position in the log or in a topic, stored by the cluster for a consumer.
@@ -155,7 +157,7 @@ struct Cursor {
     Index as_of{};  // for the cursor of a pattern, the TailOptions::as_of for a tail that starts at `position`
 
     /// Returns the scope in which `position` counts.
-    [[nodiscard]] Scope scope() const { return topic.empty() ? Scope() : Scope(topic); }
+    [[nodiscard]] Scope scope() const { return topic.empty() ? Scope() : Scope(topic).as_partition(); }
 };
 
 /// Describes a snapshot of application state that the cluster stores. It covers all records through `upto`.

@@ -81,10 +81,16 @@ public:
     /// Selects the topic `name`, which must have the ID `id` unless that is kNoTopic. The constructor is implicit, so a
     /// name can be passed wherever a Scope is expected. An empty name is invalid, and never selects the entire log.
     /// A name that ends with `*` is a pattern, which selects the topics whose names start with the rest of it.
-    /// The pattern `NAME@*` instead selects the topic NAME and its partitions.
+    /// The pattern `NAME@*` instead selects the topic NAME and its partitions, and `NAME@0` only partition 0. If NAME
+    /// has several partitions, reads, cursors, trims, deletions and appends with a key need one of these forms.
     template <class Name>
     requires std::is_convertible_v<const Name&, std::string_view> Scope(const Name& name, TopicId id = kNoTopic)
-        : name_(std::string_view(name)), id_(id), is_topic_(!name_.ends_with('*')) {}
+        : name_(std::string_view(name)),
+          id_(id),
+          is_topic_(!name_.ends_with('*')),
+          is_partition_(name_.ends_with("@0")) {
+        if (is_partition_) name_.resize(name_.size() - 2);
+    }
     /// Selects the topic `id`, or the entire log if `id` is kNoTopic. Client accepts a topic only with its name.
     explicit Scope(TopicId id) : id_(id), is_topic_(id != kNoTopic) {}
 
@@ -94,8 +100,18 @@ public:
     [[nodiscard]] bool is_pattern() const { return !is_topic_ && !name_.empty(); }
     /// Returns true if the scope is the entire log.
     [[nodiscard]] bool is_log() const { return !is_topic_ && name_.empty(); }
-    /// Returns the topic's name or the pattern, or an empty string if the scope has neither.
+    /// Returns true if the scope was written as `NAME@0`.
+    [[nodiscard]] bool is_partition() const { return is_partition_; }
+    /// Returns the topic's name without `@0`, or the pattern, or an empty string if the scope has neither.
     [[nodiscard]] const std::string& name() const { return name_; }
+    /// Returns name() as it was written, with any `@0`.
+    [[nodiscard]] std::string text() const { return is_partition_ ? name_ + "@0" : name_; }
+    /// Returns `NAME@0` if the scope is the topic NAME, and otherwise the scope itself.
+    [[nodiscard]] Scope as_partition() const {
+        Scope partition = *this;
+        partition.is_partition_ = is_topic_;
+        return partition;
+    }
     /// Returns the topic's ID, or kNoTopic if the scope has none.
     [[nodiscard]] TopicId id() const { return id_; }
     /// Returns the word for a position in messages: "LSN" in the entire log, and "position" in a topic.
@@ -113,7 +129,7 @@ public:
 private:
     std::string name_;
     TopicId id_ = kNoTopic;
-    bool is_topic_ = false;
+    bool is_topic_ = false, is_partition_ = false;
 };
 
 /// Says where in the log or in a topic an operation applies. An Lsn and a Position convert to a Location implicitly.

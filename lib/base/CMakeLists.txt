@@ -2,6 +2,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
     SOURCES
         access_list.cpp
         atomic_append.cpp
+        bare_name.cpp
         bytes.cpp
         check.cpp
         checksum.cpp

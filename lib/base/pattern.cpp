@@ -33,6 +33,7 @@ Result<Pattern> Pattern::parse(std::string_view text) {
 }
 
 bool Pattern::covers(std::string_view name) const {
+    if (name.ends_with("@0")) name.remove_suffix(2);  // a request's spelling of partition 0
     if (!name.starts_with(literal())) return false;
     const std::string_view rest = name.substr(literal().size());
 

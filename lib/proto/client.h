@@ -146,6 +146,11 @@ inline constexpr uint64_t kTailRecordTime = 8;
 /// Option: the rest of the payload, after `size`, names the gateway's caller whose share the tail uses. The name must
 /// satisfy is_account_name() (proto/requests.h).
 inline constexpr uint64_t kTailChargedTo = 16;
+/// Option: the client means the entire topic, so the tail ends with TailCode::partitioned if the topic has partitions.
+inline constexpr uint64_t kTailBareName = 32;
+/// Option: a tail of the entire log that would start before a deleted record ends with TailCode::has_gaps, even if the
+/// log is still complete there. The records from a hold onward do not count.
+inline constexpr uint64_t kTailOmitDeleted = 64;
 /// The request for a tail with kTailTopic.
 struct TopicTailOpen {
     TailOpenWithOptions request;  // `size` includes the topic
@@ -260,10 +265,11 @@ enum class TailCode : uint32_t {
     busy = 4,
     bad_request = 5,
     damaged = 6,
-    lagging = 7,    // the member has lagged for a long time or by more than max_lag_ms
-    denied = 8,     // the client may not read these records
-    no_topic = 9,   // the topic was deleted
-    has_gaps = 10,  // the entire log is complete only from `lsn` on; earlier records require kTailSparse
+    lagging = 7,       // the member has lagged for a long time or by more than max_lag_ms
+    denied = 8,        // the client may not read these records
+    no_topic = 9,      // the topic was deleted
+    has_gaps = 10,     // the entire log is complete only from `lsn` on; earlier records require kTailSparse
+    partitioned = 11,  // with kTailBareName, the topic is partition 0 of several
 };
 /// The last frame of a tail. The meaning of `lsn` depends on `code`.
 struct TailEnd {

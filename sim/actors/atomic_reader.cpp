@@ -32,6 +32,10 @@ void AtomicReader::fire(uint32_t, uint64_t) {
     std::array<client::StreamRecord, 64> records;
     while (const size_t count = tail.next(records))
         for (const client::StreamRecord& record : std::span(records).first(count)) {
+            if (options_.omits_deleted) {
+                const Lsn next = last_ != Lsn{} ? last_ + 1 : as_lsn(*options_.from.number());
+                oracle_.check_next_live(next, record.lsn, opened_at_.index, options_.linearizable);
+            }
             oracle_.on_delivered(record);
             last_ = record.lsn;
             sum_ += amount_of(record.data);
@@ -58,7 +62,7 @@ void AtomicReader::open() {
     else if (has_topics_ && random_.chance(0.5))
         options_ = {.from = start, .scope = random_.chance(0.7) ? "*" : "t*"};
     else
-        options_ = {.from = start, .with_topic_names = true, .allow_gaps = true};
+        options_ = {.from = start, .with_topic_names = true, .allow_gaps = true, .omits_deleted = true};
 
     // A read that is not linearizable stops wherever its member happens to be.
     options_.linearizable = random_.chance(0.3);

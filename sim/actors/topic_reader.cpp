@@ -70,7 +70,8 @@ void TopicReader::open(const client::TailRequest& options) {
     opened_at_ = oracle_.commit_mark();
     opened_ms_ = oracle_.committed_time_ms();
     visible_ = options.linearizable ? opened_at_ : CommitMark{};
-    id_ = options.scope.id() != kNoTopic ? options.scope.id() : session_.topics().find_cached(options.scope.name());
+    id_ = options.scope.id() != kNoTopic ? options.scope.id()
+                                         : session_.topics().find_cached(options.scope.as_partition());
     next_ = {};
     successors_end_ = {};
     is_complete_ = false;

@@ -359,6 +359,27 @@ void ClientOracle::check_next(std::string_view reader, Lsn next, Lsn found, bool
     coverage_.hit(CoveragePoint::log_gap_skipped);
 }
 
+void ClientOracle::check_next_live(Lsn next, Lsn found, Index opened_at, bool is_linearizable) const {
+    const RetentionChecker* model = retention();
+    if (model == nullptr) return check_next("a read without deleted records", next, found, true);
+
+    // The member has used the holds as of some entry during the read. A stale member may have used any earlier ones.
+    Lsn lowest_hold{UINT64_MAX}, highest_hold{is_linearizable ? 0 : UINT64_MAX};
+    for (Index at = opened_at; at <= model->committed(); ++at) {
+        lowest_hold = std::min(lowest_hold, model->points(at).first_hold);
+        highest_hold = std::max(highest_hold, model->points(at).first_hold);
+    }
+
+    if (is_linearizable && found < lowest_hold && model->is_dead(found, opened_at))
+        fail_run("a read that began after entry {} returned the deleted record at {}", opened_at, describe_lsn(found));
+
+    Lsn required = skip_gap(next);
+    while (required < highest_hold && model->is_dead(required, model->committed())) required = skip_gap(required + 1);
+    if (found < next || found > required)
+        fail_run("a read without deleted records returned LSN {} when its next LSN was {}, expected at most {}", found,
+                 next, describe_lsn(required));
+}
+
 void ClientOracle::check_trimmed(std::string_view reader, Lsn next, const Error& failure, bool allows_gaps) const {
     // A reader whose next record precedes the trim point has really lost it.
     if (next < first_lsn()) return;

@@ -90,6 +90,9 @@ public:
     /// Throws Violation unless `reader`, which reads the entire log, may return the record `found` when its next LSN is
     /// `next`.
     void check_next(std::string_view reader, Lsn next, Lsn found, bool allows_gaps) const;
+    /// Like check_next(), for a read with TailRequest::omits_deleted that began after the entry `opened_at`. If that
+    /// read is linearizable, `found` must not be a record that was deleted by then, unless a hold precedes it.
+    void check_next_live(Lsn next, Lsn found, Index opened_at, bool is_linearizable) const;
     /// Throws Violation unless a read of the entire log whose next LSN is `next` may end with `failure`, which says
     /// that records were trimmed.
     void check_trimmed(std::string_view reader, Lsn next, const Error& failure, bool allows_gaps) const;

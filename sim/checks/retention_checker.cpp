@@ -13,8 +13,9 @@ constexpr uint64_t kKafkaTombstoneMs = 24 * 3'600'000;
 constexpr uint64_t kRecordWeight = 8, kBatchWeight = 96;
 
 RetentionChecker::Points points_of(const state::State& state) {
-    return {state.trim_point(), state.archives().marks().front().lsn_first, state.gapless_lsn(), state.gapless_index(),
-            state.has_plan()};
+    return {state.trim_point(),  state.archives().marks().front().lsn_first,
+            state.gapless_lsn(), state.gapless_index(),
+            state.has_plan(),    state.retention().trim_limit(state.archives(), Lsn{UINT64_MAX}).lsn};
 }
 
 /// Returns the first entry and the last LSN of the newest complete checkpoint, if there is one.

@@ -50,6 +50,7 @@ public:
         Lsn gapless_lsn{1};
         Index gapless_index{};
         bool has_plan = false;
+        Lsn first_hold{UINT64_MAX};  // the lowest hold that is within its limit
         bool operator==(const Points&) const = default;
     };
     /// Returns the points as of the entry `at`.

@@ -206,7 +206,8 @@ class KafkaLoad:
         if set(self.producer.records()) != expected:
             raise AssertionError(f"{self.topic}: wrong offsets: {sorted(set(self.producer.records()) - expected)[:5]}")
         for topic, count in zip(self.topics, counts):
-            if self.cluster.run("tail", "-n", "all", "--topic", topic).stdout.split() != list(map(str, range(count))):
+            stored = self.cluster.run("tail", "-n", "all", "--topic", topic + "@0").stdout.split()
+            if stored != list(map(str, range(count))):
                 raise AssertionError(f"{topic} does not have exactly the {count} acknowledged records")
         until(lambda: set(self.processed()) == expected, f"every record of {self.topic} is processed")
         return sum(counts)

@@ -11,6 +11,7 @@ from ._atomic import collect_uses, encode_conditions, has_own_topic, single_topi
 from ._calls import ALONE, Call, attempt, is_progress, make_timeout_error
 from ._http import PAUSE_MIN_S, TEMPORARY_CODES
 from ._producer import encode_records, select_records, to_bytes
+from ._topics import name_of
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
 COMBINED_BYTES_MAX = 64 << 10  # as in the C++ client
@@ -62,9 +63,9 @@ class Append(Call):
                 self.options.pop("expect_position", None)
 
         # Every append changes the next LSN, so a condition on it needs a place in the order of all topics.
-        self.key = ALONE if expect_lsn else self.options.get("topic")
+        self.key = ALONE if expect_lsn else name_of(self.options.get("topic"))
         if self.uses and not expect_lsn:
-            self.key, *self.other_keys = self.uses
+            self.key, *self.other_keys = dict.fromkeys(map(name_of, self.uses))
 
         self.is_conditional = bool(expect_lsn or "expect_position" in self.options)
         self.format, self.body = encode_records(records, has_topics=self.uses is not None)

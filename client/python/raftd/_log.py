@@ -29,7 +29,8 @@ from ._identity import shorten_id
 from ._lanes import BlockingCallQueue
 from ._producer import Producer, close_producers, keep_unknown
 from ._retention import RetentionMethods
-from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, position_of, topic_path, topic_query, unit_of
+from ._topics import (Pattern, TopicIds, check_bare_name, is_name, is_pattern, key_of, name_of, position_of, topic_path,
+                      topic_query, unit_of)
 from ._types import Committed, Cursor, Data, Error, Headers, NewRecord, ReadTimeout, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
@@ -340,7 +341,7 @@ class Log(CheckpointMethods, RetentionMethods):
         at, query = choose_location(at, lsn, topic), topic_query(topic)
         found = self._get("/v1/records/" + urllib.parse.quote(str(at), safe=""), query, read=read_bytes)
 
-        headers, name = found["headers"], query.get("topic")
+        headers, name = found["headers"], name_of(query.get("topic"))
         number = int(headers["Raftd-Position" if name else "Raftd-Lsn"])
         position = int(headers["Raftd-Position"]) if "Raftd-Position" in headers else None
         if name:
@@ -483,6 +484,8 @@ class Log(CheckpointMethods, RetentionMethods):
         if follow or number is not None:
             stop = min(to if isinstance(to, int) else math.inf, math.inf if follow else newest)
             bound = {"to": to} if isinstance(to, str) and to != "end" else {}
+            if topic is None and not follow and not query:  # A gateway omits deleted records only from a range.
+                bound = bound or {"to": stop}
             count = yield from _only_batches(self._read(start, number, stop, follow, timeout, topic, query | bound))
             if follow or to not in (None, "end") or topic is None:
                 return
@@ -640,7 +643,8 @@ class Log(CheckpointMethods, RetentionMethods):
         if query.get("topic_id", found["id"]) != found["id"]:
             raise Refused("no_topic", f"topic {topic.name} was deleted and its name was reused, or the Topic belongs "
                           "to another cluster")
-        return self._topic_ids.parse(found), found["next_position"] - 1
+        check_bare_name(query["topic"], found.get("has_partitions", False))
+        return self._topic_ids.parse(found, query["topic"]), found["next_position"] - 1
 
     def _find_first(self, topic):
         """Returns the first LSN, or the first position of `topic`, that has not been trimmed."""
@@ -684,7 +688,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """Returns the topic `name`, or None if there is no such topic."""
         check_topic_name(name)
         try:
-            return self._find_last(name)[0]
+            return self._topic_ids.parse(self._get(topic_path(name)), name)
         except Refused as refusal:
             if refusal.code == "no_topic":
                 return None
@@ -693,7 +697,7 @@ class Log(CheckpointMethods, RetentionMethods):
     def describe_topic(self, name: str) -> Topic:
         """Returns the topic `name` with its `first_position`, for which the gateway has to read a record."""
         check_topic_name(name)
-        return self._topic_ids.parse(self._get(topic_path(name), {"first": "true"}))
+        return self._topic_ids.parse(self._get(topic_path(name), {"first": "true"}), name)
 
     def create_topic(self, name: str) -> Topic:
         """Creates the topic `name` unless it exists, and returns the topic.
@@ -704,10 +708,12 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         check_topic_name(name)
         document = self._get_producer().gateways.change("PUT", topic_path(name), None, Deadline(self._timeout))
-        return self._topic_ids.parse(document)
+        return self._topic_ids.parse(document, name)
 
     def delete_topic(self, topic: str | Topic) -> None:
-        """Deletes a topic and its cursors, and ends its readers. The records later leave gaps in the log.
+        """Deletes a topic and its cursors, and ends its readers. The records leave gaps in the log.
+
+        A topic with several partitions requires `NAME@*`, which deletes them one by one, or `NAME@0`.
 
         The tails and consumers of patterns that have not read all of the records fail with the code `trimmed`.
 
@@ -715,11 +721,22 @@ class Log(CheckpointMethods, RetentionMethods):
             Refused: The topic was not deleted. The code is `no_topic` if the topic does not exist.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
+        if isinstance(topic, str) and topic.endswith("@*"):
+            return self._delete_partitions(topic.removesuffix("@*"))
         if not isinstance(topic, Topic):  # With the ID, a retry cannot delete a newer topic of the same name.
             check_topic_name(topic)
             topic = self._find_last(topic)[0]
         self._get_producer().gateways.change(
-            "DELETE", topic_path(topic.name), {"topic_id": topic.id}, Deadline(self._timeout))
+            "DELETE", topic_path(topic_query(topic)["topic"]), {"topic_id": topic.id}, Deadline(self._timeout))
+
+    def _delete_partitions(self, name: str) -> None:
+        """Deletes the last partition first, so that a call which has failed can be repeated."""
+        partitions = [self._find_last(name + "@0")[0]]
+        others = {topic.name: topic for topic in self.topics(name + ":")}
+        while partition := others.get(f"{name}:{len(partitions)}"):
+            partitions.append(partition)
+        for partition in reversed(partitions):
+            self.delete_topic(partition)
 
     # Consumers and their cursors
 
@@ -785,7 +802,7 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         query = topic_query(topic)
         return {_cursor_name(cursor): cursor[key_of(topic)] for cursor in self._list_cursors(query)
-                if cursor.get("topic") == query.get("topic")}
+                if cursor.get("topic") == name_of(query.get("topic"))}
 
     def _list_cursors(self, query):
         """Returns the cursors of all pages."""

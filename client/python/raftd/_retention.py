@@ -108,7 +108,7 @@ class RetentionMethods:
         """Deletes the records that precede the location `before`.
 
         A trim of the entire log spares the topics that have an age of their own. A trim of `topic` ignores rules and
-        holds. Its records stay visible in the entire log for a while.
+        holds. Its records leave gaps in the entire log.
 
         Raises:
             Refused: With the code `beyond_end` if `before` is after the next LSN or position. If `before` is a time,

@@ -4,7 +4,7 @@ import collections
 import dataclasses
 import urllib.parse
 
-from ._types import RetentionRule, Topic, TopicPolicy
+from ._types import Refused, RetentionRule, Topic, TopicPolicy
 
 _REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
 
@@ -26,12 +26,25 @@ def topic_query(topic):
     if isinstance(topic, Pattern):
         return {"topic": topic.name, "accepted_loss": topic.accepted_loss, "as_of": topic.as_of}
     if isinstance(topic, Topic):
-        return {"topic": topic.name, "topic_id": topic.id}
+        return {"topic": topic.name + ("@0" if topic.is_partition else ""), "topic_id": topic.id}
     if not isinstance(topic, str):
         raise TypeError(f"topic must be a string or a Topic, got {type(topic).__name__}")
     if not topic:
         raise ValueError("topic must not be empty")
     return {"topic": topic}
+
+
+def name_of(text: str | None) -> str | None:
+    """Returns the name that the cluster reports for the parameter `topic`, which may be `NAME@0`."""
+    return text and text.removesuffix("@0")
+
+
+def check_bare_name(text: str, has_partitions: bool) -> None:
+    """Refuses the bare name of a partitioned topic as a gateway does, for a call that may need no further request."""
+    if has_partitions and name_of(text) == text:
+        raise Refused("bad_input", f"topic {text} has several partitions, so its name alone is ambiguous",
+                      f"use {text}@0 for partition 0, {text}:1 for partition 1, or '{text}@*' to read or delete all "
+                      "partitions")
 
 
 def is_pattern(topic):
@@ -81,24 +94,26 @@ class TopicIds:
         self._ids = collections.OrderedDict()
 
     def remember(self, name, topic_id):
-        self._ids[name] = topic_id
+        self._ids[name_of(name)] = topic_id
         if len(self._ids) > _REMEMBERED_MAX:
             self._ids.popitem(last=False)
 
-    def parse(self, document):
-        """Returns the Topic that a response describes, and remembers its ID."""
+    def parse(self, document, text=None):
+        """Returns the Topic that a response describes, and remembers its ID. `text` is what the request has named, or
+        None for a list."""
         self.remember(document["name"], document["id"])
         rule = parse_rule(document["rule"]) if document.get("rule") else None
         policy = _parse_policy(document["policy"]) if document.get("policy") else None
         return Topic(document["name"], document["id"], document["next_position"], rule,
                      *map(document.get, ("bytes", "last_write_ms", "first_position")), policy,
-                     document.get("has_gaps", False))
+                     document.get("has_gaps", False),
+                     name_of(text) != text if text else document.get("has_partitions", False))
 
     def find(self, names):
         """Returns the remembered IDs of those `names` that have one."""
-        return {name: topic_id for name in names if (topic_id := self._ids.get(name))}
+        return {name: topic_id for name in names if (topic_id := self._ids.get(name_of(name)))}
 
     def pin(self, query):
         """Returns `query` with the remembered ID of its topic, unless the query has an ID or none is known."""
-        topic_id = self._ids.get(query.get("topic"))
+        topic_id = self._ids.get(name_of(query.get("topic")))
         return {"topic_id": topic_id, **query} if topic_id else query

@@ -192,6 +192,8 @@ class Topic:
             this attribute.
         policy: What the cluster keeps of the topic, or None if only the default applies.
         has_gaps: Whether the topic is or was compacted, so that some positions may have no record.
+        is_partition: Whether the Topic stands for `NAME@0`, because it was looked up in that form, or was listed and
+            has further partitions.
 
     Comparisons use only `name`, `id` and `next_position`.
     """
@@ -205,6 +207,7 @@ class Topic:
     first_position: int | None = dataclasses.field(default=None, compare=False)
     policy: TopicPolicy | None = dataclasses.field(default=None, compare=False)
     has_gaps: bool = dataclasses.field(default=False, compare=False)
+    is_partition: bool = dataclasses.field(default=False, compare=False)
 
 
 @dataclasses.dataclass(frozen=True)

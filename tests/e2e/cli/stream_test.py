@@ -317,7 +317,7 @@ class Streams(unittest.TestCase):
     def test_a_warning_that_would_be_discarded_is_an_error(self):
         self.cluster.run("append", "--topic", "trimmed", "a", "b")
         self.cluster.run("trim", "--topic", "trimmed", "--before", 2, "--yes")
-        read = ("tail", "--topic", "trimmed", "--from", 1, "--format", "nul")
+        read = ("tail", "--topic", "trimmed", "--from", "-1h", "--format", "nul")
         self.assertEqual(self.cluster.run(*read).stdout, "b\0")
         self.assertIn("trimmed", self.cluster.run(*read, prefix=["sh", "-c", '"$@" 2>&1', "sh"], check=6).stdout)
 

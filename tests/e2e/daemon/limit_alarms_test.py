@@ -143,14 +143,14 @@ class Tables(LimitCase):
         self.assertEqual(len(self.cluster.run("cursor", "list", "-o", "jsonl").stdout.splitlines()), 100_000)
         with raftd.Log(self.cluster.url()) as log:
             self.assertEqual(len(log._list_cursors({})), 100_000)  # the public functions filter the pages
-        self.cluster.run("cursor", "delete", "kafka/g0", "--topic", "t", "--yes")
+        self.cluster.run("cursor", "delete", "kafka/g0", "--topic", "t@0", "--yes")
         near = "the cluster is near its limit on committed offsets of Kafka groups"
         self.expect("limit_near kafka_offsets", f"{near} (99999 of 100000)")
         # The gateway sends a large commit in parts, and the first part that does not fit is refused.
         self.assertNotEqual(self.commit("g100"), 0)
         self.expect("limit_reached kafka_offsets",
                     "the cluster has reached its limit on committed offsets of Kafka groups (99999 of 100000)")
-        self.cluster.run("cursor", "delete", "kafka/g1", "--topic", "t", "--yes")
+        self.cluster.run("cursor", "delete", "kafka/g1", "--topic", "t@0", "--yes")
         self.expect("limit_near kafka_offsets", f"{near} (99998 of 100000)")
 
     def test_topics(self):

@@ -246,7 +246,7 @@ class Expiry(CleaningCase):
         self.run_("snapshot", "take", *PATIENT)
         until(lambda: self.snapshot_bytes() < 4 * MIB, "the release of the space")
         for partition, values in appended.items():
-            live = self.read_values(partition)
+            live = self.read_values(partition + "@0")
             self.assertGreaterEqual(len(live), min(len(values), limit_records - 1), partition)
             self.assertTrue(live == values[-len(live):], f"{partition} does not have its newest records")
         self.check_end()

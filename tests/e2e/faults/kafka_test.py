@@ -218,7 +218,7 @@ class Idempotence(KafkaTest):
             kill_under_load(self.kill_gateway, self.partition_leaders(producer)[number % 3])
         self.assertGreater(unacknowledged, 0)
         for topic, count in zip((TOPIC, f"{TOPIC}:1", f"{TOPIC}:2"), producer.sent):
-            stored = self.cluster.run("tail", "-n", "all", "--topic", topic).stdout.split()
+            stored = self.cluster.run("tail", "-n", "all", "--topic", topic + "@0").stdout.split()
             self.assertEqual(len(stored), count)
             self.assertTrue(stored == [str(offset) for offset in range(count)], f"{topic} is out of order")
         with contextlib.closing(create_consumer(self.bootstrap)) as consumer:

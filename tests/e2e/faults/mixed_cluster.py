@@ -226,10 +226,11 @@ class MixedCluster(KafkaCluster):
         lines = "".join(json.dumps(({"key": key} if key else {}) | ({"data": data} if data else {"tombstone": True}))
                         + "\n" for key, data in pairs)
         if via == "native":
-            done = self.raftctl("append", "--topic", name, "--format", "jsonl", "--batch", len(pairs), "--linger", "1m",
-                                tenant=tenant, stdin=lines)
+            done = self.raftctl("append", "--topic", name + "@0", "--format", "jsonl", "--batch", len(pairs),
+                                "--linger", "1m", tenant=tenant, stdin=lines)
             return int(done.stdout.split()[0])
-        status, text = self.http(gateway, token, "/v1/records", lines, timeout, topic=name, format="jsonl", atomic=1)
+        status, text = self.http(gateway, token, "/v1/records", lines, timeout, topic=name + "@0", format="jsonl",
+                                 atomic=1)
         assert status == 200, text
         return json.loads(text)["first_position"]
 
@@ -237,6 +238,7 @@ class MixedCluster(KafkaCluster):
         """Returns the rows of a topic or a pattern, or None if the start is trimmed or the topic is missing.
 
         `via` is `http`, `native` or the name of a member. If `to` is set, follows the scope up to that number."""
+        scope += "" if scope.endswith("*") else "@0"
         if via != "http":
             done = self.raftctl("tail", "--topic", scope, "--from", start, *["--strict"] * (start != "first"),
                                 *["-f", "--to", to] * bool(to), *["--member", via] * (via != "native"), "-o", "jsonl",

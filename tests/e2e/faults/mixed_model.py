@@ -224,7 +224,7 @@ class Model:
             record.is_erased |= self.is_dead(record) or is_compacted
         return {marker(record.row.data) for record in self.log if record.is_erased} - {None}
 
-    def check_log(self, start, end, rows, gapless_lsn):
+    def check_log(self, start, end, rows, gapless_lsn, omits_deleted=False):
         """Checks a read of the entire log from `start` to before `end` (P2), and returns the LSNs that it lacks."""
         rest, missing = collections.deque(rows), []
         for record in self.log[start - 1:end - 1]:
@@ -234,9 +234,11 @@ class Model:
                 rest.popleft()
                 continue
             assert self.is_dead(record) or record.is_optional, f"the log lacks the live record {brief([record.row])}"
+            missing.append(lsn)
+            if omits_deleted and self.is_dead(record):
+                continue
             assert lsn < gapless_lsn, f"the log lacks LSN {lsn}, but is gapless from {gapless_lsn} on"
             assert lsn < self.erased_before or record.age_max_s() >= CLEAN_DELAY_S, f"LSN {lsn} was cleaned early"
-            missing.append(lsn)
         assert not rest, f"the log has the unexpected records {brief(rest)}"
         return missing
 

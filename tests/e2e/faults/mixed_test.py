@@ -178,7 +178,7 @@ class World:
 
     def delete_topic(self):
         name = self.pick_topic().name
-        was_found = self.admin("topic", "delete", name, "--yes", allowed=[6]).returncode == 0
+        was_found = self.admin("topic", "delete", name + "@0", "--yes", allowed=[6]).returncode == 0
         self.model.delete(name)
         if self.random.random() < 0.5:  # Otherwise, an append creates the topic later.
             self.create_topics()
@@ -205,7 +205,7 @@ class World:
         return topic.exists
 
     def trim_topic_before(self, topic, before):
-        self.admin("trim", "--topic", topic.name, "--before", before, "--yes")
+        self.admin("trim", "--topic", topic.name + "@0", "--before", before, "--yes")
         topic.trim(before)
 
     @contextlib.contextmanager
@@ -336,7 +336,7 @@ class World:
         gapless_lsn = self.cluster.retention()["gapless_lsn"]
         self.learn()
         end = gaps[0] + 1 if is_strict and gaps else max([known_end, *(row.lsn + 1 for row in rows)])
-        missing = self.model.check_log(start, end, rows, gapless_lsn)
+        missing = self.model.check_log(start, end, rows, gapless_lsn, omits_deleted=not is_strict)
         expected = missing if is_strict or via == "http" else missing[:1]
         assert gaps == expected, f"the log lacks the LSNs {missing}, but the read has reported {gaps}"
         self.model.seen["gap reported"] += len(gaps)
@@ -656,10 +656,10 @@ class Mixed(unittest.TestCase):
             for name in TOPICS["bank"]:
                 world.extend(topics[name], 10)
             world.check_everything()
-            raftctl("cursor", "set", "kafka/bank.group", 2, "--topic", "bank.accounts")
+            raftctl("cursor", "set", "kafka/bank.group", 2, "--topic", "bank.accounts@0")
             expect("offset in bank.accounts is 1 instead of", retry, world.commit_once, topics["bank.accounts"], 0)
             # The topic is compacted, so the model would allow the loss of an old record alone.
-            raftctl("trim", "--topic", "bank.accounts", "--before", "end", "--yes")
+            raftctl("trim", "--topic", "bank.accounts@0", "--before", "end", "--yes")
             expect("the read lacks", world.check_scope, "http", "bank.*")
             raftctl("retention", "set", "--topic", "bank.audit", "--forever")
             expect("still in a file", world.erase)

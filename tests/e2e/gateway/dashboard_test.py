@@ -371,7 +371,7 @@ class KafkaDashboard(PageTest):
         run("topic", "create", "orders", "idle", "--partitions", 2)
         run("append", "--topic", "orders", "a")
         run("append", "--topic", "orders:1", "b", "c")
-        for partition in ("orders", "orders:1"):
+        for partition in ("orders@0", "orders:1"):
             run("cursor", "set", "kafka/billing", 1, "--topic", partition)
         run("cursor", "set", "mailer", 4)
         consumer = self.enterContext(subprocess.Popen(["kcat", "-b", self.cluster.bootstrap(), "-G", MARKUP, "-q",

@@ -89,7 +89,7 @@ class Groups(GroupTest):
         self.assertEqual(self.consume("billing", "orders", "refunds"), [])
         run("group", "reset", "billing", f"@{middle_ms / 1000:.3f}", "--yes")
         self.assertEqual(self.consume("billing", "orders", "refunds"), list("de"))
-        run("trim", "--topic", "orders", "--before", 2, "--yes")
+        run("trim", "--topic", "orders@0", "--before", 2, "--yes")
         run("group", "reset", "billing", "first", "--topic", "orders", "--yes")
         self.assertEqual(self.consume("billing", "orders", "refunds"), list("bcde"))
         self.assertEqual(self.group("reset", "billing", "first", "--topic", "orders:1", "--yes")["offsets"],

@@ -29,7 +29,7 @@ class Partitions(unittest.TestCase):
                          [("t", False), ("t:1", False), ("t:2", False), ("u", True), ("u:1", True), ("u:2", True)])
         for count in (1, 4):
             self.assertIn("with 3 partitions", self.run_line(f"topic create t --partitions {count}", check=7).stderr)
-        self.run_line("topic delete u --yes")
+        self.run_line("topic delete u@0 --yes")
         for count in (3, 2, 1):
             self.assertIn("u:1 already exists", self.run_line(f"topic create u --partitions {count}", check=7).stderr)
         for arguments in ("v --partitions 0", "v --partitions 1025", "v a/b --partitions 2", "t:1 --partitions 2",
@@ -69,9 +69,8 @@ class Partitions(unittest.TestCase):
         self.assertEqual((done.stdout, done.stderr), ("", ""))
         for name in ("t:2", *SIMILAR, "t", "t:1"):
             self.run_line(f"append --topic {name} {name}")
-        done = self.run_line("tail --topic t")
-        self.assertEqual(done.stdout, "t\n")
-        self.assertIn("--all-partitions", done.stderr)
+        done = self.run_line("tail --topic t@0")
+        self.assertEqual((done.stdout, done.stderr), ("t\n", ""))
         # The loss of another topic's records must not fail the read, even before the start of the log.
         self.run_line("retention set --topic t --forever")
         self.run_line("trim --before end --yes")
@@ -108,9 +107,9 @@ class Partitions(unittest.TestCase):
     def test_delete_removes_all_partitions_only_with_the_flag(self):
         self.run_line("topic create t u --partitions 3")
         self.cluster.run("topic", "create", *SIMILAR)
-        self.assertIn("t:2 is not deleted", self.run_line("topic delete t t:1 --dry-run").stderr)
-        self.assertNotIn("not deleted", self.run_line("topic delete t t:1 t:2 --dry-run").stderr)
-        self.assertIn("--all-partitions", self.run_line("topic delete u --yes").stderr)
+        self.assertIn("t@*", self.run_line("topic delete t t:1 --dry-run", check=2).stderr)
+        self.assertIn("3 topics", self.run_line("topic delete t@* t@0 t:1 --dry-run").stdout)
+        self.run_line("topic delete u@0 --yes")
         self.assertIn("3 topics", self.run_line("topic delete t --all-partitions", check=2).stderr)
         self.run_line("topic delete t:1 --all-partitions --yes", check=2)
         self.run_line("topic delete t missing --all-partitions --yes", check=6)

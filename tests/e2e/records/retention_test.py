@@ -35,10 +35,7 @@ class Retention(unittest.TestCase):
         self.first_everywhere(11)
         self.assertEqual(self.run_("tail", "-n", "all").stdout, numbers(11, 20))
         self.assertEqual(self.run_("tail", "-n", 15).stdout, numbers(11, 20))
-        done = self.run_("tail", "--from", 3)
-        self.assertEqual(done.stdout, numbers(11, 20))
-        self.assertIn("available LSN is 11", done.stderr)
-        for command in (["tail", "--from", 3, "--strict"], ["get", 10]):
+        for command in (["tail", "--from", 3], ["get", 10]):
             self.assertIn("available LSN is 11", self.run_(*command, check=6).stderr)
         self.assertEqual(self.run_("get", 11).stdout, "11")
         self.assertEqual(self.run_("tail", "--from", "@2000-01-01T00:00:00Z").stdout, numbers(11, 20))

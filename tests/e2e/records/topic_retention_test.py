@@ -255,15 +255,15 @@ class TopicRetention(unittest.TestCase):
         self.run_("topic", "create", "p", "--partitions", 4)
         self.run_("append", "--topic", "p", "x")
         erase = "topic", "delete", "p", "--erase", "--yes", "--timeout", "60s"
-        self.assertIn("p:1, p:2", self.run_(*erase, check=7).stderr)
+        self.assertIn("p@*", self.run_(*erase, check=2).stderr)
         self.run_("topic", "delete", "p:2", "--yes")
         self.assertIn("partitions p:3;", self.run_(*erase, "--all-partitions", check=7).stderr)
-        self.assertEqual(self.run_("tail", "--topic", "p").stdout, "x\n")
+        self.assertEqual(self.run_("tail", "--topic", "p@0").stdout, "x\n")
 
         # The hold keeps the command waiting while a writer creates the topic again.
         self.run_("cursor", "set", "reader", 1, "--hold")
         with ThreadPoolExecutor() as pool:
-            erasure = pool.submit(self.run_, *erase, "p:1", "p:3", "-o", "json", check=7)
+            erasure = pool.submit(self.run_, *erase[:2], "p@*", *erase[3:], "p:3", "-o", "json", check=7)
             until(lambda: not self.document("topic", "list")["topics"], "the deletion")
             self.run_("append", "--topic", "p", "y")
             self.run_("cursor", "delete", "reader")

@@ -374,15 +374,17 @@ class Topics(unittest.TestCase):
             cluster.run("snapshot", "take")
             cluster.run("restart")
             self.check_topics(cluster, {"a": 7, "b": 7, "gone": 3})
-            self.assertEqual(tail(cluster, "gone") + tail(cluster, "gone", "--from", 1), [])
+            self.assertEqual(tail(cluster, "gone") + tail(cluster, "gone", "--from", "first"), [])
             remaining = ["a-1-1-z", "a-1-2-z"]
-            self.assertEqual(tail(cluster, "a", "--from", 1), remaining)
-            for line in ("get 4", "tail --from 4 --strict", "tail --cursor c", "tail --cursor c --exec true",
-                         "cursor set c 4"):
+            self.assertEqual(tail(cluster, "a", "--from", "first"), remaining)
+            for line in ("get 4", "tail --from 4", "tail --cursor c", "tail --cursor c --exec true",
+                         "tail --cursor new --exec true", "cursor set c 4"):
                 errors = cluster.run(*line.split(), "--topic", "a", check=6).stderr
                 self.assertIn("oldest available position is 5", errors, line)
             self.assertIn("hint: raftctl retention show", cluster.run("get", 1, "--topic", "gone", check=6).stderr)
             until(lambda: objects(cluster, "cursor", "list", "--topic", "a")[0]["trimmed"], "the trimmed cursor")
+            for topic in "a", "gone":
+                cluster.run("cursor", "set", "new", "first", "--topic", topic)
             self.assertEqual(tail(cluster, "a", "--cursor", "new", "--exec", "cat; echo"), remaining)
             self.assertEqual(tail(cluster, "a", "--cursor", "c", "--exec", "cat; echo", "--skip-trimmed"), remaining)
             self.assertEqual(tail(cluster, "gone", "--cursor", "new", "--exec", "false"), [])

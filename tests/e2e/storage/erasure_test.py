@@ -183,12 +183,12 @@ class Erasure(unittest.TestCase):
             for topic in "p", "p:1":
                 cluster.run("append", "--topic", topic, secret(topic))
             for location in "end", "-1ms", "first":
-                refused = cluster.run("trim", "--topic", "p", "--before", location, "--erase", "--yes", check=7)
-                self.assertIn("without its partitions p:1; nothing was done", refused.stderr)
-            cluster.run("trim", "--topic", "p", "--before", 1, "--erase", "--yes", "--timeout", "60s")
-            self.assertEqual(cluster.run("get", "--topic", "p", 1).stdout, secret("p"))
+                refused = cluster.run("trim", "--topic", "p", "--before", location, "--erase", "--yes", check=2)
+                self.assertIn("p@0", refused.stderr)
+            cluster.run("trim", "--topic", "p@0", "--before", 1, "--erase", "--yes", "--timeout", "60s")
+            self.assertEqual(cluster.run("get", "--topic", "p@0", 1).stdout, secret("p"))
 
-            for topic in "p", "p:1":
+            for topic in "p@0", "p:1":
                 cluster.run("trim", "--topic", topic, "--before", "end", "--yes")
             cluster.run("trim", "--erase", "--timeout", "60s")
             self.expect_erased(cluster, "SECRET")

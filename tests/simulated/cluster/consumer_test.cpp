@@ -373,6 +373,27 @@ TEST_F(PublicConsumer, FollowingConsumerDoesNotWaitForADeletedTopic) {
     }
 }
 
+TEST_F(PublicConsumer, BareNameOfAPartitionedTopicIsRefused) {
+    const Record keyed{.data = "a", .key = "k"};
+    const auto ignore = [](const Record&) {};
+    ASSERT_TRUE(api->append(keyed, {.topic = "t"}));  // caches the ID
+    ASSERT_TRUE(api->create_topics({"t:1"}));
+
+    EXPECT_EQ(api->append(keyed, {.topic = "t"}).error.value().code, Errc::bad_input);
+    EXPECT_EQ(api->tail({.topic = "t"}).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->tail({.topic = api->topic("t").value().scope()}).next().error().code, Errc::bad_input);
+    EXPECT_EQ(api->consume("c", ignore, {.topic = "t"}).error().code, Errc::bad_input);
+    EXPECT_EQ(api->trim(Location::end(), "t").error().code, Errc::bad_input);
+    EXPECT_EQ(api->delete_topics({"t"}).error().code, Errc::bad_input);
+
+    EXPECT_TRUE(api->append("without a key", {.topic = "t"}));
+    EXPECT_EQ(api->append(keyed, {.topic = "t@0"}).first_position, Position{3});
+    EXPECT_TRUE(api->consume("c", ignore, {.follow = false, .topic = api->topics().value().front().scope()}));
+    EXPECT_EQ(api->cursor("c", "t@0").value().position, Position{4});
+    EXPECT_TRUE(api->delete_topics({"t@*"}));
+    EXPECT_TRUE(api->topics().value().empty());
+}
+
 TEST_F(PublicConsumer, FollowingTailIncludesEveryLaterAppend) {
     Client other = client::make_client(std::make_unique<sim::SimRunner>(*this, 171),
                                        {.endpoints = {cluster.names().front() + ":7002"}});

@@ -87,10 +87,11 @@ $ curl -X PUT 'URL/v1/cursors/billing?topic=orders&position=2'
 - A read without `topic` returns the records of all topics, and `"topic":null` marks those of a deleted topic.
 - `expect_position=1` requires the topic to be empty or missing.
 - A gateway queries the leader for the ID of a topic that it has not used recently, even for a `stale` read.
-- To read a topic's complete history, pass `from=1`, which fails with 410 if records were [trimmed](#trimmed-records).
+- A read without a start or `follow` returns the complete history, or 410 if records were [trimmed](#trimmed-records).
 - A read that follows a missing topic returns 200 without `Raftd-Topic-Id` and waits for the topic, unless it has a
   `topic_id`. `last` and `from=end` then start at position 1. Any other read of a missing topic fails with 404.
-- Each [Kafka partition](../guides/kafka.md#how-kafka-maps-to-raftd) is a topic, so `topic=t` selects only partition 0.
+- If `t` has [partitions](../guides/topics.md#partitions), write `t@0` or `t@*`. Otherwise reads, cursors, trims,
+  deletions and appends with a key fail with 400.
 - Creating `t:1` while `t` exists adds a partition, which moves keys. Whether by an append or by `PUT`, that fails with
   403 unless both the caller and the gateway's own certificate have `admin` for the topic.
 
@@ -124,8 +125,9 @@ so set the rules before the default.
 
 ## Gaps
 
-The records that a topic has lost eventually leave the entire log too, so LSNs before the `gapless_lsn` of
-`GET /v1/retention` can be missing. A read without `topic` skips such a gap and reports it:
+The records that a topic has lost leave the entire log too: at once for a read that allows gaps and does not follow, or
+an event stream with `to`, and otherwise before the `gapless_lsn` of `GET /v1/retention`. A read without `topic` skips
+such a gap and reports it:
 
 ```
 {"schema":1,"lsn":2,"timestamp_ms":1795168800000,"data":"a"}
