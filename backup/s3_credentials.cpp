@@ -43,7 +43,9 @@ Result<S3Credentials> parse_credentials(const std::string& text, decltype(&xml_t
 }
 
 Result<std::string> read_token_file(const std::string& path) {
-    if (const Result<std::string> text = conf::read_text_file(path)) return strip_blanks(*text);
+    const Result<std::string> text = conf::read_text_file(path);
+    if (text) return strip_blanks(*text);
+    if (text.error().code == Errc::bad_input) return text.error();
     return error(Errc::unavailable, "the token file is missing or unreadable");
 }
 

@@ -110,12 +110,14 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         membership/placement.cpp
         membership/readdress.cpp
         membership/survivor.cpp
+        records/append_outcomes.cpp
         records/atomic_input.cpp
         records/count_back.cpp
         records/exec_consumer.cpp
         records/input_files.cpp
+        records/input_validation.cpp
+        records/named_producer.cpp
         records/read_options.cpp
-        records/record_decoder.cpp
         records/resume_skipper.cpp
         records/shell_command.cpp
         records/trim_preview.cpp

@@ -179,6 +179,16 @@ Client client::make_client(std::unique_ptr<Runner> runner, SessionOptions option
 
 Client::Impl::~Impl() {
     const auto scope = use_check.enter();
+
+    // submit() only queues a batch, so closing at once would drop it. Nobody is left to receive the outcomes.
+    const auto is_flushed = [this] {
+        for (AppendReceipt finished; session.take_result(finished);) {
+        }
+        return session.appender().empty();
+    };
+    pump_until_stalled(
+        timeout(), [] { return Instant{}; }, is_flushed);
+
     session.close_producer();
     runner->turn(session, Instant{});
 }

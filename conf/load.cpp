@@ -8,6 +8,7 @@
 #include <cstring>
 #include <filesystem>
 
+#include "base/byte_order_mark.h"
 #include "base/format.h"
 #include "base/shell_quote.h"
 #include "base/uuid.h"
@@ -57,7 +58,10 @@ Result<std::string> read_text_file(const std::string& path) {
     if (err != 0) return read_error(path, err);
     if (content.size() > kTextBytesMax)
         return error(Errc::bad_input, fmt::format("cannot read {}: the file is larger than 16 MiB", path));
-    return content;
+    if (is_utf16(content))
+        return error(Errc::bad_input, fmt::format("cannot read {}: the file {}", path, kUtf16Problem),
+                     "save the file as UTF-8");
+    return std::string(strip_utf8_mark(content));
 }
 
 Error problems_to_error(const std::vector<Problem>& problems) {

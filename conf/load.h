@@ -44,7 +44,8 @@ Result<void> check_cluster_section(const std::string& path);
 bool is_own_descriptor(const std::string& path);
 /// Returns the contents of a small file, such as settings, a certificate or tokens. Fails with
 /// Errc::not_found, Errc::denied or Errc::io if the file cannot be read, and with Errc::bad_input if it
-/// exceeds 16 MiB. Refuses pipes and devices, except /dev/null and paths that satisfy is_own_descriptor().
+/// exceeds 16 MiB or is UTF-16. Omits a byte order mark of UTF-8. Refuses pipes and devices, except /dev/null and
+/// paths that satisfy is_own_descriptor().
 Result<std::string> read_text_file(const std::string& path);
 /// Returns an Errc::bad_input error that describes the first problem and counts the rest. `problems` must not
 /// be empty.

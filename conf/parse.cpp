@@ -23,8 +23,8 @@ namespace {
 
 constexpr uint64_t kMemberIdMax = uint64_t{1} << 32;  // IDs are never reused, so leave room above
 
-/// Explains the two most common syntax errors: mixing [table] with [[table]], and an unquoted string. Returns
-/// an empty string for any other error.
+/// Explains the most common syntax errors: mixing [table] with [[table]], a no-break space and an unquoted string.
+/// Returns an empty string for any other error.
 std::string explain_syntax_error(std::string_view text, const toml::parse_error& e) {
     const toml::source_position& position = e.source().begin;
     // lint: allow message-text. This is a message of toml++, which has no error codes.
@@ -35,6 +35,10 @@ std::string explain_syntax_error(std::string_view text, const toml::parse_error&
     const std::string_view line = text.substr(0, text.find('\n'));
     if (is_redefinition && line.starts_with("[["))
         return "an earlier table with this name uses single brackets; use [[ ]] for both";
+
+    // Text that is copied from a web page has these, and they look like spaces.
+    if (line.substr(0, line.find_first_of("\"'#")).find("\xc2\xa0") != line.npos)
+        return "the line has a no-break space (U+00A0); replace it with an ordinary space";
 
     const size_t equals = line.find('=');
     if (is_redefinition || equals == line.npos) return {};

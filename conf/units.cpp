@@ -24,9 +24,25 @@ constexpr Unit kDurationUnits[] = {{"us", 1'000},         {"ms", 1'000'000},    
 constexpr Unit kSizeUnits[] = {
     {"", 1}, {"KiB", 1ull << 10}, {"MiB", 1ull << 20}, {"GiB", 1ull << 30}, {"TiB", 1ull << 40}};
 // These units are accepted but never written.
-constexpr Unit kDurationInputUnits[] = {{"w", 7 * 86'400'000'000'000}, {"y", 365 * 86'400'000'000'000}};
-constexpr Unit kSizeInputUnits[] = {{"B", 1},          {"kB", 1'000},         {"KB", 1'000},
-                                    {"MB", 1'000'000}, {"GB", 1'000'000'000}, {"TB", 1'000'000'000'000}};
+constexpr Unit kDurationInputUnits[] = {
+    {"min", 60'000'000'000}, {"w", 7 * 86'400'000'000'000}, {"y", 365 * 86'400'000'000'000}};
+// The short forms have the meanings that they have in Kubernetes.
+constexpr Unit kSizeInputUnits[] = {{"B", 1},
+                                    {"kB", 1'000},
+                                    {"KB", 1'000},
+                                    {"k", 1'000},
+                                    {"K", 1'000},
+                                    {"MB", 1'000'000},
+                                    {"M", 1'000'000},
+                                    {"GB", 1'000'000'000},
+                                    {"G", 1'000'000'000},
+                                    {"TB", 1'000'000'000'000},
+                                    {"T", 1'000'000'000'000},
+                                    {"Ki", 1ull << 10},
+                                    {"Mi", 1ull << 20},
+                                    {"Gi", 1ull << 30},
+                                    {"Ti", 1ull << 40}};
+constexpr std::string_view kDigits = "0123456789";
 
 std::optional<uint64_t> parse_with_unit(std::string_view text, std::span<const Unit> units) {
     uint64_t count = 0;
@@ -40,6 +56,21 @@ std::optional<uint64_t> parse_with_unit(std::string_view text, std::span<const U
             return count * known.factor;
         }
     return std::nullopt;
+}
+
+/// Splits a duration such as 1h30m after each unit.
+std::vector<std::string_view> split_duration(std::string_view text) {
+    std::vector<std::string_view> parts;
+    while (!text.empty()) {
+        parts.push_back(text.substr(0, text.find_first_of(kDigits, text.find_first_not_of(kDigits))));
+        text.remove_prefix(parts.back().size());
+    }
+    return parts;
+}
+
+std::optional<uint64_t> parse_duration_part(std::string_view part) {
+    const std::optional<uint64_t> ns = parse_with_unit(part, kDurationUnits);
+    return ns ? ns : parse_with_unit(part, kDurationInputUnits);
 }
 
 std::string format_with_unit(uint64_t value, std::span<const Unit> units) {
@@ -77,11 +108,32 @@ std::string without_digits(std::string_view text) {
 
 std::optional<Duration> parse_duration(std::string_view text) {
     if (text == "0") return Duration{};
-    auto ns = parse_with_unit(text, kDurationUnits);
-    if (!ns) ns = parse_with_unit(text, kDurationInputUnits);
-    if (!ns) return std::nullopt;
-    return Duration{static_cast<int64_t>(*ns)};
+    if (text.empty()) return std::nullopt;
+
+    // The units must decrease, because any other order is more likely a typing error than a sum.
+    uint64_t total = 0, previous_unit = UINT64_MAX;
+    for (const std::string_view part : split_duration(text)) {
+        const std::optional<uint64_t> ns = parse_duration_part(part);
+        if (!ns || *ns > static_cast<uint64_t>(INT64_MAX) - total) return std::nullopt;
+
+        const uint64_t unit = *parse_duration_part("1" + without_digits(part));
+        if (unit >= previous_unit) return std::nullopt;
+        previous_unit = unit;
+        total += *ns;
+    }
+    return Duration{static_cast<int64_t>(total)};
 }
+
+Result<void> check_age_unit(std::string_view text) {
+    const std::string_view duration = text.substr(text.starts_with('-') ? 1 : 0);
+    if (!duration.ends_with('m') || !parse_duration(duration)) return {};
+    // Months cannot follow hours.
+    if (duration.find('h') != duration.npos) return {};
+
+    return error(Errc::bad_input,
+                 fmt::format("`{0}` could mean minutes or months; write {0}in for minutes, or use d for days", text));
+}
+
 std::optional<uint64_t> parse_bytes(std::string_view text) {
     const auto bytes = parse_with_unit(text, kSizeUnits);
     return bytes ? bytes : parse_with_unit(text, kSizeInputUnits);
@@ -89,6 +141,10 @@ std::optional<uint64_t> parse_bytes(std::string_view text) {
 
 std::string format_duration(Duration duration) {
     return duration.ns <= 0 ? "0" : format_with_unit(static_cast<uint64_t>(duration.ns), kDurationUnits);
+}
+std::string format_age(Duration age) {
+    const std::string text = format_duration(age);
+    return text.ends_with('m') ? text + "in" : text;
 }
 std::string format_bytes(uint64_t bytes) { return format_with_unit(bytes, kSizeUnits); }
 
@@ -157,14 +213,17 @@ std::optional<std::string_view> closest_match(std::string_view word, std::span<c
 
 std::string toml_quote(std::string_view text) {
     std::string out = "\"";
-    for (char c : text) {
-        auto byte = static_cast<unsigned char>(c);
-        if (byte < 0x20 || byte == 0x7f) {
-            out += fmt::format("\\u{:04x}", byte);
+    while (!text.empty()) {
+        const std::string_view character = text.substr(0, std::max<size_t>(utf8_sequence_length(text), 1));
+        text.remove_prefix(character.size());
+
+        // The last byte of a control character is its code point.
+        if (character == "\t" || (is_utf8(character) && printable_length(character) == 0)) {
+            append_hex(out, "\\u00", static_cast<unsigned char>(character.back()));
             continue;
         }
-        if (c == '"' || c == '\\') out.push_back('\\');
-        out.push_back(c);
+        if (character == "\"" || character == "\\") out.push_back('\\');
+        out += character;
     }
     return out + "\"";
 }

@@ -7,19 +7,25 @@
 #include <string>
 #include <string_view>
 
+#include "base/result.h"
 #include "raftd/instant.h"
 
 namespace raftd::conf {
 
-/// Parses `0`, or a non-negative integer with one of the units us, ms, s, m, h, d, w (7 days) and y (365
-/// days). Returns std::nullopt for any other text and for more than 292 years.
+/// Parses `0`, or non-negative integers with decreasing units, such as `90s` or `1h30m`. The units are us, ms, s, m or
+/// min, h, d, w (7 days) and y (365 days). Returns std::nullopt for any other text and for more than 292 years.
 std::optional<Duration> parse_duration(std::string_view text);
-/// Parses an integer number of bytes, optionally with the unit B, a binary unit (KiB, MiB, GiB, TiB) or a
-/// decimal unit (kB or KB, MB, GB, TB). Returns std::nullopt for any other text.
+/// Fails with Errc::bad_input if `text` is a duration or a relative time whose `m` could mean months, such as `6m`.
+/// Accepts any other text. Every age that deletes data must pass this check.
+Result<void> check_age_unit(std::string_view text);
+/// Parses an integer number of bytes, optionally with the unit B, a binary unit (KiB, MiB, GiB, TiB) or a decimal unit
+/// (kB or KB, MB, GB, TB). The B of a unit may be omitted. Returns std::nullopt for any other text.
 std::optional<uint64_t> parse_bytes(std::string_view text);
 /// Formats a duration with the largest unit, from us to d, that divides it, such as "150ms". Drops fractions
 /// of a microsecond, and returns "0" for a zero or negative duration. parse_duration() accepts the result.
 std::string format_duration(Duration duration);
+/// Like format_duration(), but the result passes check_age_unit().
+std::string format_age(Duration age);
 /// Formats a size with the largest binary unit that divides it, such as "64KiB". parse_bytes() accepts the
 /// result.
 std::string format_bytes(uint64_t bytes);

@@ -27,7 +27,8 @@ std::optional<HttpError> check_parse_error(io::HttpParseError fault) {
             return HttpError{408, error(Errc::bad_input, "the request headers were sent too slowly")};
         case io::HttpParseError::malformed: break;
     }
-    return bad_request("the request is not valid HTTP/1.1 or specifies its length twice");
+    return bad_request("the request is not valid HTTP/1.1 or specifies its length twice",
+                       "a token or another header from a file must not keep the carriage return of its line");
 }
 
 /// Returns the dashboard's headers. The content security policy allows only the page's own script and style,

@@ -15,6 +15,7 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
         location.cpp
         metrics.cpp
         notes.cpp
+        record_decoder.cpp
         record_json.cpp
         records.cpp
         resources.cpp

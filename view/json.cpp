@@ -31,6 +31,8 @@ std::string quote_json(std::string_view text) {
             out += "\\n";
         else if (static_cast<unsigned char>(c) < 0x20 || c == 0x7f)
             append_hex(out, "\\u00", static_cast<unsigned char>(c));
+        else if (printable_length(text) == 0)  // U+0080 to U+009F, whose second byte is the code point
+            append_hex(out, "\\u00", static_cast<unsigned char>(text[1]));
         else
             out += text.substr(0, count);
         text.remove_prefix(count == 0 ? 1 : count);

@@ -20,7 +20,7 @@ std::string format_retention_command(const state::RetentionPolicy& policy) {
 
     std::string flags;
     if (policy.bytes != 0) flags += " --bytes " + conf::format_bytes(std::min(policy.bytes, kBytesMax));
-    if (policy.age_ms != 0) flags += " --age " + conf::format_duration(age);
+    if (policy.age_ms != 0) flags += " --age " + conf::format_age(age);
     if (policy.records != 0) flags += fmt::format(" --records {}", std::min(policy.records, kRecordsMax));
     return flags.empty() ? "" : "raftctl retention set" + flags;
 }

@@ -278,6 +278,7 @@ Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::st
 }
 
 Result<std::chrono::milliseconds> parse_age_limit(const std::string& text, const char* alternative) {
+    TRY_VOID(conf::check_age_unit(text));
     const std::optional<Duration> age = conf::parse_duration(text);
     if (age && *age >= milliseconds(1)) return std::chrono::milliseconds(age->ms());
     return error(Errc::bad_input, fmt::format("invalid value `{}` for --age: expected a duration{}", text, alternative),

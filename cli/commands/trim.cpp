@@ -8,6 +8,7 @@
 #include "cli/records/trim_preview.h"
 #include "client/admin.h"
 #include "client/lookups.h"
+#include "conf/units.h"
 #include "proto/erasure.h"
 
 namespace raftd::cli {
@@ -124,6 +125,7 @@ Result<void> check_single_partition(Client& client, const std::string& name) {
 Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.before.empty()) return run_erase(context, options);
 
+    TRY_VOID(conf::check_age_unit(options.before));
     TRY(given, parse_location_argument(options.before));
     TRY(connection, connect(context));
     Client& client = connection.client;

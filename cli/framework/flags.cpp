@@ -211,16 +211,25 @@ Flag Command::add_list(const std::string& name, std::vector<std::string>& target
                     ->allow_extra_args(false));
 }
 
+/// Sets `target` to the duration `text`. Returns an error message, or an empty string.
+static std::string assign_duration(const std::string& text, Duration& target, Duration minimum) {
+    auto duration = conf::parse_duration(text);
+    if (!duration) return fmt::format("`{}` is not a valid duration; expected a value such as 150ms, 2s or 5min", text);
+    if (*duration < minimum) return fmt::format("`{}` is too short: the minimum is {}", text, format_duration(minimum));
+    target = *duration;
+    return {};
+}
+
 Flag Command::add_duration(const std::string& name, Duration& target, const std::string& description,
                            Duration minimum) {
+    return add_custom(name, description,
+                      [&target, minimum](const std::string& text) { return assign_duration(text, target, minimum); });
+}
+
+Flag Command::add_age(const std::string& name, Duration& target, const std::string& description, Duration minimum) {
     return add_custom(name, description, [&target, minimum](const std::string& text) {
-        auto duration = conf::parse_duration(text);
-        if (!duration)
-            return fmt::format("`{}` is not a valid duration; expected a value such as 150ms, 2s or 5m", text);
-        if (*duration < minimum)
-            return fmt::format("`{}` is too short: the minimum is {}", text, format_duration(minimum));
-        target = *duration;
-        return std::string();
+        const Result<void> clear = conf::check_age_unit(text);
+        return clear ? assign_duration(text, target, minimum) : clear.error().message;
     });
 }
 

@@ -113,6 +113,8 @@ public:
     Flag add_list(const std::string& name, std::vector<std::string>& target, const std::string& description);
     /// Declares a parameter whose value is a duration, such as `150ms`, of at least `minimum`.
     Flag add_duration(const std::string& name, Duration& target, const std::string& description, Duration minimum = {});
+    /// Like add_duration(), for an age after which data is deleted. Refuses `6m`, which could mean months.
+    Flag add_age(const std::string& name, Duration& target, const std::string& description, Duration minimum);
     /// Declares a parameter whose value is a floating-point number.
     Flag add_double(const std::string& name, double& target, const std::string& description);
     /// Declares a parameter whose value is a non-negative integer that is within `bounds` and fits in

@@ -101,11 +101,6 @@ Result<client::EncodedBatch> AtomicInput::prepare(const Context& context, Client
     TRY(valid, encode());
     TRY_VOID(client::check_keyed_topics(client, valid));
 
-    // Records without a topic may have conditions, but more often the user has forgotten the format.
-    const auto is_written = [](const auto& topic) { return topic.second.is_written; };
-    if (!topics_.empty() && std::ranges::none_of(topics_, is_written))
-        print_warning(context, "no record has a topic; if the lines name their topics, they need --format jsonl");
-
     std::vector<std::string> creatable;
     for (auto& [name, topic] : topics_) {
         // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.

@@ -9,10 +9,10 @@
 #include <vector>
 
 #include "cli/framework/command.h"
-#include "cli/records/record_decoder.h"
 #include "client/batch.h"
 #include "client/types.h"
 #include "raftd/client.h"
+#include "view/record_decoder.h"
 
 namespace raftd::cli {
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "cli/cluster/connect.h"
-#include "cli/records/record_decoder.h"
+#include "view/record_decoder.h"
 
 namespace raftd::cli {
 
@@ -23,6 +23,8 @@ public:
     /// Sends all later batches to `topic`. They are refused if that topic is deleted.
     void set_topic(const Scope& topic) { options_.append.topic = topic; }
     const Scope& topic() const { return options_.append.topic; }
+    /// Returns true if the expected LSN or position has been neither sent nor removed.
+    bool has_condition() const { return options_.append.expected.has_value(); }
     /// Removes the expected LSN or position.
     void clear_condition() { options_.append.expected.reset(); }
     /// Returns true if `record` does not fit in the current batch, in which case the caller must flush()

@@ -256,6 +256,8 @@ private:
                 return variable_error(kVariable, fmt::format("`{}` is an unknown or repeated limit", item), kHint);
             *limit.mapped() = value;
 
+            if (const Result<void> clear = conf::check_age_unit(limits.age); !clear)
+                return variable_error(kVariable, clear.error().message, kHint);
             const auto parsed = parse_retention_change(limits);
             if (!parsed || value.empty())
                 return variable_error(kVariable, fmt::format("`{}` has an invalid value", item), kHint);

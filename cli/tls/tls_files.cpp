@@ -73,6 +73,11 @@ Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
             return error(Errc::denied,
                          fmt::format("cannot sign certificates: {}{} is not readable by this user", file, suffix),
                          "run the command as the owner of " + ca_dir.path.string());
+        else if (const auto read = conf::read_text_file(ca_dir.pinned_path / (name + suffix));
+                 !read && read.error().code == Errc::bad_input)
+            return error(Errc::bad_input,
+                         fmt::format("cannot sign certificates with {}{}: {}", file, suffix, read.error().message),
+                         read.error().hint);
         else if (text->empty())
             return error(
                 Errc::not_found, fmt::format("cannot sign certificates: {}{} is missing or unreadable", file, suffix),

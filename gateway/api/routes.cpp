@@ -7,10 +7,12 @@
 #include "base/bare_name.h"
 #include "base/format.h"
 #include "base/pattern.h"
+#include "base/text.h"
 #include "base/topic.h"
 #include "client/partitions.h"
 #include "conf/units.h"
 #include "view/location.h"
+#include "view/record_decoder.h"
 
 namespace raftd::gateway {
 namespace {
@@ -453,6 +455,18 @@ std::optional<Error> validate_topic(std::string_view value, bool allows_pattern)
     return pattern ? std::nullopt : std::optional(pattern.error());
 }
 
+/// Undoes the decoding of a `+` that was written literally in a time's zone. Only a space directly after the date
+/// separates the time of day.
+void restore_zone_sign(std::string& location) {
+    const size_t space = location.find(' ', std::string_view("@2026-11-20T").size());
+    if (space != std::string::npos) location[space] = '+';
+}
+
+std::string normalize_flag(const std::string& value) {
+    if (value.empty() || value == "1") return "true";  // `?follow` alone
+    return value == "0" ? "false" : to_lower(value);
+}
+
 /// Returns an error that describes the expected syntax if `value` is invalid. Normalizes a flag to "true" or
 /// "false".
 std::optional<Error> validate_value(ParamType type, std::string& value) {
@@ -476,6 +490,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             if (value == "0" || is_positive_number(value)) return std::nullopt;
             return invalid("expected a positive integer or 0");
         case ParamType::location: {
+            restore_zone_sign(value);
             const auto location = view::parse_location(value, 0);
             return location ? std::nullopt : std::optional(location.error());
         }
@@ -486,6 +501,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             return invalid("expected a duration of at least 1ms and less than 1000h, such as 500ms or 2s");
         }
         case ParamType::age:
+            if (const Result<void> clear = conf::check_age_unit(value); !clear) return clear.error();
             if (value == "forever" || conf::parse_duration(value) >= milliseconds(1)) return std::nullopt;
             return invalid("expected `forever` or a duration of at least 1ms, such as 12h, 30d or 7y");
         case ParamType::size:
@@ -493,8 +509,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             return invalid("expected a size such as 512, 64KiB or 10GiB");
 
         case ParamType::flag:
-            if (value.empty() || value == "1") value = "true";  // `?follow` alone
-            if (value == "0") value = "false";
+            value = normalize_flag(value);
             if (value == "true" || value == "false") return std::nullopt;
             return invalid("expected true or false");
         case ParamType::framing:
@@ -511,6 +526,8 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
             return invalid("expected at most 255 bytes");
         case ParamType::bytes: break;
         case ParamType::header:
+            if (const auto header = view::parse_record_header(value); !header) return header.error();
+            [[fallthrough]];
         case ParamType::opaque:
             if (!value.empty()) return std::nullopt;
             return invalid("expected a non-empty value");
@@ -556,11 +573,18 @@ HttpError unknown_path_error(std::string_view path) {
                                   : "docs/reference/http.md lists all paths")};
 }
 
+/// Decodes a name or a value in a query, where `+` stands for a space.
+std::optional<std::string> decode_query_part(std::string_view part) {
+    std::string text(part);
+    std::ranges::replace(text, '+', ' ');
+    return percent_decode(text);
+}
+
 /// Validates one `name=value` of a query against the parameters of `route`, and adds it to `into`.
 std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {
     const size_t equals = std::min(pair.find('='), pair.size());
-    auto name = percent_decode(pair.substr(0, equals));
-    auto value = percent_decode(pair.substr(std::min(equals + 1, pair.size())));
+    auto name = decode_query_part(pair.substr(0, equals));
+    auto value = decode_query_part(pair.substr(std::min(equals + 1, pair.size())));
     if (!name || !value)
         return bad_request(fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
                            "encode a literal percent sign as %25");
@@ -607,6 +631,15 @@ std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
     if (parsed.has("tombstone_age")) return bad_request("`tombstone_age` requires `compact`");
     if (parsed.has("age") || parsed.has("bytes")) return std::nullopt;
     return bad_request("missing parameter `age`: how long to keep a record, such as `7y`, or `forever`");
+}
+
+/// Checks the relative times of a trim, which are ages that delete.
+std::optional<HttpError> check_trim_times(const ParsedRequest& parsed) {
+    if (parsed.route->operation != Operation::trim) return std::nullopt;
+    for (const char* name : {"before", "located_from"})
+        if (const Result<void> clear = conf::check_age_unit(parsed.text(name)); !clear)
+            return HttpError{400, clear.error()};
+    return std::nullopt;
 }
 
 /// Checks the topic in the path, and the parameters that depend on whether the request has a topic.
@@ -725,6 +758,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
         if (parameter.is_required && !into.has(parameter.name))
             return bad_request(fmt::format("missing parameter `{}`: {}", parameter.name, parameter.description));
     if (auto http_error = check_key_parameters(into)) return http_error;
+    if (auto http_error = check_trim_times(into)) return http_error;
     return check_topic_parameters(into);
 }
 

@@ -15,7 +15,7 @@
 #include "gateway/http/request_handler.h"
 #include "gateway/http/topic_selector.h"
 #include "view/errors.h"
-#include "view/records.h"
+#include "view/record_decoder.h"
 
 namespace raftd::gateway {
 namespace {
@@ -35,24 +35,26 @@ constexpr Duration kBusyTimeout = seconds(300);
 /// A read omits larger headers (view/records.cpp).
 constexpr size_t kRecordHeadersBytesMax = 64u << 10;
 
-Framing parse_framing(const ParsedRequest& parsed) {
-    if (parsed.text("format") == "jsonl") return Framing::lines;
-    return view::find_framing(parsed.text("format")).value_or(Framing::raw);
-}
+constexpr view::OptionNames kParameterNames{.format = "format=",
+                                            .atomic = "`atomic` or `sequence`",
+                                            .ignore_topics = "`ignore_topics`",
+                                            .keep_as_data = "remove `atomic` to store the body as one record"};
 
-/// Returns the metadata item that the parameters specify, which may be empty.
-std::string parse_metadata(const ParsedRequest& parsed) {
-    std::string headers;
-    for (const std::string_view header : parsed.record_headers) {
-        const size_t equals = header.find('=');
-        put_header(headers, {header.substr(0, equals),
-                             equals == header.npos ? std::nullopt : std::optional(header.substr(equals + 1))});
-    }
+/// Returns what the parameters say about the body. The limits are still missing.
+view::RecordDecoder::Options parse_decoder_options(const ParsedRequest& parsed) {
+    const bool is_json = parsed.text("format") == "jsonl";
+    const Framing framing = is_json ? Framing::lines : view::find_framing(parsed.text("format")).value_or(Framing::raw);
 
-    const std::string key = parsed.text("record_key");
-    RecordMetadata metadata{.is_null = parsed.flag("tombstone"), .headers = headers};
-    if (parsed.has("record_key")) metadata.key = key;
-    return metadata.encode_if_needed();
+    view::InputMetadata metadata{.headers = parsed.record_headers, .is_tombstone = parsed.flag("tombstone")};
+    if (parsed.has("record_key")) metadata.key = parsed.text("record_key");
+    return {.format = {framing, is_json},
+            .refuses_json_records = parsed.flag("atomic") && !parsed.has("format"),
+            .is_atomic = parsed.flag("atomic") || parsed.has("producer"),
+            .is_conditional = parsed.has("expect_lsn") || parsed.has("expect_position"),
+            .topic = parsed.text("topic"),
+            .ignores_topics = parsed.flag("ignore_topics"),
+            .metadata = std::move(metadata),
+            .names = kParameterNames};
 }
 
 /// Returns the response for a refused batch. `scope` is the scope of its condition.
@@ -108,19 +110,12 @@ public:
         : RequestHandler(context, id),
           caller_(std::move(caller)),
           principal_(parsed.caller),
-          framing_(parse_framing(parsed)),
-          is_single_record_(!parsed.has("format")),
-          is_json_(parsed.text("format") == "jsonl"),
-          is_tombstone_(parsed.flag("tombstone")),
-          ignores_topics_(parsed.flag("ignore_topics")),
-          metadata_(parse_metadata(parsed)),
+          input_(parse_decoder_options(parsed)),
           body_bytes_(request.body_bytes),
           topic_(context.session, parsed, caller_),
           expected_lsn_{parsed.number("expect_lsn")},
           expected_position_{parsed.number("expect_position")},
           key_(parsed.text("key")),
-          is_atomic_(parsed.flag("atomic") || parsed.has("producer")),
-          router_({parsed.text("topic"), ignores_topics_, is_conditional_ && !is_atomic_, "`ignore_topics`"}),
           start_deadline_(context.clock.now() + context.session.options().timeout),
           progress_at_(context.clock.now()) {
         const int producer_params =
@@ -153,22 +148,20 @@ public:
         if (error_) return;
         if (chunk.parse_error != io::HttpParseError::none) return fail_body(chunk.parse_error);
 
-        std::vector<ByteView> records;
-        auto status = splitter_->feed(as_bytes(chunk.bytes), records);
-        add_records(records);
-        if (status && chunk.is_last) {
-            records.clear();
-            status = splitter_->finish(records);
-            add_records(records);
+        decoder_->feed(as_bytes(chunk.bytes));
+        add_records();
+        if (chunk.is_last && !error_) {
+            decoder_->finish();
+            add_records();
         }
-        if (!status && !error_) error_ = input_error(status.error());
+        decoder_->shrink();
 
         is_body_complete_ = chunk.is_last;
         if (is_body_complete_) {
             if (!error_) error_ = check_empty_body();
             if (parts_ && !error_) join_parts();
             seal_batch();
-            splitter_.emplace(framing_, record_bytes_max_);  // frees the copy of the last record
+            decoder_->start_input();  // frees the copy of the last record
             return;
         }
 
@@ -179,7 +172,7 @@ public:
     }
 
     bool run(Instant now) override {
-        if (!splitter_ && !error_ && !try_start(now)) return false;
+        if (!decoder_ && !error_ && !try_start(now)) return false;
         if (!is_body_complete_ && !error_ && now >= context_.append_queue.read_deadline())
             error_ = to_http_error(error(Errc::unavailable, "the gateway is shutting down"));
 
@@ -203,7 +196,7 @@ public:
     Instant deadline() const override {
         if (error_) return kNever;
         if (is_body_complete_) return atomic_ ? atomic_->deadline() : topic_.deadline();
-        return splitter_ ? std::min(context_.append_queue.read_deadline(), topic_.deadline()) : start_deadline_;
+        return decoder_ ? std::min(context_.append_queue.read_deadline(), topic_.deadline()) : start_deadline_;
     }
     uint64_t buffered_bytes() const override {
         uint64_t bytes = client::Internals::memory_bytes(builder_) + (parts_ ? parts_->buffered_bytes() : 0);
@@ -211,11 +204,11 @@ public:
         for (const Sealed& sealed : unsubmitted_)
             bytes += sizeof sealed + sealed.topic.size() + sealed.batch.frame.size();
         for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
-        return bytes + (splitter_ ? splitter_->buffer_bytes() : 0);
+        return bytes + (decoder_ ? decoder_->buffer_bytes() : 0);
     }
 
     bool check_invariants() const override {
-        CHECK_IMPLIES(has_sealed_, splitter_.has_value());
+        CHECK_IMPLIES(has_sealed_, decoder_.has_value());
         CHECK_IMPLIES(!has_sealed_, unsubmitted_.empty() && in_flight_.empty());
         CHECK_IMPLIES(parts_.has_value(), !has_sealed_);
         CHECK_LE(in_flight_.size(), kRequestBatchesMax);
@@ -401,73 +394,62 @@ private:
         }
 
         const client::Limits& limits = context_.session.pool().limits();
-        record_bytes_max_ = limits.record_bytes_max;
-        batch_bytes_max_ = is_atomic_ ? limits.batch_bytes_max : limits.combined_bytes_max();
+        input_.record_bytes_max = limits.record_bytes_max;
+        input_.batch_bytes_max = is_atomic_ ? limits.batch_bytes_max : limits.combined_bytes_max();
         // A line has room for the largest record and the largest headers in Base64.
-        splitter_.emplace(framing_, is_json_ ? record_bytes_max_ / 3 * 4 + (96u << 10) : record_bytes_max_);
+        input_.line_bytes_max = input_.record_bytes_max / 3 * 4 + (96u << 10);
+        decoder_.emplace(input_);
 
         if (batch_id_) error_ = context_.append_queue.signer()->check_key(batch_id_->producer, key_);
-        if (is_single_record_ && body_bytes_.value_or(0) > record_bytes_max_)
-            error_ = record_too_large_error(*body_bytes_);
+        if (is_single_record() && body_bytes_.value_or(0) > input_.record_bytes_max)
+            error_ = HttpError{413, view::record_too_large_error(*body_bytes_, input_.record_bytes_max)};
         needs_read_ = true;
         return true;
     }
 
-    HttpError record_too_large_error(uint64_t bytes) const {
-        return HttpError{
-            413, error(Errc::bad_input, Reason::too_large,
-                       fmt::format("a record is too large: {} bytes, but the limit is {}", bytes, record_bytes_max_),
-                       "raise record_bytes_max under [log] in each member's raftd.toml (up to 16MiB)")};
-    }
+    bool is_single_record() const { return input_.format.framing == Framing::raw; }
 
-    /// Returns the error for a record that is too large or truncated, including the record's number in the
-    /// body.
+    /// Returns the response for an error of the decoder, with the number of the record in the body.
     HttpError input_error(const Error& cause) const {
         const bool too_long = cause.reason == Reason::too_large;
-        if (is_single_record_ && too_long) return record_too_large_error(record_bytes_max_ + 1);
-
         HttpError http_error{too_long ? 413 : 400, cause};
-        if (framing_ == Framing::length && !too_long)
+        if (input_.format.framing == Framing::length && !too_long)
             http_error.error.hint = "format=length expects a big-endian u32 length before each record";
-        http_error.number_fields.emplace_back("record", splitter_->record_number());
+        if (!is_single_record()) http_error.number_fields.emplace_back("record", decoder_->number());
         return http_error;
     }
 
     void fail_body(io::HttpParseError fault) { error_ = body_error(fault); }
 
-    void add_records(const std::vector<ByteView>& records) {
-        for (ByteView record : records) {
-            if (error_) return;
-            if (is_json_)
-                add_line(as_text(record));
-            else if (is_tombstone_ && !record.empty())
-                error_ = bad_request("a tombstone cannot have data", "send an empty body");
+    /// Adds the records and conditions that the decoder has, or sets `error_`.
+    void add_records() {
+        while (!error_) {
+            const Result<const view::DecodedRecord*> record = decoder_->next();
+            if (!record) error_ = input_error(record.error());
+            if (!record || *record == nullptr) return;
+
+            if (input_.format.is_json)
+                add_line(**record);
             else
-                add_record(record, metadata_);
+                add_record(**record);
         }
     }
 
-    void add_line(std::string_view line) {
-        ++line_count_;
-        if (line.find_first_not_of(" \t\r") == line.npos) return;
-
-        const Result<std::optional<view::InputRecord>> record = view::parse_record_json(line);
-        if (!record)
-            error_ = bad_request(record.error().message);
-        else if (*record && (*record)->is_condition())
-            error_ = add_condition(**record);
-        else if (*record)
-            add_parsed_record(**record);
+    /// Adds a JSON line, which may name its own topic.
+    void add_line(const view::DecodedRecord& line) {
+        if (line.is_condition()) {
+            error_ = add_condition(line);
+        } else {
+            switch_topic(line.topic);
+            if (!error_) add_record(line);
+        }
 
         if (!error_) return;
-        error_->error.message = fmt::format("line {}: {}", line_count_, error_->error.message);
-        error_->number_fields.emplace_back("record", line_count_);
+        error_->error = decoder_->locate(std::move(error_->error));
+        error_->number_fields.emplace_back("record", decoder_->number());
     }
 
-    std::optional<HttpError> add_condition(const view::InputRecord& line) {
-        if (!is_atomic_) return bad_request("a condition requires `atomic` or `sequence`");
-        if (ignores_topics_) return bad_request("cannot combine a condition and `ignore_topics`");
-
+    std::optional<HttpError> add_condition(const view::DecodedRecord& line) {
         // The members authorize only the gateway. A condition reveals the next position, which both permissions do too.
         const Permissions& granted = principal_->permissions;
         if (!has_permission(granted, Permission::append, line.topic) &&
@@ -479,28 +461,17 @@ private:
         return parts_->add_condition(line);
     }
 
-    void add_parsed_record(const view::InputRecord& record) {
-        if (record.data.size() > record_bytes_max_)
-            error_ = record_too_large_error(record.data.size());
-        else
-            route_line(record.topic);
-        if (!error_) add_record(as_bytes(record.data), record.metadata);
-    }
-
-    /// Makes the current batch one for the topic of a line that names the topic `named`, or sets `error_`.
-    void route_line(const std::string& named) {
-        const Result<std::string> topic = router_.route(named);
-        if (!topic) {
-            error_ = to_http_error(topic.error());
-        } else if (!has_permission(principal_->permissions, Permission::append, *topic)) {
+    /// Makes the current batch one for `topic`, or sets `error_`.
+    void switch_topic(std::string_view topic) {
+        if (!has_permission(principal_->permissions, Permission::append, topic)) {
             error_ = to_http_error(
-                permission_error(*principal_, Permission::append, "use a credential with this permission", *topic));
-        } else if (*topic != builder_topic_) {
+                permission_error(*principal_, Permission::append, "use a credential with this permission", topic));
+        } else if (topic != builder_topic_) {
             if (is_atomic_)
                 add_part();
             else
                 seal_batch();
-            builder_topic_ = *topic;
+            builder_topic_ = topic;
         }
     }
 
@@ -541,32 +512,27 @@ private:
         unsubmitted_.push_back({topic_.name(), std::move(*batch)});
     }
 
-    /// Adds a record with its metadata `item` to the current batch, or to a new one if that is full.
-    void add_record(ByteView record, std::string_view item) {
+    /// Adds a record to the current batch, or to a new one if that is full.
+    void add_record(const view::DecodedRecord& record) {
         const auto refuse = [&](std::string message, const char* hint = "") {
             error_ = HttpError{413, error(Errc::bad_input, Reason::too_large, std::move(message), hint)};
         };
 
-        if (!item.empty()) {
-            const uint64_t bytes = client::Internals::body_bytes_with(Batch(), record, item);
-            const uint64_t bytes_max = std::max(batch_bytes_max_, body_bytes_for(1, record_bytes_max_));
-            if (bytes > bytes_max)
-                return refuse(fmt::format(
-                    "a record is too large: {} bytes with its key and headers, but the limit is {}", bytes, bytes_max));
-            if (RecordMetadata::decode(as_bytes(item))->headers.size() > kRecordHeadersBytesMax)
-                return refuse(fmt::format("the headers of a record exceed {} bytes", kRecordHeadersBytesMax));
-        }
+        const std::string_view item = as_text(record.metadata);
+        if (!item.empty() && RecordMetadata::decode(record.metadata)->headers.size() > kRecordHeadersBytesMax)
+            return refuse(fmt::format("the headers of a record exceed {} bytes", kRecordHeadersBytesMax));
 
-        if (builder_.size() != 0 && client::Internals::body_bytes_with(builder_, record, item) > batch_bytes_max_) {
+        if (builder_.size() != 0 &&
+            client::Internals::body_bytes_with(builder_, record.data, item) > input_.batch_bytes_max) {
             if (is_atomic_)
                 return refuse(fmt::format("the records do not fit in one batch of {} bytes, including 4 bytes of "
                                           "overhead per record",
-                                          batch_bytes_max_),
+                                          input_.batch_bytes_max),
                               "send fewer records per request");
             seal_batch();
         }
 
-        client::Internals::add_record(builder_, as_text(record), item);
+        client::Internals::add_record(builder_, as_text(record.data), item);
     }
 
     void seal_batch() {
@@ -680,27 +646,21 @@ private:
 
     const std::string caller_;
     const std::shared_ptr<const Principal> principal_;
-    const Framing framing_;
-    const bool is_single_record_;  // the body is one record
-    const bool is_json_, is_tombstone_, ignores_topics_;
-    const std::string metadata_;                // the item of a single record
+    view::RecordDecoder::Options input_;
     const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
     TopicSelector topic_;
     const Lsn expected_lsn_;      // of the first record; 0 for any
     Position expected_position_;  // of the first record in its topic; 0 for any
-    const bool is_conditional_ = expected_lsn_ != Lsn{} || expected_position_ != Position{};
+    const bool is_conditional_ = input_.is_conditional;
     const std::string key_;
-    const bool is_atomic_;  // the body must be committed entirely or not at all
-    view::LineRouter router_;
-    const Instant start_deadline_;  // for learning the cluster's limits
-    Instant progress_at_;           // the start of the request or its latest commit
-    uint64_t record_bytes_max_ = 0, batch_bytes_max_ = 0;
-    std::optional<view::RecordSplitter> splitter_;
+    const bool is_atomic_ = input_.is_atomic;  // the body must be committed entirely or not at all
+    const Instant start_deadline_;             // for learning the cluster's limits
+    Instant progress_at_;                      // the start of the request or its latest commit
+    std::optional<view::RecordDecoder> decoder_;
     std::optional<SequencedAppender::BatchId> batch_id_;
     const uint64_t writer_ = context_.append_queue.create_writer();
-    Batch builder_;  // copies of the records, because the splitter reuses its buffer
+    Batch builder_;  // copies of the records, because the decoder reuses its buffer
     std::string builder_topic_ = topic_.name();
-    uint64_t line_count_ = 0;           // the JSON lines that have been parsed
     std::optional<AtomicParts> parts_;  // set from the first condition or change of topic in an atomic body to its end
     std::optional<AtomicTopics> atomic_;  // replaces `topic_` if that body involves several topics
     std::deque<Sealed> unsubmitted_;

@@ -45,7 +45,7 @@ std::optional<HttpError> AtomicParts::add_batch(const std::string& topic, Encode
     return std::nullopt;
 }
 
-std::optional<HttpError> AtomicParts::add_condition(const view::InputRecord& line) {
+std::optional<HttpError> AtomicParts::add_condition(const view::DecodedRecord& line) {
     const auto is_repeated = [&](const EncodedBatch& part) { return part.count == 0 && part.topic == line.topic; };
     if (std::ranges::any_of(parts_, is_repeated))
         return bad_request(fmt::format("topic {} already has a condition", line.topic),

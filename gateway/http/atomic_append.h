@@ -7,7 +7,7 @@
 
 #include "gateway/http/topic_selector.h"
 #include "view/json.h"
-#include "view/records.h"
+#include "view/record_decoder.h"
 
 namespace raftd::gateway {
 
@@ -23,7 +23,7 @@ public:
     /// Adds a batch that a record of another topic follows.
     std::optional<HttpError> add_batch(const std::string& topic, client::EncodedBatch batch);
     /// Adds the condition of a line. The caller must have authorized its topic.
-    std::optional<HttpError> add_condition(const view::InputRecord& line);
+    std::optional<HttpError> add_condition(const view::DecodedRecord& line);
     /// Adds the body's `last` batch, and returns the request for all parts. The topic fields of `last` may have the
     /// conditions from the query. Fails like client::EncodedBatch::join().
     Result<client::EncodedBatch> finish(client::EncodedBatch last, Lsn expected_lsn, const client::Limits& limits) &&;

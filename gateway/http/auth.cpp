@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/byte_order_mark.h"
 #include "base/format.h"
 #include "base/host_name.h"
 #include "base/text.h"
@@ -136,8 +137,10 @@ std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_
     if (to_lower(header.substr(0, kBearer.size())) != kBearer)
         return unauthenticated_error("invalid Authorization header: expected `Bearer TOKEN`");
 
-    Result<VerifiedToken> verified =
-        auth.tokens.verify(header.substr(kBearer.size()), arrived_at, allows_stale_tokens(parsed));
+    // A token often comes straight from a file.
+    const std::string_view token = strip_utf8_mark(header.substr(kBearer.size()));
+    if (is_utf16(token)) return unauthenticated_error(fmt::format("the token {}", kUtf16Problem));
+    Result<VerifiedToken> verified = auth.tokens.verify(token, arrived_at, allows_stale_tokens(parsed));
     if (!verified) return verification_error(verified.error());
     parsed.credential_id = verified->id;
     parsed.caller = std::move(verified->holder);

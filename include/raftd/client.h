@@ -488,8 +488,8 @@ public:
     Client(Client&&) noexcept = default;
     /// Closes this client and replaces it. The source may then only be destroyed or assigned to.
     Client& operator=(Client&&) noexcept = default;
-    /// Closes the connections without blocking, as soon as no tail uses them. Batches that have no outcome yet may
-    /// or may not be committed.
+    /// Closes the connections as soon as no tail uses them. First waits up to ClientOptions::timeout for the batches
+    /// from submit() that have no outcome yet. Only poll() tells whether they were committed.
     ~Client() = default;
 
     /// Appends `records` atomically and blocks until the outcome is committed, refused or unknown. If a response is

@@ -79,7 +79,7 @@ def measure_following(options, server, cluster):
     writer = TimedWriter(cluster)
     writer.start()
     # The saver looks for a new snapshot four times per --keep, and after each 256 MiB of log.
-    with Saver(cluster, "--keep", "1m") as saver:
+    with Saver(cluster, "--keep", "1min") as saver:
         saver.wait_for(1)
         time.sleep(options.seconds)
         light = catch_up()

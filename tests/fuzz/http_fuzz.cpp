@@ -5,7 +5,7 @@
 #include "gateway/http/auth.h"
 #include "io/asio/http_parser.h"
 #include "tests/fuzz/require.h"
-#include "view/records.h"
+#include "view/record_decoder.h"
 
 using namespace raftd;
 
@@ -58,6 +58,34 @@ void check_json_record(std::string_view line) {
     require(copy && *copy && (*copy)->data == record->data && (*copy)->metadata == record->metadata);
 }
 
+/// Returns the keys and data that `input` has if it arrives in chunks of `chunk_bytes`, up to the first error.
+std::string decode_in_chunks(const view::RecordDecoder::Options& options, std::string_view input, size_t chunk_bytes) {
+    view::RecordDecoder decoder(options);
+    std::string text;
+    for (bool has_ended = false; !has_ended; input.remove_prefix(std::min(chunk_bytes, input.size()))) {
+        has_ended = input.empty();
+        if (has_ended)
+            decoder.finish();
+        else
+            decoder.feed(as_bytes(input.substr(0, chunk_bytes)));
+
+        auto record = decoder.next();
+        for (; record && *record != nullptr; record = decoder.next())
+            text.append(as_text((*record)->metadata)).append(as_text((*record)->data));
+        if (!record) return text + "!" + std::to_string(decoder.number());
+    }
+    return text;
+}
+
+void check_decoder(std::string_view input) {
+    using Options = view::RecordDecoder::Options;
+    for (Options options : {Options{.format = {.is_json = true}, .is_atomic = true},
+                            Options{.refuses_json_records = true}, Options{.metadata = {.key_separator = ":"}}}) {
+        options.record_bytes_max = options.batch_bytes_max = options.line_bytes_max = 1000;
+        require(decode_in_chunks(options, input, 3) == decode_in_chunks(options, input, SIZE_MAX));
+    }
+}
+
 }  // namespace
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
@@ -82,6 +110,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         end = std::min(bytes.find('\n', start), size);
         check_json_record(bytes.substr(start, end - start));
     }
+    check_decoder(bytes);
     for (const auto framing : {view::Framing::lines, view::Framing::nul, view::Framing::length}) {
         view::RecordSplitter splitter(framing, 1000);
         std::vector<ByteView> records;

@@ -127,7 +127,8 @@ class Log(CheckpointMethods, RetentionMethods):
                 raise ValueError("refusing to send a token unencrypted; use https://")
             if any(name.lower() == "authorization" for name in headers):
                 raise ValueError("a token cannot be combined with an Authorization header")
-            headers["Authorization"] = f"Bearer {token.strip()}"  # A token from a file ends with a newline.
+            # A token from a file ends with a newline, and may start with a byte order mark.
+            headers["Authorization"] = "Bearer " + token.lstrip("\ufeff").strip()
 
         self._targets = [parse_url(url, headers) for url in urls]
         self._tls = TlsContext(ca, certificate)

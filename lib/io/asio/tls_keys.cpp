@@ -11,9 +11,12 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
+#include <filesystem>
+#include <fstream>
 #include <span>
 #include <utility>
 
+#include "base/byte_order_mark.h"
 #include "base/check.h"
 #include "base/uuid.h"
 
@@ -42,6 +45,14 @@ std::string last_ssl_error() {
     return text == nullptr ? "not a PEM file of the expected type" : text;
 }
 
+/// Returns why OpenSSL has just failed to load the file `path`. Its own message for UTF-16 does not name the cause.
+std::string load_problem(const std::string& path) {
+    std::string start(2, '\0');
+    if (std::error_code ignored; std::filesystem::is_regular_file(path, ignored))
+        std::ifstream(path).read(start.data(), 2);
+    return is_utf16(start) ? std::string("the file ") + kUtf16Problem : last_ssl_error();
+}
+
 Error bad_file_error(const std::string& path, const std::string& problem) {
     return error(Errc::bad_input, path + ": " + problem, kTlsInitHint);
 }
@@ -49,7 +60,7 @@ Error bad_file_error(const std::string& path, const std::string& problem) {
 /// Returns the error for a file that OpenSSL has just failed to load.
 Error load_error(const std::string& path) {
     const unsigned long last = peek_ssl_error();
-    Error result = bad_file_error(path, last_ssl_error());
+    Error result = bad_file_error(path, load_problem(path));
     if (ERR_SYSTEM_ERROR(last)) result.reason = reason_of_errno(ERR_GET_REASON(last));
     return result;
 }
@@ -62,7 +73,7 @@ Result<std::vector<Certificate>> read_certificates(const std::string& path) {
     ERR_clear_error();
     std::vector<Certificate> certificates;
     while (X509* next = PEM_read_X509(file.get(), nullptr, nullptr, nullptr)) certificates.emplace_back(next);
-    if (certificates.empty()) return bad_file_error(path, "no certificate: " + last_ssl_error());
+    if (certificates.empty()) return bad_file_error(path, "no certificate: " + load_problem(path));
     // Reading ends with this error at the end of the file. Any other error means that a certificate is invalid.
     if (ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) return load_error(path);
     return certificates;
@@ -512,13 +523,13 @@ Result<std::shared_ptr<const ServerCertificate>> ServerCertificate::load(const s
     SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // never prompt
     ERR_clear_error();
     if (SSL_CTX_use_certificate_chain_file(context, chain.c_str()) != 1)
-        return error(Errc::bad_input, "cannot load the certificate " + chain + ": " + last_ssl_error(),
+        return error(Errc::bad_input, "cannot load the certificate " + chain + ": " + load_problem(chain),
                      "provide a readable PEM file with the server's certificate, followed by intermediate "
                      "certificates");
 
     if (SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) != 1 ||
         SSL_CTX_check_private_key(context) != 1)
-        return error(Errc::bad_input, "cannot load the private key " + key + ": " + last_ssl_error(),
+        return error(Errc::bad_input, "cannot load the private key " + key + ": " + load_problem(key),
                      "provide a readable, unencrypted PEM key that matches " + chain);
 
     return std::shared_ptr<const ServerCertificate>(std::move(loaded));

@@ -74,8 +74,8 @@ class AtomicAppend(unittest.TestCase):
             append_lines(cluster, [record("new")], "--atomic --expect missing=1", check=6)
             self.assertEqual(len(read(cluster)), 6)
 
-            done = cluster.run("append", "--atomic", "--expect", "a=4", json.dumps(record("a")))
-            self.assertIn("they need --format jsonl", done.stderr)
+            done = cluster.run("append", "--atomic", "--expect", "a=4", json.dumps(record("a")), check=2)
+            self.assertIn("add --format jsonl", done.stderr)
             self.assertNotIn("new", cluster.run("topic", "list").stdout)
 
     def test_bad_input_appends_and_creates_nothing(self):

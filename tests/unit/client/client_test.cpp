@@ -57,6 +57,18 @@ TEST_F(ClientApi, ResolvesOnlyTheCallersOwnRecordsOfACombinedBatch) {
     }
 }
 
+// A program that submits records and returns from main() would lose them without any error.
+TEST_F(ClientApi, SendsQueuedBatchesBeforeItIsDestroyed) {
+    ASSERT_TRUE(open().submit({"a", "b"}));
+    EXPECT_EQ(cluster.log().records(), (Strings{"a", "b"}));
+
+    // The destructor must also return if no response ever arrives.
+    Client client = open();
+    ASSERT_TRUE(client.append("c"));
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).responses_left = 0;
+    ASSERT_TRUE(client.submit("d"));
+}
+
 TEST_F(ClientApi, AppendsStringsBytesAndRanges) {
     cluster.set_leader(2);
     Client client = open();

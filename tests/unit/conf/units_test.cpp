@@ -15,7 +15,7 @@ TEST(Units, ParsesDurationsAndSizes) {
         EXPECT_FALSE(parse_duration(bad)) << bad;
     EXPECT_EQ(parse_bytes("512"), 512u);
     EXPECT_EQ(parse_bytes("2GiB"), uint64_t{2} << 30);
-    for (const char* bad : {"", "1Gb", "9999999TB", "1k", "-1", "0x10", "1 MiB", "99999999999TiB"})
+    for (const char* bad : {"", "1Gb", "9999999TB", "1m", "-1", "0x10", "1 MiB", "99999999999TiB"})
         EXPECT_FALSE(parse_bytes(bad)) << bad;
 }
 
@@ -26,6 +26,22 @@ TEST(Units, ParsesButNeverFormatsWeeksYearsAndDecimalSizes) {
     EXPECT_EQ(parse_bytes("10GB"), 10'000'000'000u);
     EXPECT_EQ(format_duration(seconds(7 * 86400)), "7d");
     EXPECT_EQ(format_bytes(1000), "1000");
+}
+
+TEST(Units, ParsesCompoundDurationsAndShortSizes) {
+    EXPECT_EQ(parse_duration("1h30m"), seconds(5400));
+    EXPECT_EQ(parse_duration("1d2min3s"), seconds(86'523));
+    for (const char* bad : {"30m1h", "1m1min", "1h30", "1h 30m", "h30m", "292y52w"})
+        EXPECT_FALSE(parse_duration(bad)) << bad;
+    EXPECT_EQ(parse_bytes("10G"), parse_bytes("10GB"));
+    EXPECT_EQ(parse_bytes("10Gi"), parse_bytes("10GiB"));
+}
+
+// A user who means months would lose all records that are older than a few minutes.
+TEST(Units, AnAgeMustNotBeReadableAsMonths) {
+    for (const char* unclear : {"6m", "-6m", "1y6m"}) EXPECT_FALSE(check_age_unit(unclear)) << unclear;
+    for (const char* clear : {"6min", "1h30m", "6m30s", "6ms", "", "end"}) EXPECT_TRUE(check_age_unit(clear)) << clear;
+    EXPECT_EQ(format_age(seconds(360)), "6min");
 }
 
 // If formatting lost precision, rewriting a file would change the cluster's settings.

@@ -4,6 +4,7 @@ raftd_add_unit_tests(view ci
         events_test.cpp
         location_test.cpp
         metrics_test.cpp
+        record_decoder_test.cpp
         records_test.cpp
         top_test.cpp
     LINK raftd_view)

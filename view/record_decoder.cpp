@@ -1,0 +1,258 @@
+#include "view/record_decoder.h"
+
+#include "base/byte_order_mark.h"
+#include "base/format.h"
+#include "base/record_metadata.h"
+#include "base/text.h"
+
+namespace raftd::view {
+namespace {
+
+/// Returns `line` without a byte order mark and the white space of JSON around it.
+std::string_view strip_line(std::string_view line) {
+    constexpr std::string_view kSpace = " \t\r";
+    line = strip_utf8_mark(line);
+    line.remove_prefix(std::min(line.find_first_not_of(kSpace), line.size()));
+    return line.substr(0, line.find_last_not_of(kSpace) + 1);
+}
+
+bool is_json_record(std::string_view line) {
+    // Most plain lines need no parser.
+    constexpr std::string_view kShortest = R"({"data":""})";
+    line = strip_line(line);
+    if (line.size() < kShortest.size() || !line.starts_with('{') || !line.ends_with('}')) return false;
+
+    const Result<std::optional<InputRecord>> parsed = parse_record_json(line);
+    return parsed && parsed->has_value();
+}
+
+RecordSplitter make_splitter(const RecordDecoder::Options& options) {
+    return {options.format.framing, options.has_inline_keys() ? options.line_bytes_max : options.record_bytes_max};
+}
+
+/// Returns the size limit for the body of a batch with one record.
+uint64_t single_body_bytes_max(const RecordDecoder::Options& options) {
+    return std::max<uint64_t>(options.batch_bytes_max, body_bytes_for(1, options.record_bytes_max));
+}
+
+}  // namespace
+
+Result<RecordHeader> parse_record_header(std::string_view text) {
+    const size_t equals = text.find('=');
+    const std::string_view name = text.substr(0, equals);
+
+    // A name such as `app:source` is common, so a colon alone is suspicious only if there is no value.
+    const size_t colon = name.find(equals == text.npos ? ":" : ": ");
+    if (colon != name.npos)
+        return error(Errc::bad_input, fmt::format("a header has the form NAME=VALUE, as in {}={}",
+                                                  name.substr(0, colon), strip_line(text.substr(colon + 1))));
+    return RecordHeader{name, equals == text.npos ? std::nullopt : std::optional(text.substr(equals + 1))};
+}
+
+Error record_too_large_error(uint64_t bytes, uint64_t record_bytes_max) {
+    return error(Errc::bad_input, Reason::too_large,
+                 fmt::format("a record is too large: {} bytes, but the limit is {}", bytes, record_bytes_max),
+                 "raise record_bytes_max under [log] in each member's raftd.toml (up to 16MiB)");
+}
+
+RecordDecoder::RecordDecoder(Options options)
+    : options_(std::move(options)),
+      splitter_(make_splitter(options_)),
+      router_({options_.topic, options_.ignores_topics, options_.is_conditional && !options_.is_atomic,
+               options_.names.ignore_topics}) {
+    const InputMetadata& given = options_.metadata;
+    for (const std::string& header : given.headers) put_header(headers_, parse_record_header(header).value());
+    common_metadata_ =
+        RecordMetadata{.is_null = given.is_tombstone, .key = given.key, .headers = headers_}.encode_if_needed();
+}
+
+void RecordDecoder::feed(ByteView chunk) { split_ = splitter_.feed(chunk, pieces_); }
+
+bool RecordDecoder::finish() {
+    split_ = splitter_.finish(pieces_);
+    lacks_delimiter_ = !pieces_.empty() && options_.format.framing != Framing::raw;
+    return lacks_delimiter_;
+}
+
+void RecordDecoder::start_input() {
+    // An assignment would keep the buffers of the strings.
+    std::exchange(splitter_, make_splitter(options_));
+    number_ = 0;
+    lacks_delimiter_ = false;
+    shrink();
+}
+
+void RecordDecoder::shrink() {
+    std::exchange(storage_, InputRecord());
+    pieces_ = std::vector<ByteView>();
+    position_ = 0;
+}
+
+void RecordDecoder::add_argument(ByteView argument) {
+    has_arguments_ = true;
+    pieces_.push_back(argument);
+}
+
+Result<const DecodedRecord*> RecordDecoder::next() {
+    while (position_ < pieces_.size()) {
+        const std::string_view input = as_text(pieces_[position_]);
+        ++position_;
+        ++number_;
+        if (number_ == 1) TRY_VOID(check_start(input));
+
+        const Result<bool> has_record = decode(input);
+        if (!has_record) return locate(has_record.error());
+        if (*has_record) return &record_;
+    }
+
+    pieces_.clear();
+    position_ = 0;
+    if (split_) return static_cast<const DecodedRecord*>(nullptr);
+    number_ = splitter_.record_number();
+    return split_.error();
+}
+
+Result<void> RecordDecoder::check() {
+    const bool must_parse = options_.format.is_json || options_.refuses_json_records;
+    const uint64_t bytes_max = fitting_bytes();
+    const auto is_valid = [&](std::string_view input) {
+        return !must_parse && input.size() < bytes_max && input.find(options_.metadata.key_separator) != input.npos;
+    };
+
+    while (true) {
+        for (; number_ != 0 && position_ < pieces_.size() && is_valid(as_text(pieces_[position_])); ++position_)
+            ++number_;
+        TRY(record, next());
+        if (record == nullptr) return {};
+    }
+}
+
+uint64_t RecordDecoder::always_valid_bytes() const {
+    return options_.has_inline_keys() || options_.refuses_json_records ? 0 : fitting_bytes();
+}
+
+/// Returns a size up to which input that is not JSON passes check_size().
+uint64_t RecordDecoder::fitting_bytes() const {
+    constexpr uint64_t kOverheadBytesMax = 64;  // the lengths and times in a batch and its metadata
+    const uint64_t limit = single_body_bytes_max(options_);
+    return std::min(options_.record_bytes_max, limit - std::min(limit, common_metadata_.size() + kOverheadBytesMax));
+}
+
+Error RecordDecoder::locate(Error cause) const {
+    if (options_.format.framing == Framing::raw) return cause;
+
+    const char* unit = options_.format.framing == Framing::lines ? "line" : "record";
+    cause.message = fmt::format("{} {}: {}", has_arguments_ ? "argument" : unit, number_, cause.message);
+    return cause;
+}
+
+/// Sets `record_` and returns true, unless `input` has no record.
+Result<bool> RecordDecoder::decode(std::string_view input) {
+    if (options_.format.is_json) return decode_json(input);
+    if (options_.refuses_json_records) TRY_VOID(check_not_json(input));
+    if (!options_.metadata.key_separator.empty()) return decode_keyed(input);
+
+    if (options_.metadata.is_tombstone && !input.empty())
+        return error(Errc::bad_input, "a tombstone cannot have data", "send an empty body");
+    record_ = {as_bytes(input), as_bytes(common_metadata_), options_.topic};
+    TRY_VOID(check_size());
+    return true;
+}
+
+Result<bool> RecordDecoder::decode_json(std::string_view line) {
+    if (strip_line(line).empty()) return false;
+
+    const OptionNames& names = options_.names;
+    Result<std::optional<InputRecord>> parsed = parse_record_json(line);
+    if (!parsed && !is_utf8(line)) return error(Errc::bad_input, "the text is not UTF-8, which JSON requires");
+    if (!parsed && parsed.error().hint.empty())
+        return error(Errc::bad_input, parsed.error().message,
+                     fmt::format(R"({0}jsonl expects one object such as {{"data":"text"}} on each line; {0}lines, )"
+                                 "the default of raftctl, stores each line as it is",
+                                 names.format));
+    if (!parsed) return parsed.error();
+    if (!*parsed) return false;
+    storage_ = std::move(**parsed);
+
+    // A condition may concern a topic that the append does not write.
+    if (storage_.is_condition()) {
+        if (!options_.is_atomic) return error(Errc::bad_input, fmt::format("a condition requires {}", names.atomic));
+        if (options_.ignores_topics)
+            return error(Errc::bad_input,
+                         fmt::format("a condition names a topic, so it cannot be used with {}", names.ignore_topics));
+        record_ = {{}, {}, storage_.topic, storage_.topic_id, storage_.expected_position};
+        return true;
+    }
+
+    TRY(topic, router_.route(storage_.topic));
+    storage_.topic = std::move(topic);
+    record_ = {as_bytes(storage_.data), as_bytes(storage_.metadata), storage_.topic};
+    TRY_VOID(check_size());
+    return true;
+}
+
+Result<bool> RecordDecoder::decode_keyed(std::string_view input) {
+    // Concatenated files have marks after the first line too. Length prefixes imply binary keys.
+    if (options_.format.framing != Framing::length) input = strip_utf8_mark(input);
+
+    const std::string& separator = options_.metadata.key_separator;
+    const size_t key_end = input.find(separator);
+    if (key_end == input.npos) {
+        const bool is_line = options_.format.framing == Framing::lines && !has_arguments_;
+        if (is_line && strip_line(input).empty()) return false;
+        return error(Errc::bad_input, "the key separator is missing");
+    }
+
+    storage_.metadata.clear();
+    RecordMetadata{.key = input.substr(0, key_end), .headers = headers_}.encode(storage_.metadata);
+    record_ = {as_bytes(input.substr(key_end + separator.size())), as_bytes(storage_.metadata), options_.topic};
+    TRY_VOID(check_size());
+    return true;
+}
+
+/// Checks the first record of an input for signs that all of it is split in the wrong places.
+Result<void> RecordDecoder::check_start(std::string_view input) const {
+    const Framing framing = options_.format.framing;
+    const bool is_text = framing == Framing::lines || framing == Framing::nul || options_.refuses_json_records;
+    if (is_text && !has_arguments_ && is_utf16(input))
+        return error(Errc::bad_input, fmt::format("the input {}", kUtf16Problem),
+                     fmt::format("convert it with iconv -f UTF-16 -t UTF-8; {}length takes records of any bytes",
+                                 options_.names.format));
+
+    // Some spreadsheets end lines with a carriage return alone. All rows would then become the value of the first key.
+    if (framing != Framing::lines || !lacks_delimiter_ || !options_.has_inline_keys()) return {};
+    const bool has_more_lines = options_.format.is_json
+                                    ? input.find("}\r{") != input.npos
+                                    : input.find(options_.metadata.key_separator, input.find('\r')) != input.npos;
+    if (!has_more_lines) return {};
+    return error(Errc::bad_input, "the lines of the input end with a carriage return, but need a newline",
+                 R"(convert them with tr '\r' '\n')");
+}
+
+Result<void> RecordDecoder::check_not_json(std::string_view input) const {
+    for (size_t start = 0, end = 0; start < input.size(); start = end + 1) {
+        end = std::min(input.find('\n', start), input.size());
+        if (!is_json_record(input.substr(start, end - start))) continue;
+
+        const OptionNames& names = options_.names;
+        return error(
+            Errc::bad_input, "the atomic input has a JSON record or condition, but no format is named",
+            fmt::format("add {}jsonl to apply its topics and conditions, or {}", names.format, names.keep_as_data));
+    }
+    return {};
+}
+
+Result<void> RecordDecoder::check_size() const {
+    if (record_.data.size() > options_.record_bytes_max)
+        return record_too_large_error(record_.data.size(), options_.record_bytes_max);
+    if (record_.metadata.empty() || record_.data.size() + record_.metadata.size() <= fitting_bytes()) return {};
+
+    const uint64_t bytes =
+        body_bytes_for(1, record_.data.size()) + encode_metadata_block(kNoProducerTime, {&record_.metadata, 1}).size();
+    if (bytes <= single_body_bytes_max(options_)) return {};
+    return error(Errc::bad_input, Reason::too_large,
+                 fmt::format("a record is too large: {} bytes with its key and headers, but the limit is {}", bytes,
+                             single_body_bytes_max(options_)));
+}
+
+}  // namespace raftd::view
