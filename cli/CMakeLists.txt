@@ -102,6 +102,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         local/systemd.cpp
         membership/change.cpp
         membership/cluster_file.cpp
+        membership/gateway_keys.cpp
         membership/member_edit.cpp
         membership/member_plan.cpp
         membership/membership.cpp

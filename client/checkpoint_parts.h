@@ -14,7 +14,7 @@ namespace raftd::client {
 /// Returns the number of data bytes that one upload request may carry in a cluster with `limits`.
 inline uint64_t checkpoint_part_bytes_max(const Limits& limits) {
     constexpr uint64_t kPartBytesMax = 256u << 10;
-    constexpr uint64_t kPartOverheadBytes = 128;  // upper bound on the encoding overhead of a part
+    constexpr uint64_t kPartOverheadBytes = 192;  // upper bound on the encoding overhead of a part, with its name
     return std::min<uint64_t>(kPartBytesMax, limits.batch_bytes_max - kPartOverheadBytes);
 }
 
@@ -29,6 +29,7 @@ inline Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
     checkpoint.received_bytes = info.received();
     checkpoint.is_complete = info.committed_index() != 0;
     checkpoint.time_ms = info.time_ms();
+    checkpoint.name = info.name();
     return checkpoint;
 }
 

@@ -65,10 +65,10 @@ const Checkpoint* newest_checkpoint(const std::vector<Checkpoint>& checkpoints) 
     return newest;
 }
 
-Result<void> download_verified(Client& client, const Checkpoint& checkpoint,
+Result<void> download_verified(Client& client, std::string_view name, const Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write) {
     Sha256Hasher hasher;
-    TRY_VOID(client.get_checkpoint(checkpoint, [&](ByteView bytes) {
+    TRY_VOID(client.get_checkpoint(name, checkpoint, [&](ByteView bytes) {
         hasher.add(bytes);
         return write(bytes);
     }));
@@ -142,10 +142,10 @@ private:
 
 /// Uploads a checkpoint and reads it back. A concurrent upload may have supplied other bytes under the same hash, and
 /// the caller is about to trim the only other copy of the state.
-Result<Checkpoint> upload_verified(Client& client, Lsn upto, uint64_t size, const Sha256& sha256,
+Result<Checkpoint> upload_verified(Client& client, std::string_view name, Lsn upto, uint64_t size, const Sha256& sha256,
                                    const std::function<Result<void>(MutableBytes)>& read) {
-    TRY(stored, client.put_checkpoint(upto, size, sha256, read));
-    const auto verified = client::download_verified(client, stored, [](ByteView) { return Result<void>(); });
+    TRY(stored, client.put_checkpoint(name, upto, size, sha256, read));
+    const auto verified = client::download_verified(client, name, stored, [](ByteView) { return Result<void>(); });
     if (verified) return stored;
 
     // These two codes would claim that the call had no effect.
@@ -157,13 +157,13 @@ Result<Checkpoint> upload_verified(Client& client, Lsn upto, uint64_t size, cons
 
 /// Calls `download` with the newest checkpoint, and returns that checkpoint. Starts over if `download` fails with
 /// `not_found`. No error has Reason::trimmed, because a replica that reloads for that reason would never stop.
-Result<std::optional<Checkpoint>> download_newest(Client& client,
+Result<std::optional<Checkpoint>> download_newest(Client& client, std::string_view name,
                                                   const std::function<Result<void>(const Checkpoint&)>& download) {
     constexpr int kAttemptsMax = 5;  // each repetition means that a checkpoint was dropped during its download
     for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
         // A replica stores a checkpoint before it trims. In this order, a trim is never seen without its checkpoint.
         TRY(log, client.retention());
-        TRY(checkpoints, client.checkpoints());
+        TRY(checkpoints, client.checkpoints(name));
         const Checkpoint* newest = client::newest_checkpoint(checkpoints);
 
         // Without a checkpoint, only the complete log yields the state.
@@ -184,44 +184,45 @@ Result<std::optional<Checkpoint>> download_newest(Client& client,
 
 }  // namespace
 
-Result<Checkpoint> Client::store_checkpoint(Lsn upto, std::string_view data) {
+Result<Checkpoint> Client::store_checkpoint(std::string_view name, Lsn upto, std::string_view data) {
     ByteView unread = as_bytes(data);
-    return upload_verified(*this, upto, data.size(), sha256_of(unread), [&](MutableBytes buffer) {
+    return upload_verified(*this, name, upto, data.size(), sha256_of(unread), [&](MutableBytes buffer) {
         std::ranges::copy(unread.first(buffer.size()), buffer.begin());
         unread = unread.subspan(buffer.size());
         return Result<void>();
     });
 }
 
-Result<Checkpoint> Client::store_checkpoint_file(Lsn upto, const std::string& path) {
+Result<Checkpoint> Client::store_checkpoint_file(std::string_view name, Lsn upto, const std::string& path) {
     client::UniqueFile opened(std::fopen(path.c_str(), "rbe"));
     if (const int error_number = errno; !opened) return os_error(Errc::io, "cannot read " + path, error_number);
 
     TRY(file, client::HashedFile::hash(std::move(opened), path));
-    return upload_verified(*this, upto, file.size(), file.sha256(),
+    return upload_verified(*this, name, upto, file.size(), file.sha256(),
                            [&](MutableBytes buffer) { return file.read(buffer); });
 }
 
-Result<std::optional<CheckpointData>> Client::load_checkpoint() {
+Result<std::optional<CheckpointData>> Client::load_checkpoint(std::string_view name) {
     std::string data;
     const auto download = [&](const Checkpoint& checkpoint) {
         data.clear();  // an earlier attempt may have left a part of another checkpoint
-        return client::download_verified(*this, checkpoint, [&](ByteView bytes) {
+        return client::download_verified(*this, name, checkpoint, [&](ByteView bytes) {
             data += as_text(bytes);
             return Result<void>();
         });
     };
 
-    TRY(loaded, download_newest(*this, download));
+    TRY(loaded, download_newest(*this, name, download));
     if (!loaded) return std::optional<CheckpointData>();
     return std::optional(CheckpointData{loaded->upto, std::move(data)});
 }
 
-Result<std::optional<Checkpoint>> Client::load_checkpoint_file(const std::string& path) {
-    return download_newest(*this, [&](const Checkpoint& checkpoint) -> Result<void> {
+Result<std::optional<Checkpoint>> Client::load_checkpoint_file(std::string_view name, const std::string& path) {
+    return download_newest(*this, name, [&](const Checkpoint& checkpoint) -> Result<void> {
         ReplacementFile file(path);
         TRY_VOID(file.create());
-        TRY_VOID(client::download_verified(*this, checkpoint, [&](ByteView bytes) { return file.append(bytes); }));
+        TRY_VOID(
+            client::download_verified(*this, name, checkpoint, [&](ByteView bytes) { return file.append(bytes); }));
         return file.commit();
     });
 }

@@ -51,7 +51,7 @@ const Checkpoint* newest_checkpoint(const std::vector<Checkpoint>& checkpoints);
 
 /// Passes the stored bytes of `checkpoint` to `write`, and then fails with `damaged` if they do not match its SHA-256.
 /// Also fails with the errors of Client::get_checkpoint().
-Result<void> download_verified(Client& client, const Checkpoint& checkpoint,
+Result<void> download_verified(Client& client, std::string_view name, const Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write);
 
 }  // namespace raftd::client

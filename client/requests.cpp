@@ -420,13 +420,15 @@ Result<RetentionInfo> Client::resume_retention_rules() { return change_rule(*imp
 // Checkpoints. An upload sends one part at a time and waits until it is committed, so that other
 // clients' appends can interleave. A part is resent if its response is lost.
 
-Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
+Result<Checkpoint> Client::put_checkpoint(std::string_view name, Lsn upto, uint64_t size,
+                                          const std::array<std::byte, 32>& sha256,
                                           const std::function<Result<void>(MutableBytes)>& read) {
     if (!read) return error(Errc::bad_input, "put_checkpoint() needs a function that reads the data");
     TRY_VOID(impl_->connect(impl_->timeout()));
 
     pb::Request request;
     pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+    part.set_name(std::string(name));
     part.set_upto(raw(upto));
     part.set_size(size);
     part.set_sha256(std::string(as_text(ByteView(sha256))));
@@ -434,7 +436,7 @@ Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::ar
 
     // Resume an earlier upload of the same checkpoint, if there is one.
     Checkpoint progress;
-    TRY(stored, checkpoints());
+    TRY(stored, checkpoints(name));
     for (const Checkpoint& entry : stored)
         if (entry.upto == upto && entry.size == size && entry.sha256 == sha256) progress = entry;
     if (progress.received_bytes > 0) TRY_VOID(compare_stored(*this, progress, read));
@@ -455,9 +457,10 @@ Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::ar
     return progress;
 }
 
-Result<std::vector<Checkpoint>> Client::checkpoints() {
+Result<std::vector<Checkpoint>> Client::checkpoints(std::optional<std::string_view> name) {
+    if (name) TRY_VOID(proto::check_checkpoint_name(*name));
     pb::Request request;
-    request.mutable_checkpoints();
+    request.mutable_checkpoints()->set_name(std::string(name.value_or("")));
     TRY(response, impl_->call_leader(request.SerializeAsString()));
     std::vector<Checkpoint> result;
     if (!response.retention) return result;
@@ -466,8 +469,10 @@ Result<std::vector<Checkpoint>> Client::checkpoints() {
     return result;
 }
 
-Result<void> Client::get_checkpoint(const Checkpoint& checkpoint, const std::function<Result<void>(ByteView)>& write) {
+Result<void> Client::get_checkpoint(std::string_view name, const Checkpoint& checkpoint,
+                                    const std::function<Result<void>(ByteView)>& write) {
     if (!write) return error(Errc::bad_input, "get_checkpoint() needs a function that writes the data");
+    TRY_VOID(proto::check_checkpoint_name(name, checkpoint.name));
     return download(*this, checkpoint, checkpoint.size, write);
 }
 

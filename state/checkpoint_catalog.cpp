@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/principal.h"
 #include "proto/control.pb.h"
 #include "state/state_format.h"
 
@@ -27,6 +28,7 @@ CheckpointRecord record_of(const Checkpoint& checkpoint) {
 /// Returns true if `chunk` identifies a checkpoint and lies within it. Only an empty checkpoint has an empty chunk.
 bool is_well_formed(const pb::CheckpointChunk& chunk) {
     if (chunk.upto() == 0 || chunk.sha256().size() != sizeof(Checkpoint::sha256)) return false;
+    if (!chunk.name().empty() && !is_plain_name(chunk.name())) return false;
     const uint64_t bytes = chunk.data().size();
     if (bytes == 0 && chunk.size() != 0) return false;
     return bytes <= chunk.size() && chunk.offset() <= chunk.size() - bytes;
@@ -37,7 +39,15 @@ bool is_well_formed(const pb::CheckpointChunk& chunk) {
 RetentionResult CheckpointCatalog::put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk,
                                              uint64_t bytes_total, Lsn gapless_lsn) {
     if (!is_well_formed(chunk)) return rejected(Rejection::malformed);
+    if (!name_.empty() && chunk.name() != name_) return rejected(Rejection::other_name);
 
+    RetentionResult effects = add_chunk(header, chunk, bytes_total, gapless_lsn);
+    if (effects.rejection == Rejection::none && !checkpoints_.empty()) name_ = chunk.name();
+    return effects;
+}
+
+RetentionResult CheckpointCatalog::add_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk,
+                                             uint64_t bytes_total, Lsn gapless_lsn) {
     // A chunk names its checkpoint by LSN, size and hash, so a client can resume an upload without knowing its ID.
     const uint64_t bytes = chunk.data().size();
     uint64_t id = id_of(chunk);
@@ -135,12 +145,14 @@ void CheckpointCatalog::drop(uint64_t id, std::vector<uint64_t>& dropped) {
     if (!found->second.is_complete()) --uploads_;
     checkpoints_.erase(found);
     dropped.push_back(id);
+    if (checkpoints_.empty()) name_.clear();
 }
 
 void CheckpointCatalog::cut_off(Index last) {
     std::erase_if(checkpoints_,
                   [last](const auto& item) { return !item.second.is_complete() || item.second.committed > last; });
     uploads_ = 0;
+    if (checkpoints_.empty()) name_.clear();
 }
 
 uint64_t CheckpointCatalog::id_of(const pb::CheckpointChunk& chunk) const {
@@ -175,6 +187,7 @@ bool CheckpointCatalog::check_invariants() const {
     uint64_t incomplete = 0;
     for (const auto& [id, checkpoint] : checkpoints_) incomplete += !checkpoint.is_complete();
     CHECK_EQ(incomplete, uploads_);
+    CHECK_IMPLIES(checkpoints_.empty(), name_.empty());
     return true;
 }
 
@@ -187,6 +200,12 @@ uint64_t CheckpointCatalog::memory_bytes_max(const RetentionLimits& limits) {
 void CheckpointCatalog::encode_into(StoreBatch& content) const {
     for (const auto& [id, checkpoint] : checkpoints_)
         content.keys[state_key(kCheckpointKeys, id)] = encode_checkpoint_record(record_of(checkpoint));
+    if (!name_.empty()) content.keys[std::string(kCheckpointNameKey)] = name_;
+}
+
+bool CheckpointCatalog::decode_name(std::string_view value) {
+    name_ = value;
+    return is_plain_name(value);
 }
 
 bool CheckpointCatalog::decode(uint64_t id, std::string_view value) {
@@ -200,7 +219,7 @@ bool CheckpointCatalog::decode(uint64_t id, std::string_view value) {
 }
 
 bool CheckpointCatalog::is_consistent(const LogPoint& applied, uint64_t bytes_total) const {
-    if (!is_within_limits()) return false;
+    if (!is_within_limits() || (checkpoints_.empty() && !name_.empty())) return false;
 
     for (const auto& [id, checkpoint] : checkpoints_) {
         const Index last = checkpoint.is_complete() ? checkpoint.committed : Index{id};

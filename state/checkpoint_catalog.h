@@ -5,6 +5,7 @@
 
 #include <array>
 #include <map>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -37,12 +38,14 @@ struct Checkpoint {
 /// the catalog. The functions that drop checkpoints add their IDs to `dropped`. `bytes_total` is the encoded size of
 /// the log before the current entry, and `gapless_lsn` is RetentionState::gapless_lsn().
 ///
-/// Invariants: the checkpoints and the uploads are within their limits, and the count of uploads agrees with them.
+/// Invariants: the checkpoints and the uploads are within their limits, and the count of uploads agrees with them. An
+/// empty catalog has no name.
 class CheckpointCatalog {
 public:
     explicit CheckpointCatalog(const RetentionLimits& limits) : limits_(limits) {}
 
-    /// Begins, continues or completes an upload.
+    /// Begins, continues or completes an upload. The chunk must have the catalog's name, or else gives it its first
+    /// name.
     RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total,
                               Lsn gapless_lsn);
     RetentionResult remove(const pb::DeleteCheckpoint& deletion);
@@ -54,6 +57,8 @@ public:
     /// Keeps only the checkpoints that were complete at the entry `last`.
     void cut_off(Index last);
 
+    /// Returns the name that all checkpoints share, which is empty until a chunk with a name has been accepted.
+    const std::string& name() const { return name_; }
     /// Returns all checkpoints, including incomplete uploads, keyed by ID.
     const std::map<uint64_t, Checkpoint>& all() const { return checkpoints_; }
     /// Returns the ID of the checkpoint or upload whose size, LSN and hash match `chunk`, or 0 if there is
@@ -74,10 +79,14 @@ public:
     void encode_into(StoreBatch& content) const;
     /// Loads the checkpoint `id` from the state store. Returns false if it is invalid.
     bool decode(uint64_t id, std::string_view value);
+    /// Loads the name from the state store. Returns false if it is invalid.
+    bool decode_name(std::string_view value);
     /// Returns true if the loaded checkpoints respect the limits and lie within a log that ends at `applied`.
     bool is_consistent(const LogPoint& applied, uint64_t bytes_total) const;
 
 private:
+    RetentionResult add_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk, uint64_t bytes_total,
+                              Lsn gapless_lsn);
     bool is_within_limits() const;
     RetentionResult::Rejection check_lsn(const EntryHeader& header, Lsn upto, Lsn gapless_lsn) const;
     void begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped);
@@ -85,6 +94,7 @@ private:
 
     RetentionLimits limits_;
     std::map<uint64_t, Checkpoint> checkpoints_;
+    std::string name_;
     uint64_t uploads_ = 0;
 };
 

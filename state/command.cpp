@@ -4,6 +4,7 @@
 #include "base/topic.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
+#include "state/owners.h"
 
 namespace raftd::state {
 namespace {
@@ -55,6 +56,14 @@ ChangeId change_id_of(const EntryHeader& header, const pb::Command& command) {
 pb::Command decode_command(ByteView body) {
     pb::Command command;
     if (!command.ParseFromArray(body.data(), static_cast<int>(body.size()))) command.Clear();
+    return command;
+}
+
+pb::Command limit_to_level(pb::Command command, uint32_t level) {
+    if (level >= kOwnershipLevel) return command;
+    command.clear_cursor_writer();
+    if (command.request().has_put_checkpoint()) command.mutable_request()->mutable_put_checkpoint()->clear_name();
+    if (command.request().has_change_gateway()) command.mutable_request()->mutable_change_gateway()->clear_key_id();
     return command;
 }
 

@@ -37,6 +37,8 @@ pb::Command command_of(const pb::Request& request);
 ChangeId change_id_of(const EntryHeader& header, const pb::Command& command);
 /// Decodes the body of a command entry. Returns an empty, unsupported command if the body is malformed.
 pb::Command decode_command(ByteView body);
+/// Returns `command` without the fields that have no effect at the feature level `level`.
+pb::Command limit_to_level(pb::Command command, uint32_t level);
 /// Returns true if this version can apply `command`. A member must stop at an unsupported command, because
 /// its state would otherwise diverge.
 bool is_supported(const pb::Command& command);

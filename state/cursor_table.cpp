@@ -99,6 +99,18 @@ const PatternRead& Cursor::read() const {
     return pattern_read ? *pattern_read : kNone;
 }
 
+bool can_change(const pb::CursorWriter& writer, const Cursor* cursor) {
+    if (!writer.is_restricted() || cursor == nullptr) return true;
+    return cursor->owner == 0 || cursor->owner == writer.id();
+}
+
+uint64_t owner_after(const pb::Command& command, const Cursor* existing, size_t metadata_bytes) {
+    const pb::CursorWriter& writer = command.cursor_writer();
+    if (writer.effect() == pb::CursorWriter::RELEASE) return 0;
+    const uint64_t owner = owner_after_write(existing, metadata_bytes, command.owner());
+    return owner == 0 && writer.effect() == pb::CursorWriter::CLAIM ? writer.id() : owner;
+}
+
 Position end_of(const Scope& scope, Lsn lsn_next, const TopicTable& topics) {
     if (!scope.is_topic()) return as_position(lsn_next);
     const TopicRecord* topic = topics.find(scope.id());
@@ -117,6 +129,7 @@ Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command
     const Position end = end_of(scope, Lsn{header.lsn_first}, topics);
     if (end == Position{}) return Rejection::no_topic;
     const Cursor* existing = find(scope.id(), name);
+    if (!can_change(command.cursor_writer(), existing)) return Rejection::other_owner;
 
     if (change.op() == pb::CursorChange::REMOVE) {
         if (existing == nullptr) return Rejection::not_found;
@@ -156,7 +169,7 @@ Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command
                   .hold_bytes_max = existing->hold_bytes_max};
     cursor.updated_ms = LogTime{header.timestamp_ms};
     cursor.changed_by = id;
-    cursor.owner = owner_after_write(existing, 0, command.owner());
+    cursor.owner = owner_after(command, existing, 0);
 
     if (!pattern.empty()) {
         cursor.pattern_read = change_read(existing != nullptr ? existing->read() : PatternRead{}, change,
@@ -190,6 +203,7 @@ Rejection CursorTable::apply_commit(const EntryHeader& header, const pb::Command
         const Cursor* existing = find(topic, name);
         // Only an admin may change a cursor that has a hold.
         if (existing != nullptr && existing->hold) return Rejection::held;
+        if (!can_change(command.cursor_writer(), existing)) return Rejection::other_owner;
         if (cursor.metadata.size() > kCommitMetadataBytesMax) return Rejection::malformed;
         const bool is_new = existing == nullptr && cursor.position != Position{};
         if (is_committed_offset(topic, name))
@@ -206,7 +220,7 @@ Rejection CursorTable::apply_commit(const EntryHeader& header, const pb::Command
     if (metadata_bytes > limits_.metadata_bytes_max) return Rejection::metadata_full;
 
     for (auto& [topic, cursor] : changes) {
-        cursor.owner = owner_after_write(find(topic, name), cursor.metadata.size(), command.owner());
+        cursor.owner = owner_after(command, find(topic, name), cursor.metadata.size());
         if (cursor.position != Position{})
             put(topic, name, std::move(cursor));
         else if (find(topic, name) != nullptr)

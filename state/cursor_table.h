@@ -20,6 +20,10 @@
 #include "state/store.h"
 #include "state/topic_table.h"
 
+namespace raftd::pb {
+class CursorWriter;
+}
+
 namespace raftd::state {
 
 inline constexpr size_t kCursorNameBytesMax = 128;
@@ -55,7 +59,7 @@ struct Cursor {
     /// that may be trimmed. Invariant: the loss is all zeros unless would_lose() is true for its end.
     std::shared_ptr<const PatternRead> pattern_read{};
     std::string metadata{};  // what a consumer group committed with the position
-    uint64_t owner = 0;      // see owner_after_write()
+    uint64_t owner = 0;      // see owner_after_write() and pb::CursorWriter
     /// Returns the contents of `pattern_read`, which are empty for a cursor without a pattern.
     const PatternRead& read() const;
     /// Returns true if the reader of the pattern has neither passed the LSNs before `end` nor accepted their loss.
@@ -71,6 +75,11 @@ struct Cursor {
 inline uint64_t owner_after_write(const Cursor* existing, size_t metadata_bytes, uint64_t writer) {
     return existing != nullptr && metadata_bytes <= existing->metadata.size() ? existing->owner : writer;
 }
+
+/// Returns the owner of a cursor after `command` has stored it with `metadata_bytes`. `existing` may be nullptr.
+uint64_t owner_after(const pb::Command& command, const Cursor* existing, size_t metadata_bytes);
+/// Returns true if the owner of `cursor` does not keep `writer` from changing it. `cursor` is nullptr for a new cursor.
+bool can_change(const pb::CursorWriter& writer, const Cursor* cursor);
 
 /// What each owner holds of the limits on cursors.
 struct CursorTallies {

@@ -247,11 +247,22 @@ uint64_t GatewayRegistry::apply(Index index, const pb::Command& command) {
     return static_cast<uint64_t>(work);
 }
 
-void GatewayRegistry::remove_former_members(Index index, const MemberInfos& members) {
+void GatewayRegistry::remove_former_members(Index index, LogTime time, const MemberInfos& members) {
     RowChanges<pb::GatewayInfo> removals;
-    for (const pb::GatewayInfo& gateway : state_->table().gateways())
-        if (!gateway.is_standalone() && !members.contains(NodeId{gateway.id()})) removals[gateway.id()] = nullptr;
+    std::map<uint64_t, std::string> names_by_key;
+    for (const pb::GatewayInfo& gateway : state_->table().gateways()) {
+        if (gateway.is_standalone() || members.contains(NodeId{gateway.id()})) continue;
+        removals[gateway.id()] = nullptr;
+        if (gateway.key_id() != 0) names_by_key[gateway.key_id()] = gateway.name();
+    }
     if (!removals.empty()) change_gateways(*state_, index, removals);
+
+    // A key stays valid if the gateway of the member's successor has been given the same one.
+    for (const pb::GatewayInfo& gateway : state_->table().gateways()) names_by_key.erase(gateway.key_id());
+    pb::ChangeTokens revocations;
+    for (const auto& [id, name] : names_by_key)
+        proto::add_revocation(revocations, state_->tokens(), id, name, raw(time));
+    if (!revocations.revoke_keys().empty()) change_tokens(*state_->mutable_tokens(), index, revocations);
 }
 
 const pb::GatewayState& GatewayRegistry::contents(ClusterId cluster) const {

@@ -1,5 +1,5 @@
 // The part of the replicated state that gateways share: which gateways are live, which one coordinates consumer groups,
-// the members of those groups, the tokens, and the revoked keys of client certificates. Not thread-safe.
+// the members of those groups, the tokens, and the revoked keys of certificates. Not thread-safe.
 //
 // The contents belong to the cluster whose ID is in their commands. A restored or recovered cluster has a new ID, so
 // it sees none of them, and its first command discards them. A restore revokes the keys again with such a command.
@@ -34,8 +34,9 @@ public:
 
     /// Applies the command at `index`, and returns its cost in the unit of ApplyResult::work.
     uint64_t apply(Index index, const pb::Command& command);
-    /// Removes the gateways of members that are not in the configuration at `index`.
-    void remove_former_members(Index index, const MemberInfos& members);
+    /// Removes the gateways of members that are not in the configuration at `index`, and revokes their keys as of
+    /// `time`.
+    void remove_former_members(Index index, LogTime time, const MemberInfos& members);
 
     /// Returns the contents that are valid in `cluster`. The reference is valid until the next entry is applied.
     const pb::GatewayState& contents(ClusterId cluster) const;

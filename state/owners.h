@@ -1,7 +1,8 @@
 // Who has filled the tables of the replicated state that limited credentials share
 // (docs/internals/design.md#table-shares). Each entry of such a table records its *owner*: a hash of the name of the
-// limited credential that added it, or 0. The state only counts, and the leader enforces the shares. Performs no I/O.
-// Not thread-safe. Read next: daemon/requests/table_shares.h.
+// limited credential that added it, or 0. The state only counts, and the leader enforces the shares. A cursor can also
+// be owned by a credential with plain permissions, which has no share. Performs no I/O. Not thread-safe. Read next:
+// daemon/requests/table_shares.h.
 #pragma once
 
 #include <cstdint>
@@ -9,6 +10,10 @@
 #include <string>
 
 namespace raftd::state {
+
+/// The feature level from which on clients with plain permissions own cursors, checkpoints have a name, a token can
+/// have the `monitor` permission, and the removal of a member revokes the key of its gateway.
+inline constexpr uint32_t kOwnershipLevel = 6;
 
 /// A limit of the replicated state of which each limited credential has a share.
 enum class SharedTable : uint8_t {

@@ -258,7 +258,7 @@ void RetentionState::encode_into(StoreBatch& content) const {
 
 bool RetentionState::owns_key(std::string_view key) {
     return key == kRetentionKey || key == kDeletedTopicsKey || CursorTable::owns_key(key) ||
-           parse_state_key(key, kCheckpointKeys);
+           key == kCheckpointNameKey || parse_state_key(key, kCheckpointKeys);
 }
 
 bool RetentionState::decode_entry(std::string_view key, std::string_view value) {
@@ -274,6 +274,7 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
     }
 
     if (key == kDeletedTopicsKey) return deleted_topics_.decode(value);
+    if (key == kCheckpointNameKey) return checkpoints_.decode_name(value);
     if (auto id = parse_state_key(key, kCheckpointKeys)) return checkpoints_.decode(*id, value);
     return cursors_.decode_entry(key, value);
 }

@@ -39,6 +39,8 @@ struct RetentionResult {
         offsets_full,      // the limit on the number of committed offsets has been reached
         metadata_full,     // the limit on the total size of the metadata has been reached
         held,              // a consumer group cannot change a cursor that has a hold
+        other_owner,       // the cursor belongs to another client
+        other_name,        // the checkpoints have another name
         other_pattern,     // the cursor to advance belongs to another pattern, or to the entire log
         trimmed,           // below the trim point, or below gapless_lsn() for a hold or a checkpoint
         unread_deleted,    // the advance would pass a DeletionLoss that the consumer cannot have noticed

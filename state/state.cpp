@@ -65,7 +65,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
     if (header.kind == EntryKind::batch) apply_batch(header, effects);
     if (header.kind == EntryKind::membership) apply_membership(header, body);
     if (header.kind == EntryKind::command)
-        apply_command(header, decode_command(body), effects);
+        apply_command(header, limit_to_level(decode_command(body), feature_level_), effects);
     else
         apply_command(header, pb::Command::default_instance(), effects);
 
@@ -410,7 +410,7 @@ void State::apply_membership(const EntryHeader& header, ByteView body) {
     if (!config) return;
 
     for (const auto& [id, info] : config->infos) used_ids_.insert(id);
-    gateways_.remove_former_members(Index{header.index}, config->infos);
+    gateways_.remove_former_members(Index{header.index}, LogTime{header.timestamp_ms}, config->infos);
     configs_[Index{header.index}] = as_text(body);
     while (configs_.size() > kConfigsKept) configs_.erase(configs_.begin());
 }

@@ -30,6 +30,7 @@
 //   t            first LSN and retention policy: RetentionRecord
 //   n/<name>     cursor: CursorRecord, its owner as a u64 if it has one, and any metadata
 //   k/<index>    checkpoint or upload, keyed by the entry that started it: CheckpointRecord
+//   k            the name of the checkpoints, if they have one
 #pragma once
 
 #include <array>
@@ -54,7 +55,7 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
                       kPositionMarkKeys = 'j';
 inline constexpr std::string_view kRetentionKey = "t", kRulesKey = "v", kCursorPatternPrefix = "x/";
 inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "z/";
-inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l";
+inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l", kCheckpointNameKey = "k";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
 /// The costs of encoding, in the unit of ApplyResult::work.

@@ -79,7 +79,8 @@ Result<TokenChange> change_tokens(const Context& context, const LocatedCluster& 
     const Result<TokenChange> result = replicate_change(context, cluster, plan, has_sent);
     if (result || !has_sent) return result;
 
-    if (result.error().code == Errc::conflict || result.error().code == Errc::bad_input) return result;
+    const Errc code = result.error().code;
+    if (code == Errc::conflict || code == Errc::bad_input || code == Errc::too_new) return result;
     return error(Errc::unknown, proto::unknown_outcome(result.error()).message,
                  "check with raftctl token list or raftctl tls revoked");
 }

@@ -24,9 +24,12 @@
 namespace raftd::cli {
 namespace {
 
+constexpr const char* kCheckpointNameHelp = "the application's name; fail if the checkpoints have another name";
+
 struct CheckpointOptions {
     std::string file{};  // `-` means standard input or output
     std::string upto{};
+    std::string name{};
     bool trim = false;            // put: trim the records that the checkpoint covers
     bool force = false;           // get: overwrite an existing file
     ConfirmOptions confirm = {};  // applies to delete and to --trim
@@ -94,6 +97,7 @@ Result<HashedFile> open_hashed_input(const std::string& path) {
 
 Json checkpoint_to_json(const Checkpoint& checkpoint) {
     return Json::object()
+        .add("name", checkpoint.name)
         .add("upto", raw(checkpoint.upto))
         .add("size", checkpoint.size)
         .add("sha256", snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(checkpoint.sha256)))
@@ -112,20 +116,21 @@ void report_transfer_progress(const Context& context, uint64_t& transferred, uin
 }
 
 /// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
-Result<void> download_verified(const Context& context, Client& client, const Checkpoint& checkpoint,
-                               const std::function<Result<void>(ByteView)>& write) {
+Result<void> download_verified(const Context& context, Client& client, std::string_view name,
+                               const Checkpoint& checkpoint, const std::function<Result<void>(ByteView)>& write) {
     uint64_t fetched = 0;
-    return client::download_verified(client, checkpoint, [&](ByteView bytes) -> Result<void> {
+    return client::download_verified(client, name, checkpoint, [&](ByteView bytes) -> Result<void> {
         if (is_interrupted()) return interrupted_error();
         report_transfer_progress(context, fetched, bytes.size(), checkpoint.size);
         return write(bytes);
     });
 }
 
-/// Downloads the checkpoint to `path`, or to standard output if `path` is `-`. A file is renamed into place
-/// only after it has been verified.
+/// Downloads the checkpoint to the file or to standard output. A file is renamed into place only after it has been
+/// verified.
 Result<void> download_checkpoint(const Context& context, Client& client, const Checkpoint& checkpoint,
-                                 const std::string& path) {
+                                 const CheckpointOptions& options) {
+    const std::string& path = options.file;
     std::optional<AtomicFileWriter> file;
     if (path != "-") {
         TRY_VOID(check_writable_dir(parent_dir(path), checkpoint.size));
@@ -133,7 +138,7 @@ Result<void> download_checkpoint(const Context& context, Client& client, const C
         file.emplace(std::move(writer));
     }
 
-    TRY_VOID(download_verified(context, client, checkpoint, [&](ByteView bytes) -> Result<void> {
+    TRY_VOID(download_verified(context, client, options.name, checkpoint, [&](ByteView bytes) -> Result<void> {
         if (!file && !write_stdout(as_text(bytes))) return error(Errc::closed, "standard output is closed");
         return file ? file->append(bytes) : Result<void>();
     }));
@@ -157,10 +162,10 @@ std::string describe_stored(const Checkpoint& checkpoint) {
 
 /// Trims the records that the stored `checkpoint` covers. A hold that stops the trim early is not an error, because
 /// holds and checkpoints are used together.
-Result<Report> trim_covered_records(const Context& context, Client& client, const Checkpoint& checkpoint,
-                                    const Result<TrimEffect>& effect) {
+Result<Report> trim_covered_records(const Context& context, Client& client, std::string_view name,
+                                    const Checkpoint& checkpoint, const Result<TrimEffect>& effect) {
     // The records cannot be brought back, so first read back the bytes that will replace them.
-    const auto verified = download_verified(context, client, checkpoint, [](ByteView) { return Result<void>(); });
+    const auto verified = download_verified(context, client, name, checkpoint, [](ByteView) { return Result<void>(); });
     if (!verified) return explain_failure(verified.error(), "the checkpoint was stored, but nothing was trimmed: ");
 
     const auto trimmed = trim_as_previewed(client, checkpoint.upto + 1, effect);
@@ -183,18 +188,20 @@ Result<Report> trim_covered_records(const Context& context, Client& client, cons
 
 Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& options) {
     TRY(upto, parse_upto(options.upto));
+    TRY_VOID(proto::check_checkpoint_name(options.name));
     TRY(file, open_hashed_input(options.file));
     TRY(connection, connect(context));
     Client& client = connection.client;
 
-    // Get confirmation before uploading anything.
+    // Get confirmation before uploading anything, but not for a checkpoint that its name rules out.
+    if (options.trim || options.confirm.dry_run) TRY_VOID(client.checkpoints(options.name));
     const auto effect = options.trim ? predict_trim(client, {upto + 1, {}, upto}) : TrimEffect{};
     const auto loss = effect ? Result<std::string>(effect->loss) : effect.error();
     if (auto end = confirm(context, connection, options.confirm, loss)) return *end;
 
     uint64_t sent = 0;
     const auto stored =
-        client.put_checkpoint(upto, file.size(), file.sha256(), [&](MutableBytes buffer) -> Result<void> {
+        client.put_checkpoint(options.name, upto, file.size(), file.sha256(), [&](MutableBytes buffer) -> Result<void> {
             if (is_interrupted()) return interrupted_error();
             report_transfer_progress(context, sent, buffer.size(), file.size());
             return file.read(buffer);
@@ -202,7 +209,7 @@ Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& o
     // An upload can be repeated, so after an interrupt its unknown outcome needs no message.
     if (!stored) return is_interrupted() ? interrupted_error() : stored.error();
 
-    if (options.trim) return trim_covered_records(context, client, *stored, effect);
+    if (options.trim) return trim_covered_records(context, client, options.name, *stored, effect);
     return Report(checkpoint_to_json(*stored)).note(describe_stored(*stored), Formats::all);
 }
 
@@ -211,9 +218,10 @@ Result<void> check_download_target(const Context& context, const CheckpointOptio
     if (options.file == "-") {
         if (context.is_json())
             return error(Errc::bad_input, "cannot write both the checkpoint and JSON to standard output",
-                         "raftctl checkpoint get state.bin -o json");
+                         "raftctl checkpoint get state.bin --name " + options.name + " -o json");
         if (options.force)
-            return error(Errc::bad_input, "--force requires FILE", "raftctl checkpoint get state.bin --force");
+            return error(Errc::bad_input, "--force requires FILE",
+                         "raftctl checkpoint get state.bin --name " + options.name + " --force");
         return {};
     }
 
@@ -230,24 +238,25 @@ Error no_checkpoint_error(Lsn first_lsn) {
     // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
     return error(Errc::not_found,
                  fmt::format("there is no checkpoint, and the records before LSN {} were trimmed", first_lsn),
-                 "run raftctl checkpoint put FILE --upto LSN from an application instance that has read the "
-                 "trimmed records");
+                 "run raftctl checkpoint put FILE --name NAME --upto LSN from an application instance that has "
+                 "read the trimmed records");
 }
 
 Result<Report> checkpoint_get(const Context& context, const CheckpointOptions& options) {
     const DataOutputGuard guard(options.file == "-");
+    TRY_VOID(proto::check_checkpoint_name(options.name));
     TRY_VOID(check_download_target(context, options));
     TRY(connection, connect(context));
     Client& client = connection.client;
 
-    TRY(checkpoints, client.checkpoints());
+    TRY(checkpoints, client.checkpoints(options.name));
     const Checkpoint* newest = newest_checkpoint(checkpoints);
     if (newest == nullptr) {
         TRY(retention, client.retention());
         return no_checkpoint_error(retention.first_lsn);
     }
 
-    const Result<void> downloaded = download_checkpoint(context, client, *newest, options.file);
+    const Result<void> downloaded = download_checkpoint(context, client, *newest, options);
     if (!downloaded && is_interrupted()) return interrupted_error();
     // A reader such as `head` may close the pipe. The framework reports any other failure to write.
     if (!downloaded && downloaded.error().code == Errc::closed) return Report();
@@ -267,15 +276,16 @@ Result<Report> checkpoint_list(const Context& context) {
     for (const Checkpoint& checkpoint : checkpoints) {
         const std::string progress =
             checkpoint.is_complete ? "" : fmt::format("  ({} so far)", format_bytes(checkpoint.received_bytes));
-        report.line("LSN {}  {}{}", checkpoint.upto, format_bytes(checkpoint.size), progress);
+        const std::string name = checkpoint.name.empty() ? "" : "  name " + checkpoint.name;
+        report.line("LSN {}  {}{}{}", checkpoint.upto, format_bytes(checkpoint.size), progress, name);
     }
     if (checkpoints.empty()) report.note("there are no checkpoints");
     return report;
 }
 
-/// Returns the checkpoint and the incomplete uploads for the LSN `upto`.
-Result<std::vector<Checkpoint>> find_checkpoints_for(Client& client, Lsn upto) {
-    TRY(checkpoints, client.checkpoints());
+/// Returns the checkpoint and the incomplete uploads for the LSN `upto`. An empty `name` accepts any series.
+Result<std::vector<Checkpoint>> find_checkpoints_for(Client& client, std::string_view name, Lsn upto) {
+    TRY(checkpoints, name.empty() ? client.checkpoints() : client.checkpoints(name));
     std::erase_if(checkpoints, [&](const Checkpoint& checkpoint) { return checkpoint.upto != upto; });
     return checkpoints;
 }
@@ -288,7 +298,7 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
     const Lsn upto = as_lsn(*location->number());
 
     TRY(connection, connect(context));
-    TRY(selected, find_checkpoints_for(connection.client, upto));
+    TRY(selected, find_checkpoints_for(connection.client, options.name, upto));
     if (selected.empty())
         return error(Errc::not_found, fmt::format("there is no checkpoint for LSN {}", upto),
                      "raftctl checkpoint list");
@@ -306,7 +316,7 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
     }
 
     // Only the checkpoints that the user has confirmed were deleted, and an application may have stored another.
-    const auto remaining = find_checkpoints_for(connection.client, upto);
+    const auto remaining = find_checkpoints_for(connection.client, {}, upto);
     if (!remaining) return explain_failure(remaining.error(), subject + " is gone, but ");
     if (!remaining->empty())
         return error(Errc::conflict, subject + " is gone, but that LSN has a new checkpoint or upload",
@@ -325,26 +335,29 @@ void add_checkpoint(Command& raftctl) {
                                 .arguments = "put|get|list|...",
                                 .group = "retention",
                                 .summary = "store application state to replace old records",
-                                .examples = "raftctl checkpoint put state.bin --upto 1042 --trim --yes\n"
-                                            "raftctl checkpoint get state.bin"});
+                                .examples = "raftctl checkpoint put state.bin --name shop --upto 1042\n"
+                                            "raftctl checkpoint get state.bin --name shop"});
 
-    Command& put = checkpoint.add_subcommand({.name = "put",
-                                              .summary = "store FILE in the cluster's only series of checkpoints",
-                                              .examples = "raftctl checkpoint put state.bin --upto 1042\n"
-                                                          "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
+    Command& put = checkpoint.add_subcommand(
+        {.name = "put",
+         .summary = "store FILE in the cluster's only series of checkpoints",
+         .examples = "raftctl checkpoint put state.bin --name shop --upto 1042\n"
+                     "raftctl checkpoint put state.bin --name shop --upto 1042 --trim --yes"});
     CheckpointOptions& options = put.set_handler(checkpoint_put);
     put.add_string("FILE", options.file, "file containing the state, or `-` for standard input").required();
+    put.add_string("--name NAME", options.name, kCheckpointNameHelp).required();
     put.add_string("--upto LSN", options.upto, "LSN of the last record included in the state").required();
     put.add_flag("--trim", options.trim,
                  "after confirmation, verify the stored checkpoint and delete the records up to LSN or the first hold");
     put.add_confirm_flags(options.confirm);
 
-    Command& get =
-        checkpoint.add_subcommand({.name = "get",
-                                   .summary = "download the cluster's newest checkpoint",
-                                   .examples = "raftctl checkpoint get state.bin\nraftctl checkpoint get > state.bin"});
+    Command& get = checkpoint.add_subcommand({.name = "get",
+                                              .summary = "download the cluster's newest checkpoint",
+                                              .examples = "raftctl checkpoint get state.bin --name shop\n"
+                                                          "raftctl checkpoint get --name shop > state.bin"});
     CheckpointOptions& get_options = get.set_handler(checkpoint_get, {.file = "-"});
     get.add_string("FILE", get_options.file, "file to create; default or `-`: standard output");
+    get.add_string("--name NAME", get_options.name, kCheckpointNameHelp).required();
     get.add_flag("--force", get_options.force, "replace FILE if it exists");
 
     checkpoint
@@ -359,6 +372,7 @@ void add_checkpoint(Command& raftctl) {
          .examples = "raftctl checkpoint delete 1042 --dry-run\nraftctl checkpoint delete 1042 --yes"});
     CheckpointOptions& remove_options = remove.set_handler(checkpoint_delete);
     remove.add_string("LSN", remove_options.upto, "the checkpoint's LSN, as checkpoint list shows it").required();
+    remove.add_string("--name NAME", remove_options.name, kCheckpointNameHelp);
     remove.add_confirm_flags(remove_options.confirm);
 }
 

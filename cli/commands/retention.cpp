@@ -300,10 +300,10 @@ void add_retention(Command& raftctl) {
         set.add_flag("--compact", options.compact,
                      "with --topic, keep only the newest record of each key; forever unless --age is given");
     compact.needs(topic);
-    set.add_duration("--tombstone-age DUR", options.tombstone_age,
-                     "with --compact, how long a tombstone stays, which is how far a reader may fall behind; "
-                     "default: forever",
-                     milliseconds(1))
+    set.add_age("--tombstone-age DUR", options.tombstone_age,
+                "with --compact, how long a tombstone stays, which is how far a reader may fall behind; "
+                "default: forever",
+                milliseconds(1))
         .needs(compact);
 
     const Flag remove = set.add_flag("--remove", options.remove, "with --topic, remove the rule").needs(topic);

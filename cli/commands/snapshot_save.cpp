@@ -385,7 +385,8 @@ void add_snapshot_save(Command& snapshot) {
     info.add_custom("--keep DURATION",
                     "with --into, delete what no restore within this period needs; 0 leaves a directory with only the "
                     "new backup; default: keep everything",
-                    [&options](const std::string& text) {
+                    [&options](const std::string& text) -> std::string {
+                        if (const Result<void> clear = conf::check_age_unit(text); !clear) return clear.error().message;
                         options.keep = conf::parse_duration(text);
                         return options.keep ? "" : "expected a duration, such as 7d";
                     });

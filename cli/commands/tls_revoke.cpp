@@ -118,13 +118,7 @@ Result<ClientKeys> find_client_keys(const LocatedCluster& cluster, const std::st
 
 pb::ChangeTokens plan_key_revocation(const ClientKeys& keys, WallTime now, const pb::TokenTable& table) {
     pb::ChangeTokens change;
-    for (const uint64_t id : keys.ids) {
-        if (proto::is_key_revoked(table, id)) continue;
-        pb::RevokedKey& key = *change.add_revoke_keys();
-        key.set_id(id);
-        key.set_name(keys.name);
-        key.set_time_ms(raw(now));
-    }
+    for (const uint64_t id : keys.ids) proto::add_revocation(change, table, id, keys.name, raw(now));
     if (!change.revoke_keys().empty()) change.mutable_certificate_hosts()->Add(keys.hosts.begin(), keys.hosts.end());
     return change;
 }

@@ -40,7 +40,7 @@ Result<Report> tls_client(const Context& context, const TlsUserOptions& options)
     Report report(Json::object().add("dir", dir).add("uri", uri));
     report.note(fmt::format("created {}: anyone with these files can act as {} (permissions: {})", dir, options.user,
                             text_of(permissions)));
-    const char* example = permissions.read ? " status" : " append RECORD";
+    const char* example = has_permission(permissions, Permission::monitor) ? " status" : " append RECORD";
     if (permissions.is_limited()) example = " topic list";
     return report.hint("raftctl --credentials " + shell_quote(dir) + example);
 }

@@ -13,6 +13,7 @@
 #include "cli/local/supervision.h"
 #include "cli/local/systemd.h"
 #include "cli/membership/cluster_file.h"
+#include "cli/membership/gateway_keys.h"
 #include "cli/membership/member_plan.h"
 #include "cli/membership/new_member.h"
 #include "cli/membership/readdress.h"
@@ -64,13 +65,17 @@ public:
 
         if (!options_.other_file.empty()) adopt_other_file();
         const std::string text_before = read_generated_file();
+        const GatewayKeys former_keys = find_leaving_gateway_keys(cluster_, list_, edit_);  // before files are replaced
         const Result<bool> is_changed = execute();
         const std::string file_edit = describe_file_edit(cluster_.file, text_before, read_generated_file());
         if (!file_edit.empty()) print_note(context_, file_edit);
 
         if (!is_changed) return abandon(is_changed.error());
         if (!*is_changed) return Report();
-        return finish();
+        const Result<void> revoked = revoke_gateway_keys(context_, cluster_, edit_, former_keys);
+        Report report = finish();
+        if (!revoked) report.fail(revoked.error(), Formats::all);
+        return report;
     }
 
 private:

@@ -8,6 +8,7 @@
 #include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
 #include "cli/framework/deadline.h"
+#include "cli/local/gateways.h"
 #include "cli/local/initial_members.h"
 #include "cli/local/launch.h"
 #include "cli/local/ports.h"
@@ -192,6 +193,8 @@ Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& clu
     std::error_code ec;
     if (!old || fs::exists(fs::path(old->data_dir) / layout::kIdentityFile, ec)) return {};
     TRY_VOID(stop_members(context, {*old}));
+    // The gateway would load the replacement's key, which would then be revoked as that of the old member.
+    if (!cluster.tls_dir.empty()) TRY_VOID(stop_gateways(context, {*old}));
     return {};
 }
 

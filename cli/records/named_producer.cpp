@@ -90,7 +90,7 @@ bool NamedProducer::find_met_condition(uint64_t records, const std::vector<clien
 
 std::optional<std::string> NamedProducer::resume_command() const {
     if (!can_resume_) return std::nullopt;
-    return is_resuming_ ? command_line(context_) : command_line_with_flag(context_, "--resume");
+    return is_resuming_ ? command_line(context_) : command_line_with_flag(context_, {"--resume"});
 }
 
 Result<void> NamedProducer::skip(const DecodedRecord& record, const Scope& topic) {

@@ -6,12 +6,13 @@
 namespace raftd::cli {
 
 Flag PermissionFlags::add_plain_to(Command& command) {
-    return command.add_custom("--permissions read|append|append+read|admin",
-                              "permissions to grant; admin includes read and append, and allows cluster changes",
+    return command.add_custom("--permissions monitor|read|append|append+read|admin",
+                              "permissions to grant; monitor shows metrics and events but no records, read includes "
+                              "monitor, and admin includes all and allows cluster changes",
                               [this](const std::string& text) {
                                   const auto parsed = parse_permissions(text);
                                   if (!parsed || parsed->is_limited())
-                                      return "`" + text + "` is not one of: read, append, append+read, admin";
+                                      return "`" + text + "` is not one of: monitor, read, append, append+read, admin";
                                   plain = *parsed;
                                   return std::string();
                               });

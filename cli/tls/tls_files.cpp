@@ -274,11 +274,16 @@ Result<void> record_issued_key(DirectoryBuilder& builder, const ClusterCas& cas,
     return store_key_list(builder, ca_dir, list);
 }
 
+}  // namespace
+
+uint64_t read_gateway_key_id(const fs::path& dir) {
+    const auto info = parse_certificate_info(read_text_or_empty(dir / (std::string(kGatewayStem) + ".pem")));
+    return info ? info->key_id : 0;
+}
+
 fs::path gateway_copy_dir(const fs::path& cluster_dir, const std::string& member) {
     return cluster_dir / kTlsDir / kGatewayCopiesDir / member;
 }
-
-}  // namespace
 
 std::optional<CertificateHolder> load_gateway_holder(const fs::path& dir) {
     const auto info = parse_certificate_info(read_text_or_empty(dir / (std::string(kGatewayStem) + ".pem")));
@@ -424,7 +429,8 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
 
     const KeyPair& signer = is_member ? cas.members : cas.clients;
     const KeyPair old = read_key_pair(holder.dir, name);
-    const bool is_trusted = verify_certificate(old, signer.certificate, holder.principal).has_value();
+    const bool is_trusted =
+        !issue_options.needs_new_key && verify_certificate(old, signer.certificate, holder.principal).has_value();
     // A gateway's key file also has the secret with which gateways sign producer keys. A file that lacks it is issued
     // again.
     const std::string secret = name == kGatewayStem ? conf::make_signing_secret_line(cas.clients.key) : std::string();
@@ -540,8 +546,14 @@ Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
     TRY(text, settings_with_tls(member_dir));
     if (text) setup.settings.emplace_back(member_dir, std::move(*text));
 
-    TRY_VOID(ensure_certificate(builder, cas, member_holder(member_dir, spec, member), {}, setup.written));
-    TRY_VOID(ensure_gateway_certificate(builder, cas, member_dir / kTlsDir, spec, member, {}, setup.written));
+    // The directory may have belonged to a predecessor, whose gateway's key is revoked with its removal. The member's
+    // own certificate is written last, so that a repeated command can tell whether that key has been replaced.
+    const CertificateHolder holder = member_holder(member_dir, spec, member);
+    const KeyPair existing = read_key_pair(holder.dir, kMemberStem);
+    const IssueOptions for_gateway{.needs_new_key =
+                                       !verify_certificate(existing, cas.members.certificate, holder.principal)};
+    TRY_VOID(ensure_gateway_certificate(builder, cas, holder.dir, spec, member, for_gateway, setup.written));
+    TRY_VOID(ensure_certificate(builder, cas, holder, {}, setup.written));
     return write_tls_settings(builder, setup);
 }
 

@@ -59,6 +59,10 @@ CertificateHolder admin_holder(const std::filesystem::path& cluster_dir, const c
 /// that ID is consistent with `spec`, and otherwise from `member`.
 CertificateHolder member_holder(const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
                                 const conf::MemberSpec& member);
+/// Returns the Principal::key_id of the gateway certificate in `dir`, or 0 if it is missing or malformed.
+uint64_t read_gateway_key_id(const std::filesystem::path& dir);
+/// Returns the directory in which save_gateway_certificate() keeps the certificate of the gateway of `member`.
+std::filesystem::path gateway_copy_dir(const std::filesystem::path& cluster_dir, const std::string& member);
 /// Describes the existing gateway certificate in `dir`. Returns std::nullopt if it is missing or malformed.
 std::optional<CertificateHolder> load_gateway_holder(const std::filesystem::path& dir);
 /// The default permissions of a gateway certificate. They do not allow cursors with holds, which block
@@ -72,6 +76,7 @@ Result<void> check_new_tls_dir(const std::string& dir);
 struct IssueOptions {
     int days = kCertificateValidityDays;  // validity period
     bool replace = false;                 // reissue even if the existing certificate is valid
+    bool needs_new_key = false;           // also replace the key
 };
 /// The paths of the files that an operation wrote.
 using WrittenPaths = std::vector<std::string>;
@@ -126,6 +131,7 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const std::filesy
 /// Enables TLS by writing the raftd.toml files that set_up_cluster_tls() prepared.
 Result<void> write_tls_settings(DirectoryBuilder& builder, const TlsSetup& setup);
 /// Issues the certificates of a joining member and enables TLS in its raftd.toml. `member_dir` must exist.
+/// Unless the directory already has a certificate for this member, its gateway gets a new key.
 Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
                                const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
                                const conf::MemberSpec& member);

@@ -41,7 +41,7 @@ Permission required_permission(proto::FrameType type) {
     return Permission::any;
 }
 
-// Cursors without a hold are harmless. Releasing a hold lets the retention policy trim records immediately,
+// Releasing a hold lets the retention policy trim records immediately,
 // so without the admin permission a client may only advance the held cursor that bears its own name.
 Permission required_permission(const pb::CursorChange& change, const state::CursorTable& cursors,
                                std::string_view client) {
@@ -53,7 +53,7 @@ Permission required_permission(const pb::CursorChange& change, const state::Curs
 }
 
 Error permission_denied(const Principal& principal, Permission needed, Subject subject) {
-    const bool is_plain = needed == Permission::append || needed == Permission::admin;
+    const bool is_plain = needed == Permission::append || needed == Permission::admin || needed == Permission::monitor;
     return raftd::permission_error(
         principal, needed,
         fmt::format("use a certificate with the {} permission, or connect to admin.sock on the member's host",

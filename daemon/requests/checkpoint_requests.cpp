@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "daemon/requests/retention_responses.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 
 namespace raftd::daemon {
 namespace {
@@ -12,6 +13,7 @@ using Rejection = state::RetentionResult::Rejection;
 /// Returns the fields that identify the checkpoint, without the chunk's data.
 pb::CheckpointChunk without_data(const pb::CheckpointChunk& chunk) {
     pb::CheckpointChunk name;
+    name.set_name(chunk.name());
     name.set_upto(chunk.upto());
     name.set_size(chunk.size());
     name.set_sha256(chunk.sha256());
@@ -20,8 +22,13 @@ pb::CheckpointChunk without_data(const pb::CheckpointChunk& chunk) {
 
 }  // namespace
 
-void CheckpointRequests::handle_list(const Requester& from, const pb::Request&) {
-    pending_.read(from, [this](const Requester& to, Index) { send_checkpoints(to, 0); });
+void CheckpointRequests::handle_list(const Requester& from, const pb::Request& request) {
+    pending_.read(from, [this, name = request.checkpoints().name()](const Requester& to, Index) {
+        if (name.empty()) return send_checkpoints(to, 0);
+        const Result<void> checked = proto::check_checkpoint_name(name, state_.retention().checkpoints().name());
+        if (!checked) return send_error(clients_, to, checked.error());
+        send_checkpoints(to, 0);
+    });
 }
 
 void CheckpointRequests::handle_put(const Requester& from, const pb::Request& request) {
@@ -36,8 +43,17 @@ void CheckpointRequests::handle_put(const Requester& from, const pb::Request& re
             clients_, from,
             error(Errc::bad_input, fmt::format("an encoded checkpoint chunk must be at most {} bytes", limit)));
 
+    // The clients of the previous release send no name, and must work until the feature level is raised.
+    if (!chunk.name().empty() || state_.feature_level() >= state::kOwnershipLevel)
+        if (const Result<void> valid = proto::check_checkpoint_name(chunk.name()); !valid)
+            return send_error(clients_, from, valid.error());
+
     // The callback keeps only what identifies the checkpoint, so that the data is not held in memory twice.
     auto on_applied = [this, params = without_data(chunk)](const Requester& to, const state::ApplyResult& effects) {
+        if (effects.retention->rejection == Rejection::other_name) {
+            const std::string& series = state_.retention().checkpoints().name();
+            return send_error(clients_, to, proto::check_checkpoint_name(params.name(), series).error());
+        }
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, explain_complete_reader_rejection(state_, effects.retention->rejection));
         send_checkpoints(to, state_.retention().checkpoints().id_of(params));

@@ -13,7 +13,7 @@ public:
     CheckpointRequests(Context& context, const state::State& state, Clients& clients, PendingRequests& pending)
         : context_(context), state_(state), clients_(clients), pending_(pending) {}
 
-    /// Responds with all checkpoints, including incomplete uploads.
+    /// Responds with all checkpoints, including incomplete uploads. Fails if the request has another name than they do.
     void handle_list(const Requester& from, const pb::Request& request);
     /// Appends one chunk of a checkpoint upload to the log and responds with the state of that checkpoint.
     void handle_put(const Requester& from, const pb::Request& request);

@@ -42,6 +42,37 @@ bool is_result_of(const pb::CursorChange& change, const state::Cursor& cursor) {
     return raw(cursor.position) == change.lsn() && (change.op() == pb::CursorChange::ADVANCE || has_same_hold);
 }
 
+/// Returns what `request` does to the owners of its cursors. A consumer's progress claims a cursor, and an admin frees
+/// a cursor by positioning it.
+pb::CursorWriter::Effect effect_on_owner(const pb::Request& request, bool is_admin) {
+    if (request.has_commit_offsets()) {
+        // A reader outside the group is a consumer that has assigned itself its partitions.
+        const bool is_reset = is_admin && !request.commit_offsets().is_from_member();
+        return is_reset ? pb::CursorWriter::RELEASE : pb::CursorWriter::CLAIM;
+    }
+    if (request.change_cursor().op() == pb::CursorChange::ADVANCE) return pb::CursorWriter::CLAIM;
+    return is_admin ? pb::CursorWriter::RELEASE : pb::CursorWriter::KEEP;
+}
+
+/// Returns `command`, which changes cursors for `caller`, with the decisions about their owners. Every such command
+/// must pass through this function. A limited client needs none, because its grants name the cursors that it may use.
+pb::Command with_cursor_writer(pb::Command command, const state::State& state, const ClientConn& conn,
+                               const Principal& caller) {
+    if (caller.permissions.is_limited()) return command;
+
+    // Only a gateway can vouch for a caller that has more permissions than the connection.
+    const bool is_admin = caller.permissions.admin && (may_act_as_gateway(conn) || conn.caller->permissions.admin);
+    // An admin has given a cursor with a hold to the client of the same name.
+    const pb::CursorChange& change = command.request().change_cursor();
+    const bool is_assigned = change.name() == caller.name && cursor_or_default(state, change).hold;
+
+    pb::CursorWriter& writer = *command.mutable_cursor_writer();
+    if (conn.principal && !caller.name.empty()) writer.set_id(owner_named(caller.name));  // only TLS proves a name
+    writer.set_is_restricted(!is_admin && !is_assigned);
+    writer.set_effect(effect_on_owner(command.request(), is_admin));
+    return state::limit_to_level(std::move(command), state.feature_level());
+}
+
 /// Adds the groups that `permissions` cover to `active`. If `cursor` is not empty, adds only the group of that cursor.
 void add_active_groups(const pb::GatewayState& shared, const Permissions& permissions, const std::string& cursor,
                        pb::ActiveGroups& active) {
@@ -221,6 +252,19 @@ bool CursorRequests::check_cursor_permission(const Requester& from, const pb::Cu
     return !needs_admin || check_permission(clients_, from, Permission::admin);
 }
 
+/// Returns true unless the owner of `cursor` forbids `command` in the applied state, in which case it responds. The
+/// state decides when it applies the command, but a refusal here neither grows the log nor expires the owner's
+/// precondition.
+bool CursorRequests::check_owner(const Requester& from, const pb::Command& command, const CursorId& cursor) {
+    if (state::can_change(command.cursor_writer(), cursors().find(cursor.topic, cursor.name))) return true;
+
+    // An earlier leader may have freed the cursor.
+    const bool is_current = state_.point().term == replica_.core().term();
+    send_error(clients_, from,
+               is_current ? explain_rejection(state_, Rejection::other_owner, cursor) : not_applied_error());
+    return false;
+}
+
 /// Handles `request` as if it repeated the hold that the cursor will have when the request is applied.
 void CursorRequests::change_cursor_with_its_hold(const Requester& from, pb::Request request) {
     pb::CursorChange& params = *request.mutable_change_cursor();
@@ -271,6 +315,9 @@ void CursorRequests::handle_change(const Requester& from, const pb::Request& req
     const bool may_change_holds = conn.caller->permissions.admin && from.permissions().admin;
     if (!may_change_holds && !has_applied_all_holds()) return send_error(clients_, from, not_applied_error());
 
+    const pb::Command command = with_cursor_writer(identified_command_of(request), state_, conn, *from.caller);
+    if (!check_owner(from, command, id_of_cursor(params))) return;
+
     // Compare the position before checking the precondition. That check invalidates the preconditions of other clients,
     // which a request that changes nothing must not do.
     if (!check_expected_position(from, request)) return;
@@ -288,7 +335,7 @@ void CursorRequests::handle_change(const Requester& from, const pb::Request& req
     };
 
     // Remember the entry until it is applied, because the checks above must know that the applied state is not final.
-    const auto entry = pending_.propose(from, identified_command_of(request), on_applied);
+    const auto entry = pending_.propose(from, command, on_applied);
     if (entry && params.hold()) last_hold_ = {Term{entry->term}, Index{entry->index}};
     if (entry) mark_changing(id_of_cursor(params), *entry);
 }
@@ -305,13 +352,15 @@ void CursorRequests::unmark_if_applied(const CursorId& cursor) {
     if (last != changing_cursors_.end() && last->second.index <= state_.applied()) changing_cursors_.erase(last);
 }
 
-/// Returns true if `commit` would succeed without changing a cursor, even after the entire log has been applied.
-bool CursorRequests::is_unchanged(const pb::CommitOffsets& commit) const {
+/// Returns true if the commit would succeed without changing a cursor, even after the entire log has been applied.
+bool CursorRequests::is_unchanged(const pb::Command& command) const {
+    const pb::CommitOffsets& commit = command.request().commit_offsets();
     return state_.can_commit(commit) && std::ranges::all_of(commit.cursors(), [&](const auto& change) {
                const state::Cursor* cursor = cursors().find(TopicId{change.topic()}, commit.name());
                return (cursor == nullptr ? 0 : raw(cursor->position)) == change.lsn() &&
-                      (cursor == nullptr || (cursor->negative_offset == change.negative_offset() &&
-                                             cursor->metadata == change.metadata())) &&
+                      (cursor == nullptr ||
+                       (cursor->negative_offset == change.negative_offset() && cursor->metadata == change.metadata() &&
+                        state::owner_after(command, cursor, cursor->metadata.size()) == cursor->owner)) &&
                       has_applied_all_changes({TopicId{change.topic()}, commit.name()});
            });
 }
@@ -329,20 +378,24 @@ void CursorRequests::handle_commit_offsets(const Requester& from, const pb::Requ
     if (commit.ByteSizeLong() > kCommitBytesMax)
         return send_error(clients_, from,
                           error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kCommitBytesMax)));
+
+    const pb::Command command = with_cursor_writer(state::command_of(request), state_, conn, *from.caller);
+    for (const pb::CommitOffsets::Cursor& change : commit.cursors())
+        if (!check_owner(from, command, {TopicId{change.topic()}, commit.name()})) return;
     if (!pending_.check_precondition(from, request, "offsets " + commit.name())) return;
 
     // A commit that changes nothing needs no log entry. A linearizable read confirms that this leader's state is
     // current.
-    if (is_unchanged(commit))
-        return pending_.read(from, [this, commit](const Requester& to, Index) {
-            if (is_unchanged(commit)) return send_response(clients_, to, make_retention_response(state_));
+    if (is_unchanged(command))
+        return pending_.read(from, [this, command](const Requester& to, Index) {
+            if (is_unchanged(command)) return send_response(clients_, to, make_retention_response(state_));
             send_error(clients_, to, error(Errc::unavailable, "the cursors changed during the request"));
         });
 
-    const auto entry = pending_.propose(from, state::command_of(request),
-                                        [this, commit](const Requester& to, const state::ApplyResult& effects) {
-                                            send_commit_result(to, commit, effects);
-                                        });
+    const auto entry =
+        pending_.propose(from, command, [this, commit](const Requester& to, const state::ApplyResult& effects) {
+            send_commit_result(to, commit, effects);
+        });
     if (!entry) return;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
         mark_changing({TopicId{change.topic()}, commit.name()}, *entry);

@@ -32,14 +32,15 @@ public:
     /// has no name. An unknown name yields an empty list, not an error. A limited client gets only the cursors that it
     /// may use.
     void handle_list(const Requester& from, const pb::Request& request);
-    /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission.
+    /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission. A client with
+    /// the plain read permission gets Reason::cursor_owned if the cursor belongs to another client.
     ///
     /// If the request has an expected LSN and the cursor is elsewhere, responds with Reason::cursor_moved. The
     /// leader compares before it proposes the change.
     void handle_change(const Requester& from, const pb::Request& request);
     /// Sets or removes the cursors of a Kafka consumer group. Responds with Reason::fenced if the coordinator has been
     /// replaced, with Reason::cursor_limit if the cursors do not fit, with Reason::too_large if their metadata does
-    /// not fit, and with Errc::denied if one has a hold.
+    /// not fit, and with Errc::denied if one has a hold or belongs to another client.
     void handle_commit_offsets(const Requester& from, const pb::Request& request);
 
     /// Asserts the invariants in the class comment, and returns true.
@@ -47,6 +48,7 @@ public:
 
 private:
     bool check_cursor_permission(const Requester& from, const pb::CursorChange& params);
+    bool check_owner(const Requester& from, const pb::Command& command, const CursorId& cursor);
     void change_cursor_with_its_hold(const Requester& from, pb::Request request);
     Result<void> check_cursor_change(const pb::CursorChange& params) const;
     Result<void> check_cursor_pattern(const pb::CursorChange& params) const;
@@ -54,7 +56,7 @@ private:
     bool has_made_last_change(const pb::Request& request) const;
     void send_mismatch(const Requester& to, const pb::Request& request) const;
 
-    bool is_unchanged(const pb::CommitOffsets& commit) const;
+    bool is_unchanged(const pb::Command& command) const;
     void send_commit_result(const Requester& to, const pb::CommitOffsets& commit, const state::ApplyResult& effects);
 
     bool has_applied_all_holds() const;

@@ -50,11 +50,18 @@ bool is_valid_description(const GatewayInfo& row) {
     return row.incarnation() != 0 && row.ByteSizeLong() <= kGatewayInfoBytesMax && has_valid_listeners(row);
 }
 
-Result<void> check_tokens(const pb::ChangeTokens& params) {
+Result<void> check_tokens(const pb::ChangeTokens& params, uint32_t feature_level) {
     for (const pb::TokenInfo& token : params.put()) {
         const auto permissions = parse_permissions(token.permissions());
         if (!permissions || !conf::is_valid_token({token.name(), *permissions, token.hash()}))
             return error(Errc::bad_input, "a token has an invalid name, permission or hash");
+        // A gateway of the previous release would ignore the token.
+        if (permissions->monitor && feature_level < state::kOwnershipLevel)
+            return error(Errc::too_new,
+                         fmt::format("a token with the monitor permission requires feature level {}, but the cluster "
+                                     "has level {}",
+                                     state::kOwnershipLevel, feature_level),
+                         "upgrade all members and gateways, and run raftctl feature raise");
     }
     return {};
 }
@@ -172,6 +179,20 @@ bool GatewayService::check_ready(const Requester& from) {
     return false;
 }
 
+/// Returns the key that is revoked when `member` is removed, after its gateway has sent a heartbeat on `conn`.
+uint64_t GatewayService::key_to_revoke(const ClientConn& conn, const MemberInfo& member, bool has_stated_id) const {
+    if (!conn.principal || state_.feature_level() < state::kOwnershipLevel) return 0;
+
+    // A certificate states only the member's name, which a replacement shares. The key of the successor's gateway must
+    // not be recorded for its predecessor.
+    const bool has_successor = std::ranges::any_of(context_.members, [&](const auto& other) {
+        return other.first > member.id && other.second.name == member.name;
+    });
+    if (has_stated_id && !has_successor) return conn.principal->key_id;
+    const GatewayInfo* stored = proto::find_gateway(contents().table(), raw(member.id));
+    return stored != nullptr ? stored->key_id() : 0;
+}
+
 /// Validates a gateway's description of itself, and fills in the fields that the leader decides.
 Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo row) const {
     row.set_can_append(!conn.principal || (has_permission(conn.principal->permissions, Permission::append) &&
@@ -182,6 +203,7 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
     // Alarms and reports change often, so they stay out of the replicated table.
     row.clear_alarms();
     row.clear_report();
+    row.clear_key_id();
 
     // A standalone gateway without a broker ID gets an ID from its incarnation. The highest bit keeps it apart from the
     // IDs of brokers and members.
@@ -205,6 +227,7 @@ Result<GatewayInfo> GatewayService::make_row(const ClientConn& conn, GatewayInfo
                          fmt::format("the certificate of {} is not valid for the gateway of member {}",
                                      conn.principal->name, row.name()),
                          "give the gateway the certificate of its member");
+        row.set_key_id(key_to_revoke(conn, member, row.id() != 0));
         row.set_id(raw(id));
         return row;
     }
@@ -489,7 +512,7 @@ void GatewayService::handle_list_tokens(const Requester& from, const pb::Request
 
 void GatewayService::handle_change_tokens(const Requester& from, const pb::Request& request) {
     if (!check_ready(from)) return;
-    if (const Result<void> valid = check_tokens(request.change_tokens()); !valid)
+    if (const Result<void> valid = check_tokens(request.change_tokens(), state_.feature_level()); !valid)
         return send_error(clients_, from, valid.error());
     if (const Result<void> valid = check_revoked_keys(request.change_tokens(), context_.options.settings.tls); !valid)
         return send_error(clients_, from, valid.error());

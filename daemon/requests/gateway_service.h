@@ -71,6 +71,7 @@ private:
 
     const pb::GatewayState& contents() const;
     bool update_term();
+    uint64_t key_to_revoke(const ClientConn& conn, const MemberInfo& member, bool has_stated_id) const;
     Result<pb::GatewayInfo> make_row(const ClientConn& conn, pb::GatewayInfo row) const;
     Result<void> check_available(const pb::GatewayInfo& row) const;
     pb::Command make_command(const pb::Request& request) const;

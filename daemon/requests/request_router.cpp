@@ -45,17 +45,17 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kPing, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_ping>, Sender::any},
     {ControlRequest::kStatus, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_status>, Sender::any},
     {ControlRequest::kTimes, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_latencies>},
-    {ControlRequest::kEvents, Permission::read, RunsOn::any, dispatch<&StatusRequests::handle_events>},
+    {ControlRequest::kEvents, Permission::monitor, RunsOn::any, dispatch<&StatusRequests::handle_events>},
     {ControlRequest::kDump, Permission::admin, RunsOn::any, dispatch<&StatusRequests::handle_dump>},
     {ControlRequest::kFault, Permission::admin, RunsOn::any, dispatch<&FaultRequests::handle_fault>},
 
-    {ControlRequest::kListMembers, Permission::read, RunsOn::any, dispatch<&MemberRequests::handle_list>},
+    {ControlRequest::kListMembers, Permission::monitor, RunsOn::any, dispatch<&MemberRequests::handle_list>},
     {ControlRequest::kGenesis, Permission::read, RunsOn::any,
      dispatch<&MemberRequests::handle_genesis>},  // backups contain the genesis too
     // Even a dry run makes this member connect to arbitrary addresses.
     {ControlRequest::kChangeMembers, Permission::admin, RunsOn::leader, dispatch<&MemberRequests::handle_change>},
     {ControlRequest::kTransferLeader, Permission::admin, RunsOn::leader, dispatch<&MemberRequests::handle_transfer>},
-    {ControlRequest::kFeatures, Permission::read, RunsOn::leader, dispatch<&FeatureRequests::handle_show>},
+    {ControlRequest::kFeatures, Permission::monitor, RunsOn::leader, dispatch<&FeatureRequests::handle_show>},
     {ControlRequest::kRaiseFeature, Permission::admin, RunsOn::leader, dispatch<&FeatureRequests::handle_raise>},
 
     {ControlRequest::kOpenProducer, Permission::append, RunsOn::leader, dispatch<&ProducerService::handle_open>,

@@ -30,6 +30,7 @@ void describe_checkpoint(const state::State& state, uint64_t id, pb::CheckpointI
     info.set_sha256(std::string(as_text(ByteView(checkpoint.sha256))));
     info.set_committed_index(raw(checkpoint.committed));
     info.set_time_ms(raw(checkpoint.touched_ms));
+    info.set_name(state.retention().checkpoints().name());
 }
 
 Error explain_rejection(const state::State& state, Rejection rejection, const CursorId& cursor) {
@@ -63,6 +64,10 @@ Error explain_rejection(const state::State& state, Rejection rejection, const Cu
 
         case Rejection::held:
             return error(Errc::denied, "cursor " + cursor.name + " has a hold, so only an admin may change it");
+        case Rejection::other_owner:
+            return error(Errc::denied, Reason::cursor_owned, "cursor " + cursor.name + " belongs to another client",
+                         "use another name, or have an admin free the cursor by setting it with raftctl cursor set "
+                         "or, for a Kafka group, raftctl group reset");
         case Rejection::other_pattern:
             return proto::other_pattern_error(cursor.name,
                                               state.retention().cursors().find(kNoTopic, cursor.name)->read().pattern);
@@ -86,6 +91,7 @@ Error explain_rejection(const state::State& state, Rejection rejection, const Cu
         case Rejection::upload_complete:
             return error(Errc::conflict, "the upload has become a complete checkpoint, which was not deleted",
                          "raftctl checkpoint list");
+        case Rejection::other_name:  // only the handler knows the request's name
         case Rejection::malformed:
         case Rejection::none: break;
     }

@@ -253,10 +253,10 @@ void StatusRequests::handle_status(const Requester& from, const pb::Request& req
         for (const LimitUsage& limit : limits_.limits()) proto::set_limit(*status.add_limits(), limit);
         for (const ClientBytes& writer : clients_.largest_writers()) proto::set_writer(*status.add_writers(), writer);
 
-        // Every client may request the status, but the names of cursors require the read permission.
-        const bool can_read = has_permission(clients_.find(from.conn)->caller->permissions, Permission::read) &&
-                              has_permission(from.permissions(), Permission::read);
-        if (can_read && status.has_committed_in_term()) cursor_lag_.add_cursors(status);
+        // Every client may request the status, but the names of cursors require the monitor permission.
+        const bool can_monitor = has_permission(clients_.find(from.conn)->caller->permissions, Permission::monitor) &&
+                                 has_permission(from.permissions(), Permission::monitor);
+        if (can_monitor && status.has_committed_in_term()) cursor_lag_.add_cursors(status);
     }
 
     send_response(clients_, from, response);

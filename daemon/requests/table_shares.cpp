@@ -167,9 +167,9 @@ Error share_error(const Principal& caller, size_t table, const state::Holding& h
 
 }  // namespace
 
-uint64_t owner_of(const Principal& caller) {
-    return caller.permissions.is_limited() ? std::max<uint64_t>(checksum(as_bytes(caller.name)), 1) : 0;
-}
+uint64_t owner_named(std::string_view name) { return std::max<uint64_t>(checksum(as_bytes(name)), 1); }
+
+uint64_t owner_of(const Principal& caller) { return caller.permissions.is_limited() ? owner_named(caller.name) : 0; }
 
 TableShares::Claim::Claim(TableShares& shares, uint64_t owner, const Amounts& amounts)
     : shares_(shares), owner_(owner), amounts_(amounts) {

@@ -15,6 +15,8 @@
 
 namespace raftd::daemon {
 
+/// Returns the owner that stands for the credentials called `name`, which is never 0.
+uint64_t owner_named(std::string_view name);
 /// Returns the owner of the entries that `caller` adds, which is 0 unless the caller is limited. Credentials with the
 /// same name are the same owner.
 uint64_t owner_of(const Principal& caller);

@@ -77,7 +77,7 @@ podMonitor:
   labels: {}
   # At most 3m. Prometheus ignores a sample after five minutes, and RaftdNoMetrics would then page.
   interval: 15s
-  # Required with TLS: a Secret like tls.secretName, for a client that has the permission `read` in tls.clients.
+  # Required with TLS: a Secret like tls.secretName, for a client that has the permission `monitor` in tls.clients.
   tlsSecretName: ""
 
 # The alerts of alerts.yml for this release. Requires podMonitor.

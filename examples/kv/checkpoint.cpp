@@ -16,19 +16,21 @@ using raftd::Client;
 using raftd::Lsn;
 using raftd::Result;
 
+constexpr std::string_view kCheckpointName = "kv";
+
 Result<LoadedState> load_newest(Client& client) {
-    TRY(checkpoint, client.load_checkpoint());
+    TRY(checkpoint, client.load_checkpoint(kCheckpointName));
     if (!checkpoint) return LoadedState{};
     TRY(store, Store::load(checkpoint->data));
     return LoadedState{std::move(store), checkpoint->upto};
 }
 
 Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn last_known) {
-    TRY(checkpoints, client.checkpoints());
+    TRY(checkpoints, client.checkpoints(kCheckpointName));
     for (const Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete && checkpoint.upto > last_known) return checkpoint.upto;
 
-    TRY(uploaded, client.store_checkpoint(upto, store.save()));
+    TRY(uploaded, client.store_checkpoint(kCheckpointName, upto, store.save()));
     // The checkpoint replaces these records. Those that a hold keeps go with a later checkpoint.
     const auto trimmed = client.trim(upto + 1);
     if (!trimmed && trimmed.error().reason != raftd::Reason::held) return trimmed.error();

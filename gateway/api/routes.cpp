@@ -42,6 +42,10 @@ const Parameter kAsOf{"as_of", ParamType::number_or_zero,
 const Parameter kRulePattern{"pattern", ParamType::pattern,
                              "a topic's name, which also covers its partitions, or a prefix followed by `*`", true};
 
+const Parameter kCheckpointName{"name", ParamType::name,
+                                "the application's name; the status is 409 if the checkpoints have another name", true};
+const Parameter kOptionalCheckpointName{kCheckpointName.name, kCheckpointName.type, kCheckpointName.description};
+
 const std::optional<Permission> kPublic;
 
 const std::vector<Route> kRoutes{
@@ -242,8 +246,8 @@ const std::vector<Route> kRoutes{
      Operation::list_checkpoints,
      Permission::read,
      "Lists all checkpoints, oldest first, including incomplete uploads. A checkpoint is an application's state as of "
-     "an LSN, stored in the cluster. All applications and topics share one series of checkpoints.",
-     {},
+     "an LSN, stored in the cluster. A cluster has one series of checkpoints, which has one name.",
+     {kOptionalCheckpointName},
      "URL/v1/checkpoints"},
     {"PUT",
      "/v1/checkpoints/UPTO",
@@ -251,16 +255,16 @@ const std::vector<Route> kRoutes{
      Permission::admin,
      "Stores the body as the checkpoint that covers all records up to the LSN UPTO. The request needs a "
      "`Content-Length` of at most 16 MiB. Repeating an identical upload succeeds.",
-     {},
-     "-X PUT --data-binary 'state' URL/v1/checkpoints/1"},
+     {kCheckpointName},
+     "-X PUT --data-binary 'state' 'URL/v1/checkpoints/1?name=shop'"},
     {"GET",
      "/v1/checkpoints/UPTO",
      Operation::get_checkpoint,
      Permission::read,
      "Returns the data of the checkpoint for the LSN UPTO, or of the newest checkpoint if UPTO is `latest`. The "
      "response has the headers `Raftd-Upto` and `Raftd-Sha256`.",
-     {},
-     "URL/v1/checkpoints/latest"},
+     {kCheckpointName},
+     "'URL/v1/checkpoints/latest?name=shop'"},
     {"DELETE",
      "/v1/checkpoints/UPTO",
      Operation::delete_checkpoint,
@@ -268,7 +272,8 @@ const std::vector<Route> kRoutes{
      "Deletes the checkpoint and the incomplete uploads for the LSN UPTO. The newest checkpoint keeps the records "
      "after it on disk, even if their topics no longer need them.",
      {{"id", ParamType::number, "delete only the entry with this `id`, so that a retry spares a later checkpoint"},
-      {"incomplete", ParamType::flag, "respond with 409 instead of deleting a complete checkpoint"}},
+      {"incomplete", ParamType::flag, "respond with 409 instead of deleting a complete checkpoint"},
+      kOptionalCheckpointName},
      "-X DELETE URL/v1/checkpoints/1"},
     {"GET",
      "/v1/retention",
@@ -365,21 +370,21 @@ const std::vector<Route> kRoutes{
     {"GET",
      "/v1/events",
      Operation::events,
-     Permission::read,
+     Permission::monitor,
      "Returns the members' recent events, oldest first, like `raftctl events -o json`.",
      {{"count", ParamType::number, "the number of events to return; the default is 20"}},
      "URL/v1/events"},
     {"GET",
      "/v1/history",
      Operation::history,
-     Permission::read,
+     Permission::monitor,
      "Returns the leader, the commit LSN and each member's lag over the last 15 minutes, sampled every 5 seconds.",
      {},
      "URL/v1/history"},
     {"GET",
      "/v1/watch",
      Operation::watch,
-     Permission::read,
+     Permission::monitor,
      "Streams the status, why and events documents as server-sent events named `status`, `why` and `events`. "
      "Sends each document on connection and again when it changes. The gateway checks for changes once per "
      "second.",
@@ -402,7 +407,7 @@ const std::vector<Route> kRoutes{
     {"GET",
      "/metrics",
      Operation::metrics,
-     Permission::read,
+     Permission::monitor,
      "Returns the metrics of all members and of this gateway in the Prometheus text format.",
      {},
      "URL/metrics"},

@@ -25,6 +25,7 @@ constexpr uint32_t kPartRefusalsMax = 3;
 view::Json checkpoint_json(const Checkpoint& checkpoint) {
     return view::Json::object()
         .add("id", checkpoint.id)
+        .add("name", checkpoint.name)
         .add("upto", raw(checkpoint.upto))
         .add("size", checkpoint.size)
         .add("sha256", to_hex(checkpoint.sha256))
@@ -82,10 +83,13 @@ public:
                       const std::string& caller)
         : RequestHandler(context, id),
           operation_(parsed.route->operation),
+          name_(parsed.text("name")),
           usage_(context.quotas, caller),
           leader_call_(context.session, usage_),
           timeout_(context.session.pool(), context.clock.now()) {
         if (operation_ != Operation::list_checkpoints) error_ = parse_upto(parsed.path_param);
+        if (const Result<void> valid = proto::check_checkpoint_name(name_); !valid && parsed.has("name"))
+            error_ = to_http_error(valid.error());
         if (is_upload() && !error_) error_ = start_body(request);
     }
     ~CheckpointHandler() override {
@@ -199,7 +203,7 @@ private:
 
     void request_list() {
         pb::Request request;
-        request.mutable_checkpoints();
+        request.mutable_checkpoints()->set_name(name_);
         leader_call_.start(request.SerializeAsString());
         enter(Step::listing);
     }
@@ -216,6 +220,7 @@ private:
             // Checking the list again yields the exact status, or resumes an upload that the cluster has discarded.
             const bool is_outdated =
                 response->error->code == Errc::conflict || response->error->code == Errc::not_found;
+            if (response->error->reason == Reason::other_checkpoint) return respond_error(*response->error);
             if (step_ != Step::storing || !is_outdated) return fail(*response->error);
             ++refusals_;
             if (refusals_ > kPartRefusalsMax) return fail(*response->error);
@@ -268,6 +273,7 @@ private:
 
         pb::Request request;
         pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+        part.set_name(name_);
         part.set_upto(raw(checkpoint_.upto));
         part.set_size(checkpoint_.size);
         part.set_sha256(std::string(as_text(ByteView(checkpoint_.sha256))));
@@ -376,6 +382,7 @@ private:
     bool fail(const Error& cause) { return fail(to_http_error(cause)); }
 
     const Operation operation_;
+    const std::string name_;  // empty only in a request for the list
     Quotas::Usage usage_;
     CallerCall leader_call_;
     Step step_ = Step::queued;

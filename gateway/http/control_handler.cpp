@@ -303,6 +303,7 @@ private:
         if (cause.reason == Reason::cursor_moved)
             return respond_error({412, error(Errc::conflict, Reason::condition_failed, cause.message, cause.hint)});
         if (cause.reason == Reason::trimmed) return handle_trimmed(cause);
+        if (cause.reason == Reason::cursor_owned) return respond_error(cause);
         // The leader's message names the gateway, but more permissions for the gateway would not help this caller.
         if (cause.code == Errc::denied && !request_.permissions().admin && !request_.permissions().is_limited())
             return respond_error(permission_error(*request_.caller, Permission::admin,
@@ -408,7 +409,7 @@ private:
                                            request_.path_param.substr(0, 200)));
 
         pb::Request request;
-        request.mutable_checkpoints();
+        request.mutable_checkpoints()->set_name(request_.text("name"));
         send(request.SerializeAsString());
         return std::nullopt;
     }

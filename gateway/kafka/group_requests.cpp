@@ -183,7 +183,8 @@ pb::CommitOffsets::Cursor to_cursor(TopicId topic, const Commit& commit) {
 /// Applies `changes` after the group's earlier commits, and then calls `then` with the first error. The changes can
 /// take several commands, so those of the topics before `failed_from` have been applied in any case.
 void commit_cursors(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
-                    CursorChanges changes, std::function<void(ErrorCode, TopicId failed_from)> then) {
+                    CursorChanges changes, std::function<void(ErrorCode, TopicId failed_from)> then,
+                    bool is_from_member = false) {
     if (changes.empty()) return then(ErrorCode::none, kNoTopic);
     const auto fail = [then, first = changes.begin()->first](ErrorCode error) { then(error, first); };
     await_turn(exchange, group, ticket, fail, [=, &exchange, changes = std::move(changes)]() mutable {
@@ -191,6 +192,7 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
         commit.set_name(cursor_name(group));
         commit.set_coordinator_epoch(*ticket);
+        commit.set_is_from_member(is_from_member);
         for (size_t bytes = 0; !changes.empty(); changes.erase(changes.begin())) {
             pb::CommitOffsets::Cursor cursor = to_cursor(changes.begin()->first, changes.begin()->second);
             bytes += cursor.ByteSizeLong() + 3;  // with its tag and length
@@ -203,7 +205,7 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
         exchange.query(exchange.on_behalf(request),
                        [=, &exchange, changes = std::move(changes)](const QueryResult& result) mutable {
                            if (!result) return fail(commit_error(exchange, result.error()));
-                           commit_cursors(exchange, group, ticket, std::move(changes), then);
+                           commit_cursors(exchange, group, ticket, std::move(changes), then, is_from_member);
                        });
     });
 }
@@ -291,12 +293,14 @@ void commit_offsets(Exchange& exchange, const OffsetCommitRequest& request, std:
         }
 
     if (newer_topic != nullptr) reassign(exchange, request.sender, *newer_topic);
-    commit_cursors(exchange, request.sender.group, ticket, std::move(changes),
-                   [&exchange, response, undecided](ErrorCode error, TopicId failed_from) {
-                       for (const auto& [topic, result] : *undecided)
-                           if (topic >= failed_from) *result = error;
-                       exchange.respond(std::move(*response));
-                   });
+    commit_cursors(
+        exchange, request.sender.group, ticket, std::move(changes),
+        [&exchange, response, undecided](ErrorCode error, TopicId failed_from) {
+            for (const auto& [topic, result] : *undecided)
+                if (topic >= failed_from) *result = error;
+            exchange.respond(std::move(*response));
+        },
+        assignment_index.has_value());
 }
 
 /// Adds `cursor` to `commits`, and returns the memory that this takes. Unless `adds_partitions` is true, fills in only

@@ -639,30 +639,32 @@ public:
     /// verifies it, so trim(`upto` + 1) is safe if the call succeeds. An identical call can be repeated, and resumes an
     /// interrupted upload. docs/guides/cpp.md shows a complete replica.
     ///
-    /// A cluster has one series of checkpoints, which all applications and topics share, so only one application per
-    /// cluster can use checkpoints.
+    /// A cluster has one series of checkpoints, so only one application per cluster can use checkpoints. `name`
+    /// identifies that application with up to 64 letters, digits and `-_.`. As long as the series has another name,
+    /// every function that takes a name fails with `conflict` and Reason::other_checkpoint.
     ///
     /// Fails with `conflict` if another checkpoint for `upto` or a later LSN exists, and with `not_found` if `upto` is
     /// outside the log, the log has gaps after it, or the checkpoint is dropped before it has been verified. Both are
     /// normal if another replica is ahead. Fails with `damaged` if the stored bytes differ from `data`.
-    [[nodiscard]] Result<Checkpoint> store_checkpoint(Lsn upto, std::string_view data);
+    [[nodiscard]] Result<Checkpoint> store_checkpoint(std::string_view name, Lsn upto, std::string_view data);
     /// Stores the content of the file `path` like store_checkpoint(), without holding it in memory. Also fails with
     /// `io` if the file cannot be read, and with `failed` if it changes during the call.
-    [[nodiscard]] Result<Checkpoint> store_checkpoint_file(Lsn upto, const std::string& path);
+    [[nodiscard]] Result<Checkpoint> store_checkpoint_file(std::string_view name, Lsn upto, const std::string& path);
     /// Downloads the newest checkpoint and verifies its SHA-256. Continue with a tail from its `upto` + 1, and load
     /// again if that tail fails with Reason::trimmed. Returns std::nullopt if there is no checkpoint and the log still
     /// starts at LSN 1. Starts over if the checkpoint is dropped during the download.
     ///
     /// Fails with `not_found` if there is no checkpoint and records were trimmed, with `damaged` if the data is
     /// corrupt, and with `unavailable` if five checkpoints in a row are dropped. No error has Reason::trimmed.
-    [[nodiscard]] Result<std::optional<CheckpointData>> load_checkpoint();
+    [[nodiscard]] Result<std::optional<CheckpointData>> load_checkpoint(std::string_view name);
     /// Downloads the newest checkpoint like load_checkpoint(), but into the file `path`, which is left alone if there
     /// is no checkpoint. The data is verified and synced as `PATH.tmp-XXXXXX` with mode 0600, and then renamed. After a
     /// failure or a crash, `path` is therefore unchanged or complete. Only a crash leaves the temporary file behind.
     ///
     /// Also fails with `io` if the file cannot be written, and with `bad_input` if `path` exists and is not a regular
     /// file, which includes a symbolic link.
-    [[nodiscard]] Result<std::optional<Checkpoint>> load_checkpoint_file(const std::string& path);
+    [[nodiscard]] Result<std::optional<Checkpoint>> load_checkpoint_file(std::string_view name,
+                                                                         const std::string& path);
 
     /// Uploads a checkpoint of `size` bytes that covers the records through `upto`. Each call to `read` must fill its
     /// argument with the next bytes of the data, whose hash is `sha256`. `read` must not use this client. For data in
@@ -674,14 +676,16 @@ public:
     /// Fails with `not_found` if `upto` is outside the log or the log has gaps after it, with `conflict` if a
     /// checkpoint for `upto` or a later LSN exists, with `damaged` if the earlier upload differs, or with the error of
     /// `read`.
-    [[nodiscard]] Result<Checkpoint> put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
+    [[nodiscard]] Result<Checkpoint> put_checkpoint(std::string_view name, Lsn upto, uint64_t size,
+                                                    const std::array<std::byte, 32>& sha256,
                                                     const std::function<Result<void>(MutableBytes)>& read);
-    /// Returns all checkpoints of the cluster, whoever stored them, oldest first, including incomplete uploads.
-    [[nodiscard]] Result<std::vector<Checkpoint>> checkpoints();
+    /// Returns the checkpoints, oldest first, including incomplete uploads. Without `name`, the series may have any
+    /// name.
+    [[nodiscard]] Result<std::vector<Checkpoint>> checkpoints(std::optional<std::string_view> name = std::nullopt);
     /// Downloads a complete checkpoint and passes its bytes to `write` in order. The caller must verify the SHA-256.
     /// Fails with `not_found` if the checkpoint has been dropped, with `damaged` if its data is corrupt, or with the
     /// error of `write`. load_checkpoint() and load_checkpoint_file() are simpler, and verify the data.
-    [[nodiscard]] Result<void> get_checkpoint(const Checkpoint& checkpoint,
+    [[nodiscard]] Result<void> get_checkpoint(std::string_view name, const Checkpoint& checkpoint,
                                               const std::function<Result<void>(ByteView)>& write);
     /// Removes a checkpoint or an incomplete upload that checkpoints() has returned, so that it no longer keeps deleted
     /// records on disk. Fails with `not_found` if the cluster does not have it, unless this call may have deleted it

@@ -169,6 +169,7 @@ struct Checkpoint {
     uint64_t received_bytes = 0;         // less than `size` while the upload is incomplete
     bool is_complete = false;            // all bytes were received, so the checkpoint can be downloaded
     uint64_t time_ms = 0;                // by the log's clock, in Unix milliseconds
+    std::string name = {};               // of the series; empty if the series predates feature level 6
 };
 
 }  // namespace raftd

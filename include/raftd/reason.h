@@ -39,6 +39,8 @@ enum class Reason : uint32_t {
     cursor_moved = 28,          // the cursor is not at the expected LSN
     policy_violation = 29,      // a topic's settings contradict a retention rule
     held = 35,                  // a cursor's hold has stopped a trim, which removed only the earlier records
+    other_checkpoint = 36,      // the cluster's checkpoints have another name
+    cursor_owned = 37,          // the cursor belongs to another client
 
     // Why the cluster does not accept appends
     busy = 40,                 // a queue or quota is full

@@ -15,11 +15,6 @@ constexpr std::string_view kUriScheme = "raftd://";
 constexpr size_t kClientNameMax = 64;
 constexpr std::string_view kTopicsMaxPrefix = "topics:";
 
-bool is_valid_client_name(std::string_view text) {
-    constexpr std::string_view kAllowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
-    return !text.empty() && text.size() <= kClientNameMax && text.find_first_not_of(kAllowed) == std::string_view::npos;
-}
-
 /// Removes and returns the text before the first `delimiter`, and drops the delimiter. Consumes all of `text`
 /// if there is no delimiter.
 std::string_view take_until(std::string_view& text, char delimiter) {
@@ -43,6 +38,7 @@ bool has_plain_permission(const Permissions& permissions, Permission required) {
         case Permission::cursor: return permissions.read || permissions.admin;
         case Permission::append: return permissions.append || permissions.admin;
         case Permission::describe: return permissions.read || permissions.append || permissions.admin;
+        case Permission::monitor: return permissions.monitor || permissions.read || permissions.admin;
         case Permission::admin: return permissions.admin;
     }
     return false;
@@ -76,6 +72,7 @@ std::string_view name_of(Permission permission) {
         case Permission::admin: return "admin";
         case Permission::cursor: return "cursor";
         case Permission::describe: return "describe";
+        case Permission::monitor: return "monitor";
     }
     return "?";
 }
@@ -93,8 +90,9 @@ Result<Grant> parse_grant(std::string_view text) {
 
 std::string text_of(const Permissions& permissions) {
     if (permissions.admin) return "admin";
-    if (permissions.append) return permissions.read ? "append+read" : "append";
-    if (permissions.read) return "read";
+    if (permissions.read) return permissions.append ? "append+read" : "read";
+    if (permissions.monitor) return permissions.append ? "append+monitor" : "monitor";
+    if (permissions.append) return "append";
 
     std::string text;
     for (const Grant& grant : permissions.grants)
@@ -114,6 +112,8 @@ std::optional<Permissions> parse_permissions(std::string_view text) {
             permissions.append = true;
         } else if (word == "read") {
             permissions.read = true;
+        } else if (word == "monitor") {
+            permissions.monitor = true;
         } else if (word.starts_with(kTopicsMaxPrefix) && permissions.topics_max == 0) {
             permissions.topics_max = parse_positive<uint32_t>(word.substr(kTopicsMaxPrefix.size()));
             if (permissions.topics_max == 0) return std::nullopt;
@@ -124,7 +124,9 @@ std::optional<Permissions> parse_permissions(std::string_view text) {
         }
     } while (!text.empty());
 
-    if (permissions.is_limited() && (permissions.read || permissions.append)) return std::nullopt;
+    const bool has_plain = permissions.read || permissions.append || permissions.monitor;
+    if (permissions.is_limited() && has_plain) return std::nullopt;
+    if (permissions.read) permissions.monitor = false;  // equal permissions have equal fields
     if (permissions.topics_max != 0 && std::ranges::count(permissions.grants, Permission::append, &Grant::action) == 0)
         return std::nullopt;
     return permissions;
@@ -163,6 +165,11 @@ bool Principal::operator==(const Principal& other) const {
            std::tie(other.cluster, other.member, other.permissions, other.name, other.is_gateway, other.hosts);
 }
 
+bool is_plain_name(std::string_view text) {
+    constexpr std::string_view kAllowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
+    return !text.empty() && text.size() <= kClientNameMax && text.find_first_not_of(kAllowed) == std::string_view::npos;
+}
+
 bool matches_host(std::string_view pattern, std::string_view host) {
     const std::string wanted = canonical_host(pattern), name = canonical_host(host);
     if (!wanted.starts_with("*.")) return !name.empty() && name == wanted;
@@ -197,7 +204,7 @@ std::optional<Principal> parse_principal(std::string_view uri) {
     if (kind != "client" || slash == std::string_view::npos) return std::nullopt;
     const auto permissions = parse_permissions(uri.substr(0, slash));
     uri.remove_prefix(slash + 1);
-    if (!permissions || !is_valid_client_name(uri)) return std::nullopt;
+    if (!permissions || !is_plain_name(uri)) return std::nullopt;
 
     principal.permissions = *permissions;
     principal.name = uri;

@@ -25,6 +25,7 @@ enum class Permission : uint8_t {
     admin,
     cursor,    // use a cursor or a consumer group; the plain `read` permission includes this
     describe,  // learn that a topic exists; every permission for the topic includes this
+    monitor,   // see metrics and events, but no records; the plain `read` permission includes this
 };
 /// Returns the lowercase name of `permission`.
 std::string_view name_of(Permission permission);
@@ -47,14 +48,15 @@ struct Permissions {
     bool admin = false;   // read, append and change the cluster
     std::vector<Grant> grants = {};
     uint32_t topics_max = 0;  // if not 0, replaces table_share() for topics, and counts those in the `append` grants
+    bool monitor = false;     // see metrics and events; never set together with `read`, which includes this
     static Permissions all() { return {true, true, true}; }
     bool is_limited() const { return !grants.empty(); }
     bool operator==(const Permissions&) const = default;
 };
 /// Returns how much a limited client may hold of a table that all clients share and whose limit is `limit`.
 constexpr uint64_t table_share(uint64_t limit) { return (limit + 3) / 4; }
-/// Formats `permissions` as `read`, `append`, `append+read` or `admin`, or like `read:order/*+cursor:shop+topics:10`.
-/// Returns an empty string for the empty set.
+/// Formats `permissions` as `monitor`, `read`, `append`, `append+monitor`, `append+read` or `admin`, or like
+/// `read:order/*+cursor:shop+topics:10`. Returns an empty string for the empty set.
 std::string text_of(const Permissions& permissions);
 /// Parses the result of text_of(). Returns std::nullopt if `text` is empty or invalid, has more than kGrantsMax grants,
 /// combines grants with plain permissions, or limits the number of topics without an `append` grant.
@@ -95,14 +97,16 @@ struct Principal {
     /// The trusted DNS names and IP addresses in a certificate from another certificate authority (access_list.h). Such
     /// a certificate states neither `cluster` nor `member`. Empty for the certificates that raftctl issues.
     std::vector<std::string> hosts{};
-    /// Identifies the public key in a client's certificate, and includes kKeyIdFlag. Is 0 for members and gateways,
-    /// whose certificates cannot be revoked, and for the holder of a token.
+    /// Identifies the public key in the certificate, and includes kKeyIdFlag. Is 0 for the holder of a token, and for
+    /// the certificates that cannot be revoked: those of members, and those that another authority issued to gateways.
     uint64_t key_id = 0;
     /// Ignores `key_id`, because a new key does not change the identity.
     bool operator==(const Principal& other) const;
 };
 /// The bit that is set in the ID of every key and in that of no token, so that one number identifies any credential.
 inline constexpr uint64_t kKeyIdFlag = uint64_t{1} << 63;
+/// Returns true if `text` has 1 to 64 letters, digits and `-_.`.
+bool is_plain_name(std::string_view text);
 /// Returns true if `pattern` is `host`, ignoring case, or if it is `*.` followed by `host` without its first label.
 bool matches_host(std::string_view pattern, std::string_view host);
 /// Returns true if one of `principal.hosts` matches `host`.

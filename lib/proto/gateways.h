@@ -36,6 +36,16 @@ inline bool is_key_revoked(const pb::TokenTable& table, uint64_t key_id) {
     return std::ranges::binary_search(table.revoked_keys(), key_id, {}, &pb::RevokedKey::id);
 }
 
+/// Makes `change` revoke the key `key_id` of the client or gateway `name`, unless `table` lists the key already.
+inline void add_revocation(pb::ChangeTokens& change, const pb::TokenTable& table, uint64_t key_id,
+                           const std::string& name, uint64_t time_ms) {
+    if (is_key_revoked(table, key_id)) return;
+    pb::RevokedKey& key = *change.add_revoke_keys();
+    key.set_id(key_id);
+    key.set_name(name);
+    key.set_time_ms(time_ms);
+}
+
 inline uint64_t count_standalone(const pb::GatewayTable& table) {
     return static_cast<uint64_t>(std::ranges::count_if(table.gateways(), &pb::GatewayInfo::is_standalone));
 }

@@ -64,4 +64,8 @@ std::string account_name(std::string_view caller);
 /// pattern, or empty if the cursor belongs to the entire log.
 Error other_pattern_error(std::string_view name, std::string_view pattern);
 
+/// Fails with `bad_input` if `name` is not a valid name for checkpoints. Fails with Reason::other_checkpoint if
+/// `series`, the name that the cluster's checkpoints have, is neither empty nor `name`.
+Result<void> check_checkpoint_name(std::string_view name, std::string_view series = {});
+
 }  // namespace raftd::proto

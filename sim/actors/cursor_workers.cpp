@@ -13,6 +13,10 @@ constexpr Duration kWorkerPoll = milliseconds(50), kWorkerPauseMax = seconds(2),
 CursorWorkers::CursorWorkers(SimContext& context, const Cluster& cluster, uint32_t first_host, uint32_t count)
     : SimActor(context), cluster_(cluster), random_(context.kernel.random.next()) {
     for (uint32_t i = 0; i < count; ++i) {
+        // With TLS, all workers but the last share a name, so that they still compete once one has claimed the cursor.
+        const auto certificate = network_.certificates.find(first_host + i);
+        if (certificate != network_.certificates.end() && i + 1 < count) certificate->second.name = "worker";
+
         workers_.emplace_back(kernel_, network_, first_host + i).client.restart(cluster.committed_addresses());
         kernel_.schedule_in(kWorkerPoll, actor_, 0, i);
     }
@@ -53,9 +57,11 @@ CursorWorkers::Step CursorWorkers::on_response(uint64_t worker_number, const pb:
         // the next read.
         const bool has_moved = static_cast<Reason>(response.error().reason()) == Reason::cursor_moved;
         if (has_moved && worker.step == Step::repeat_move) worker.lsn_min = move.lsn() + 1;
+        worker.is_locked_out |= static_cast<Reason>(response.error().reason()) == Reason::cursor_owned;
         return Step::read;
     }
 
+    if (worker.is_locked_out) fail_run("worker {} moved a cursor that belongs to another client", worker_number);
     const uint64_t winner = winners_.try_emplace(move.expected_lsn(), worker_number).first->second;
     if (winner != worker_number)
         fail_run("workers {} and {} both moved the cursor away from LSN {}", winner, worker_number,

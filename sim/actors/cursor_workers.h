@@ -27,7 +27,8 @@ private:
         Step step = Step::read;
         std::optional<Instant> sent_at;  // empty until the request of `step` is sent
         pb::Request move;
-        uint64_t lsn_min = 0;  // earlier responses prove that the cursor has reached this LSN
+        uint64_t lsn_min = 0;        // earlier responses prove that the cursor has reached this LSN
+        bool is_locked_out = false;  // a worker with another name has claimed the cursor, which nobody frees
     };
 
     Step on_response(uint64_t worker_number, const pb::Response& response);

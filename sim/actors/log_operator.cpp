@@ -194,6 +194,7 @@ void LogOperator::change_cursor(const pb::RetentionInfo& retention) {
 void LogOperator::put_checkpoint(const pb::RetentionInfo& retention) {
     upload_.assign(1 + random_.below(3000), static_cast<char>('a' + random_.below(26)));
     part_.set_upto(retention.last_lsn() - random_.below(retention.last_lsn() + 2 - retention.gapless_lsn()) / 2);
+    part_.set_name(random_.chance(0.1) ? "intruder" : "application");
     part_.set_size(upload_.size());
     part_.set_sha256(std::string(32, upload_.front()));
     put_checkpoint_part(0);
@@ -217,6 +218,9 @@ void LogOperator::put_checkpoint_part(uint64_t offset) {
 void LogOperator::on_upload_response(const pb::Response& response) {
     if (response.retained().checkpoints_size() != 1) return finish();
     const pb::CheckpointInfo& info = response.retained().checkpoints(0);
+    if (!info.name().empty() && info.name() != part_.name())
+        fail_run("the checkpoints have the name {}, but a part with the name {} was accepted", info.name(),
+                 part_.name());
     checkpoint_ids_.insert(info.id());
     if (info.committed_index() == 0) return put_checkpoint_part(info.received());
     coverage_.hit(CoveragePoint::checkpoint_put);

@@ -81,7 +81,8 @@ void GatewayFleet::start(uint32_t gateway, Slot& slot) {
         options.principal = network_.certificates[host_of(gateway)] = {.cluster = member->second.cluster,
                                                                        .permissions = Permissions::all(),
                                                                        .name = cluster_.member_name(gateway),
-                                                                       .is_gateway = true};
+                                                                       .is_gateway = true,
+                                                                       .key_id = ~uint64_t{gateway}};
 
     options.kafka.emplace();
     pb::GatewayInfo& self = options.self.emplace();

@@ -56,6 +56,7 @@ private:
     std::vector<std::unique_ptr<GatewayClient>> clients_;
     ControlClient topic_operator_, token_operator_;
     std::map<uint32_t, Instant> revoked_until_;  // by client
+    std::set<uint32_t> group_members_;           // the clients that commit the offsets of one group
 };
 
 GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped)
@@ -74,7 +75,10 @@ GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& 
     add(make_kafka_producer, ProducerKind::kafkajs, false);
     add(make_kafka_producer, ProducerKind::librdkafka, false);
     add(make_kafka_producer, knobs.few_producers ? ProducerKind::librdkafka : ProducerKind::plain, knobs.few_producers);
-    for (uint64_t count = random_.between(2, 3); count > 0; --count) add(make_kafka_consumer, random_.chance(0.3));
+    for (uint64_t count = random_.between(2, 3); count > 0; --count) {
+        add(make_kafka_consumer, random_.chance(0.3));
+        group_members_.insert(static_cast<uint32_t>(clients_.size()));
+    }
     add(make_kafka_committer);
     const bool is_first_sequenced = random_.chance(0.5);
     add(make_http_appender, kKeptHttpTopic, is_first_sequenced);
@@ -229,8 +233,9 @@ void GatewayWorkload::Impl::send_token_changes() {
 
         pb::TokenInfo& token = *request.mutable_change_tokens()->add_put();
         token.set_name(name);
-        // Half of the tokens are limited to patterns.
-        const char* const of_client = client % 2 == 0 ? "append+read" : "append:*+read:*+cursor:*";
+        // Half of the tokens are limited to patterns. Clients with different names need grants to share a group.
+        const bool is_plain = client % 2 == 0 && !group_members_.contains(client);
+        const char* const of_client = is_plain ? "append+read" : "append:*+read:*+cursor:*";
         const char* const of_admin = client % 2 == 0 ? "admin" : "admin:*+append:*+read:*+cursor:*";
         token.set_permissions(client == clients_.size() ? of_admin : of_client);
         token.set_hash(conf::hash_token(secret));

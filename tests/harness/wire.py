@@ -68,6 +68,7 @@ def put_checkpoint(stream, upto, size, sha256, data, offset=0):
     """Returns a request that uploads the part of a checkpoint that starts at `offset`."""
     part = b"\x08" + varint(upto) + b"\x10" + varint(size) + b"\x1a\x20" + sha256 + b"\x2a" + varint(len(data)) + data
     part += b"\x20" + varint(offset) if offset else b""
+    part += b"\x32\x03app"  # the name
     message = varint(PUT_CHECKPOINT << 3 | 2) + varint(len(part)) + part
     return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
 

@@ -19,9 +19,10 @@ IGNORED_RESULTS = [
     'client.cursor("c")', 'client.cursors()', 'client.set_cursor("c", raftd::Lsn{1})',
     'client.advance_cursor("c", raftd::Lsn{1})', 'client.delete_cursor("c")', 'client.trim(raftd::Lsn{1})',
     'client.retention()', 'client.set_retention({})',
-    'client.put_checkpoint({}, 0, {}, {})', 'client.checkpoints()', 'client.get_checkpoint({}, {})',
-    'client.delete_checkpoint({})', 'client.store_checkpoint({}, "x")', 'client.store_checkpoint_file({}, "f")',
-    'client.load_checkpoint()', 'client.load_checkpoint_file("f")',
+    'client.put_checkpoint("a", {}, 0, {}, {})', 'client.checkpoints()', 'client.get_checkpoint("a", {}, {})',
+    'client.delete_checkpoint({})', 'client.store_checkpoint("a", {}, "x")',
+    'client.store_checkpoint_file("a", {}, "f")',
+    'client.load_checkpoint("a")', 'client.load_checkpoint_file("a", "f")',
     'client.topic("t")', 'client.topics()', 'client.create_topics({"t"})', 'client.delete_topics({"t"})',
     'client.set_cursor("c", raftd::Position{1}, {.topic = "t"})', 'client.locate(raftd::Location::end())',
 ]
@@ -30,8 +31,8 @@ ERRORS = [
     '(void)client.append(nullptr)',
     '(void)client.append(42)',
     '(void)client.set_cursor("c", 1)',  # neither an LSN nor a position
-    '(void)client.put_checkpoint(raftd::Position{1}, 0, {}, {})',  # needs an LSN
-    '(void)client.store_checkpoint(raftd::Position{1}, "x")',
+    '(void)client.put_checkpoint("a", raftd::Position{1}, 0, {}, {})',  # needs an LSN
+    '(void)client.store_checkpoint("a", raftd::Position{1}, "x")',
     'client.trim(raftd::Position{1})', 'client.tail(raftd::Position{1})', 'client.set_cursor("c", raftd::Position{1})',
     '(void)client.consume("c", [](const raftd::Record&) { return false; })',  # would be taken for success
 ]

@@ -65,7 +65,7 @@ INVALID_VALUES = {
     f"{PLAIN},prometheusRule.enabled=true": "requires podMonitor.enabled",
     f"{PLAIN},{MONITORED},podMonitor.tlsSecretName=a": "podMonitor.tlsSecretName has no effect",
     f"{WITH_TLS},{MONITORED},tls.clients.a=read": "set podMonitor.tlsSecretName",
-    f"{WITH_TLS},{MONITORED},podMonitor.tlsSecretName=a,tls.clients.a=read:b": "tls.clients.NAME=read",
+    f"{WITH_TLS},{MONITORED},podMonitor.tlsSecretName=a,tls.clients.a=read:b": "tls.clients.NAME=monitor",
     f"{PLAIN},{MONITORED},networkPolicy.enabled=true,networkPolicy.clients[0].ipBlock.cidr=::/0": "lock out",
     f"{PLAIN},{SHOP_ONLY}": "no effect without networkPolicy.enabled",
     f"{PLAIN},networkPolicy.enabled=true,{SHOP_ONLY} --set '{EXTERNAL}'": "add an ipBlock",

@@ -13,13 +13,13 @@ void make_call(raftd::Client& client, const std::vector<std::string>& words) {
     if (words[0] == "store") {
         std::ostringstream data;
         data << std::cin.rdbuf();
-        std::cout << client.store_checkpoint(raftd::Lsn{std::stoull(words[1])}, data.str()).value().size;
+        std::cout << client.store_checkpoint("app", raftd::Lsn{std::stoull(words[1])}, data.str()).value().size;
     } else if (words[0] == "store_file") {
-        std::cout << client.store_checkpoint_file(raftd::Lsn{std::stoull(words[1])}, words[2]).value().size;
+        std::cout << client.store_checkpoint_file("app", raftd::Lsn{std::stoull(words[1])}, words[2]).value().size;
     } else if (words[0] == "load") {
-        if (const auto loaded = client.load_checkpoint().value()) std::cout << loaded->upto << ' ' << loaded->data;
+        if (const auto loaded = client.load_checkpoint("app").value()) std::cout << loaded->upto << ' ' << loaded->data;
     } else if (words[0] == "load_file") {
-        if (const auto loaded = client.load_checkpoint_file(words[1]).value()) std::cout << loaded->upto;
+        if (const auto loaded = client.load_checkpoint_file("app", words[1]).value()) std::cout << loaded->upto;
     } else {
         client.tail(raftd::Lsn{1}).next().value();
     }

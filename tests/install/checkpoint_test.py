@@ -103,7 +103,7 @@ class Calls(ProgramTest):
         self.assert_files()
 
     def test_the_hint_for_trimmed_records_leads_to_the_checkpoint(self):
-        self.cluster.run("checkpoint", "put", "-", "--upto", 2, "--trim", "--yes", stdin="state")
+        self.cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 2, "--trim", "--yes", stdin="state")
         self.assertIn("load_checkpoint()", self.call("tail", fails="not_found"))
 
     def test_corrupt_data_is_not_loaded(self):

@@ -249,6 +249,7 @@ class Checkpoint:
         sha256: The SHA-256 hash of the data, in hexadecimal.
         is_complete: Whether the upload has finished.
         time_ms: The time of the upload in milliseconds since the Unix epoch.
+        name: The name of the series of checkpoints, which is empty if the series predates feature level 6.
     """
 
     upto: int
@@ -256,6 +257,7 @@ class Checkpoint:
     sha256: str
     is_complete: bool
     time_ms: int
+    name: str = ""
 
 
 @dataclasses.dataclass(frozen=True)

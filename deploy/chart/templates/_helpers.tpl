@@ -250,11 +250,11 @@ envFrom:
   {{- end }}
 {{- end }}
 {{- if (.Values.podMonitor).enabled }}
-  {{- $hasReader := regexMatch "(^|[ +])(read|admin)($|[ +])" (.Values.tls.clients | default dict | values | join " ") }}
+  {{- $hasReader := regexMatch "(^|[ +])(monitor|read|admin)($|[ +])" (.Values.tls.clients | default dict | values | join " ") }}
   {{- if and .Values.unencrypted .Values.podMonitor.tlsSecretName }}
     {{- fail "podMonitor.tlsSecretName has no effect with unencrypted=true" }}
   {{- else if and .Values.tls.secretName (not (and .Values.podMonitor.tlsSecretName $hasReader)) }}
-    {{- fail "with TLS, Prometheus needs a client certificate; set podMonitor.tlsSecretName, and tls.clients.NAME=read for its name" }}
+    {{- fail "with TLS, Prometheus needs a client certificate; set podMonitor.tlsSecretName, and tls.clients.NAME=monitor for its name" }}
   {{- end }}
   {{- if and (.Values.networkPolicy).clients (not .Values.networkPolicy.prometheus) }}
     {{- fail "networkPolicy.clients could lock out the PodMonitor; also set networkPolicy.prometheus" }}

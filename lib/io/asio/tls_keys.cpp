@@ -201,7 +201,9 @@ int verify_callback(int preverify_ok, X509_STORE_CTX* chain) {
         return 0;
     }
 
-    if (!peer.is_member && !peer.principal.is_gateway) peer.principal.key_id = key_id_of(certificate);
+    // With another CA, a gateway may present the certificate of its member.
+    const bool may_be_member = peer.is_member || (peer.principal.is_gateway && peer.access != nullptr);
+    if (!may_be_member) peer.principal.key_id = key_id_of(certificate);
     if (!peer.is_revoked || !peer.is_revoked(peer.principal.key_id)) return 1;
     peer.rejection = "its certificate was revoked";
     X509_STORE_CTX_set_error(chain, X509_V_ERR_CERT_REVOKED);

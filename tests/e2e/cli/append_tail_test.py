@@ -131,7 +131,8 @@ class TailFlags(unittest.TestCase):
                      "append x --no-producer --producer y", "events -f -o json", "logs -o json", "cursor set x 0",
                      "cursor set x 1 --hold-max no", "retention set", "retention set --age x",
                      "retention set --bytes 0",
-                     "trim --before 0", "trim", "checkpoint put /no/such/file --upto 1", "checkpoint get -o json",
+                     "trim --before 0", "trim", "checkpoint put --name app /no/such/file --upto 1",
+                     "checkpoint get --name app -o json",
                      "bench append --batch 0", "debug bundle no/such/directory.tar"):
             with self.subTest(line):
                 code = {"checkpoint put": 6, "debug bundle": 1}.get(" ".join(line.split()[:2]), 2)

@@ -48,14 +48,15 @@ class Records(unittest.TestCase):
                                 10)  # a typo for 10GiB
         self.cluster.run("append", "young")
         self.check_confirmation(r"LSN 1 to 100[01]\b", "retention", "set", "--age", "1ms")
-        self.check_confirmation(r"LSN 1 to 500\b", "checkpoint", "put", "state.bin", "--upto", 500, "--trim")
+        self.check_confirmation(r"LSN 1 to 500\b", "checkpoint", "put", "--name", "app", "state.bin", "--upto", 500,
+                                "--trim")
         self.assertEqual(self.cluster.run("checkpoint", "list").stdout, "")
         # Records that a cursor holds are kept, so they are not counted.
         self.cluster.run("cursor", "set", "audit", 301, "--hold")
         self.check_confirmation(r"LSN 1 to 300\b", "trim", "--before", 900)
         self.cluster.run("cursor", "delete", "audit")
         # Trimming past a checkpoint also deletes the checkpoint.
-        self.cluster.run("checkpoint", "put", "state.bin", "--upto", 5)
+        self.cluster.run("checkpoint", "put", "--name", "app", "state.bin", "--upto", 5)
         self.check_confirmation("the newest checkpoint, for LSN 5", "trim", "--before", 900)
 
         code, seen = run_on_tty(directory, "n", "trim", "--before", 11)
@@ -72,7 +73,7 @@ class Records(unittest.TestCase):
         self.check_confirmation(r"age from 7 d.* to 1 d", "retention", "set", "--age", "1d")
         self.check_confirmation(r"bytes from 20 GiB to 1 GiB, records from off to 5000", "retention", "set", "--bytes",
                                 "1GiB", "--records", 5000, "--age", "8d")
-        self.cluster.run("checkpoint", "put", "state.bin", "--upto", 10, "--trim")
+        self.cluster.run("checkpoint", "put", "--name", "app", "state.bin", "--upto", 10, "--trim")
         self.cluster.run("retention", "set", "--records", 500, "--yes")
         until(lambda: self.first() == 502, "the retention policy is applied")
         self.cluster.run("retention", "set", "--records", 500)
@@ -118,7 +119,7 @@ class Records(unittest.TestCase):
             cluster.run("append", "a", "b", "c", "d", "e")
             cluster.run("cursor", "set", "audit", 2, "--hold")
             for held, line, expected in ((2, "trim --before 5", 7),
-                                         (3, "checkpoint put cluster.toml --upto 5 --trim", 0)):
+                                         (3, "checkpoint put --name app cluster.toml --upto 5 --trim", 0)):
                 code, seen = run_on_tty(cluster.dir, move_hold_and_confirm, *line.split())
                 self.assertEqual((code, "cursor audit" in seen), (expected, True), seen)
                 self.assertEqual(json.loads(cluster.run("retention", "show", "-o", "json").stdout)["first_lsn"], held)
@@ -163,7 +164,7 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
             wire.receive(upload)
 
     def put(self):
-        self.cluster.run("checkpoint", "put", "state.bin", "--upto", 1)
+        self.cluster.run("checkpoint", "put", "--name", "app", "state.bin", "--upto", 1)
 
     def replace(self):
         self.cluster.run("checkpoint", "delete", 1, "--yes")
@@ -240,7 +241,7 @@ class DryRun(unittest.TestCase):
             file.write_text(edited)
             for line in ("member apply", "member replace n1 --local", "member remove n1", "trim --before 2",
                          "retention set --records 1", "cursor set audit 2", "cursor delete audit",
-                         "checkpoint put cluster.toml --upto 1 --trim"):
+                         "checkpoint put --name app cluster.toml --upto 1 --trim"):
                 cluster.run(*line.split(), "--dry-run", "--yes", check=False if "remove" in line else 0)
                 self.assertEqual(self.read_last_index(cluster), last_index, line)
                 self.assertEqual((file.read_text(), sorted(cluster.dir.iterdir())), (edited, names), line)
@@ -277,8 +278,8 @@ class Clusters(unittest.TestCase):
 
             run("append", "one")
             self.assertIn(f"&& raftctl --cluster {cluster.dir} destroy", run("destroy", check=7))
-            run("checkpoint", "put", "-", "--upto", 1, stdin="state")
-            self.assertIn(f"raftctl --cluster {cluster.dir} tail --from 2", run("checkpoint", "get"))
+            run("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="state")
+            self.assertIn(f"raftctl --cluster {cluster.dir} tail --from 2", run("checkpoint", "get", "--name", "app"))
 
             endpoint = cluster.status()["members"][0]["client"]
             done = raftctl("append", "--endpoint", endpoint, "--expect-lsn", 1, "two", cwd=cluster.work, check=7)

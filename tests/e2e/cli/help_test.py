@@ -207,10 +207,11 @@ class Hints(unittest.TestCase):
             cluster.run("append", *range(1, 69))
             cluster.run("cursor", "set", "--hold", "--", "-a b", 1)
             (cluster.dir / "state").write_text("of the application")
-            cluster.run("checkpoint", "put", "state", "--upto", 5)
+            cluster.run("checkpoint", "put", "--name", "app", "state", "--upto", 5)
             cluster.run("debug", "bundle", "there.tar")
             for line, code in (("get 900", 6), ("get 0", 2), ("tail --cursor 'a c'", 6),
-                               ("tail --cursor 'a c' -n 3", 2), ("cursor get nope", 6), ("checkpoint get state", 7),
+                               ("tail --cursor 'a c' -n 3", 2), ("cursor get nope", 6),
+                               ("checkpoint get --name app state", 7),
                                ("cursor delete -- '-a b'", 2), ("debug bundle there.tar", 7), ("events nope", 6),
                                ("tail --data base64", 2), ("help backup", 2), ("help nonsense", 2),
                                ("append --producer job --resume -- other", 2), ("append --expect-lsn 9 'x y'", 7),

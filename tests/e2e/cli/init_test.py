@@ -169,7 +169,7 @@ class Destinations(unittest.TestCase):
         cls.cluster.__exit__(None, None, None)
 
     def test_empty_name_or_missing_directory_is_rejected(self):
-        for command in (["snapshot", "save"], ["checkpoint", "get"]):
+        for command in (["snapshot", "save"], ["checkpoint", "get", "--name", "app"]):
             self.assertIn("is empty", self.cluster.run(*command, "", check=2).stderr)
             self.assertEqual(hints_of(self.cluster.run(*command, "gone/x", check=6)),
                              [f"mkdir -p {self.cluster.dir}/gone"])

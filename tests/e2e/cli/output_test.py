@@ -235,8 +235,9 @@ class Quiet(unittest.TestCase):
             file.write_text(file.read_text().replace("priority = 0", "priority = 1"))
             check_silent("member apply --yes", "member apply --rebase", "member set n1 --priority 2", "snapshot take",
                          "snapshot save ../backup.tar", "trim --before 2 --yes", "retention set --age 8d",
-                         "cursor set audit 2", "cursor delete audit", "checkpoint put cluster.toml --upto 2",
-                         "checkpoint get ../state", "feature raise", "fault clear n1", "debug bundle ../bundle.tar",
+                         "cursor set audit 2", "cursor delete audit", "checkpoint put --name app cluster.toml --upto 2",
+                         "checkpoint get --name app ../state", "feature raise", "fault clear n1",
+                         "debug bundle ../bundle.tar",
                          "wait healthy", "stop", "snapshot restore ../backup.tar ../new",
                          "recover --force-new-cluster n1 --yes", "tls init", "tls renew", "destroy --yes")
 

@@ -37,7 +37,7 @@ STREAMS = (
     Stream("tail --topic big -n all", rb"(x{999}\n){300}"),
     Stream("tail --topic big -n all -o json", rb'\{"schema":1,"records":\[(\{[^}]*\},?){300}\]\}\n'),
     Stream("get --topic blob 1", rb"(x{999}\n){300}"),
-    Stream("checkpoint get -", rb"(x{999}\n){300}"),
+    Stream("checkpoint get --name app -", rb"(x{999}\n){300}"),
     Stream("snapshot save -", TAR, closed_code=1),
     Stream("debug bundle -", TAR, closed_code=1),
     Stream("append --topic new --file input", rb"(\d+\n){300}"),
@@ -121,7 +121,7 @@ class Streams(unittest.TestCase):
         cls.cluster.run("append", "--topic", "big", "--file", "input")
         cls.cluster.run("append", "--topic", "blob", "--file", "input", "--format", "raw")
         cls.cluster.run("append", "--topic", "small", "first")
-        cls.cluster.run("checkpoint", "put", "input", "--upto", 1)
+        cls.cluster.run("checkpoint", "put", "--name", "app", "input", "--upto", 1)
 
     def start(self, command, output, prefix=(), **options):
         """Starts raftctl with the descriptor `output`, which it then owns, and with one line of input."""

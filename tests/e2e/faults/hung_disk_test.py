@@ -97,7 +97,7 @@ class HungDisk(unittest.TestCase):
             with wire.handshake((host, int(port))) as upload:  # remains incomplete, for the same LSN
                 upload.sendall(wire.put_checkpoint(1, 1, 1000, bytes(32), bytes(400)))
                 wire.receive(upload)
-            cluster.run("checkpoint", "put", "state.bin", "--upto", 1)
+            cluster.run("checkpoint", "put", "--name", "app", "state.bin", "--upto", 1)
             with self.hang(leader):
                 delete()
                 self.assertEqual(cluster.run("checkpoint", "list").stdout, "")

@@ -377,7 +377,7 @@ class HostileClients(GatewayCase):
                             abandoned.send(f"POST /v1/records?{query}", record)
                         abandoned.push()
                 for _ in range(2):
-                    flood.send("PUT /v1/checkpoints/1", record * 15, missing_bytes=MIB)
+                    flood.send("PUT /v1/checkpoints/1?name=app", record * 15, missing_bytes=MIB)
                 flood.push()
                 for _ in range(share):
                     flood.send("POST /v1/records", record[1:], missing_bytes=1)

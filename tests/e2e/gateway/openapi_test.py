@@ -176,18 +176,18 @@ class OpenApi(unittest.TestCase):
         client.call("DELETE", "/v1/cursors/kafka%2Fbilling", status=204)
 
     def call_checkpoint_routes(self, client, cluster):
-        client.call("GET", "/v1/checkpoints/latest", status=404)
+        client.call("GET", "/v1/checkpoints/latest?name=app", status=404)
         state = bytes(range(251)) * 3000  # three parts
-        stored = client.call("PUT", "/v1/checkpoints/2", state)[1]
+        stored = client.call("PUT", "/v1/checkpoints/2?name=app", state)[1]
         self.assertEqual(stored["sha256"], hashlib.sha256(state).hexdigest())
-        response, data = client.call("GET", "/v1/checkpoints/latest")
+        response, data = client.call("GET", "/v1/checkpoints/latest?name=app")
         self.assertEqual((response.headers["Raftd-Upto"], response.headers["Raftd-Sha256"]), ("2", stored["sha256"]))
         self.assertTrue(data == state)
         self.assertEqual(len(client.call("GET", "/v1/checkpoints")[1]["checkpoints"]), 1)
         self.assertIn(stored["sha256"], cluster.run("checkpoint", "list", "-o", "json").stdout)
-        client.call("PUT", "/v1/checkpoints/2", b"other", status=409)
-        client.call("PUT", "/v1/checkpoints/99", b"early", status=416)
-        client.call("PUT", "/v1/checkpoints/3", headers={"Content-Length": str((16 << 20) + 1)}, status=413)
+        client.call("PUT", "/v1/checkpoints/2?name=app", b"other", status=409)
+        client.call("PUT", "/v1/checkpoints/99?name=app", b"early", status=416)
+        client.call("PUT", "/v1/checkpoints/3?name=app", headers={"Content-Length": str((16 << 20) + 1)}, status=413)
         for status in (204, 404):
             client.call("DELETE", "/v1/checkpoints/2", status=status)
 

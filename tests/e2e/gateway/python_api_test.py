@@ -79,7 +79,8 @@ class Api(OneMember):
         for kind, calls in (
                 (TypeError, (lambda: log.append("a", None), lambda: log.append({"a": 1}), lambda: log.get(True),
                              lambda: log.append("a", expect_lsn="1"), lambda: log.tail(None), lambda: log.cursor(1),
-                             lambda: log.consume("c", None), lambda: log.put_checkpoint(1, 5), lambda: log.resolve(1),
+                             lambda: log.consume("c", None), lambda: log.put_checkpoint(1, 5, name="app"),
+                             lambda: log.resolve(1),
                              lambda: raftd.Log([self.url]), lambda: raftd.Log(self.url, timeout=None))),
                 (ValueError, (log.append, log.take_over, lambda: log.resume([]), lambda: log.append("a", expect_lsn=0),
                               lambda: log.get(0), lambda: log.tail(-1), lambda: log.tail(to=0),
@@ -87,7 +88,7 @@ class Api(OneMember):
                               lambda: log.set_cursor("c", 1, advance=True, hold=True),
                               lambda: log.tail(timeout=0), lambda: log.set_cursor("", 1),
                               lambda: log.set_cursor("c", 1, expect_lsn=-1), lambda: log.consume("", print),
-                              lambda: log.get_checkpoint(0), lambda: raftd.Log(self.url, producer="")))):
+                              lambda: log.get_checkpoint(0, name="app"), lambda: raftd.Log(self.url, producer="")))):
             for call in calls:
                 self.assertRaises(kind, call)
         self.assertEqual((list(log.tail()), log.cursors()), before)
@@ -200,15 +201,16 @@ class Api(OneMember):
     def test_checkpoints(self):
         log, data = self.log(), bytes(range(256)) * 100
         lsn = log.append("a", "b").last_lsn
-        self.assertIsNone(log.get_checkpoint())
-        stored = log.put_checkpoint(lsn, data)
+        self.assertIsNone(log.get_checkpoint(name="app"))
+        stored = log.put_checkpoint(lsn, data, name="app")
         self.assertEqual((stored.upto, stored.size, stored.is_complete), (lsn, len(data), True))
         self.assertEqual([found.sha256 for found in log.checkpoints()], [hashlib.sha256(data).hexdigest()])
-        self.assertEqual([log.get_checkpoint(), log.get_checkpoint(lsn)], [raftd.CheckpointData(lsn, data)] * 2)
-        self.assert_refused("conflict", log.put_checkpoint, lsn - 1, "older")
+        self.assertEqual([log.get_checkpoint(name="app"), log.get_checkpoint(lsn, name="app")],
+                         [raftd.CheckpointData(lsn, data)] * 2)
+        self.assert_refused("conflict", lambda: log.put_checkpoint(lsn - 1, "older", name="app"))
         with unittest.mock.patch.object(raftd._checkpoints, "read_bytes",
                                         lambda got: {**raftd._http.read_bytes(got), "data": b"x"}):
-            self.assertRaisesRegex(raftd.Error, "corrupt", log.get_checkpoint)
+            self.assertRaisesRegex(raftd.Error, "corrupt", log.get_checkpoint, name="app")
         log.delete_checkpoint(lsn)
         self.assertEqual(log.checkpoints(), [])
         self.assert_refused("not_found", log.delete_checkpoint, lsn)
@@ -257,19 +259,19 @@ class Replicas(OneMember):
         # With None, a replica would build its state from a part of the log, or reload forever.
         async def load():
             async with raftd.AsyncLog(self.url) as log:
-                return await log.load_checkpoint()
+                return await log.load_checkpoint(name="app")
 
         log = self.log()
         log.append("a", "b", "c", "d")
-        self.assertIsNone(log.load_checkpoint())
-        log.put_checkpoint(2, "ab")
+        self.assertIsNone(log.load_checkpoint(name="app"))
+        log.put_checkpoint(2, "ab", name="app")
         log.trim(3)
-        self.assertEqual([log.load_checkpoint(), asyncio.run(load())], [raftd.CheckpointData(2, b"ab")] * 2)
+        self.assertEqual([log.load_checkpoint(name="app"), asyncio.run(load())], [raftd.CheckpointData(2, b"ab")] * 2)
 
         log.trim(4)  # drops the checkpoint
-        self.assertIsNone(log.get_checkpoint())
+        self.assertIsNone(log.get_checkpoint(name="app"))
         with self.assertRaisesRegex(raftd.Refused, "before LSN 4 were trimmed") as caught:
-            log.load_checkpoint()
+            log.load_checkpoint(name="app")
         self.assertEqual(caught.exception.code, "not_found")
 
 

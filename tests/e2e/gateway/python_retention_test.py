@@ -53,7 +53,7 @@ class Retention(OneMember):
     def test_erasure_fails_with_its_obstacle(self):
         log = self.log()
         last = log.append("SECRET", topic="customer").last_lsn
-        log.put_checkpoint(last, b"state")
+        log.put_checkpoint(last, b"state", name="app")
         log.delete_topic("customer")
         with self.assertRaises(raftd.Error) as caught:
             log.erase(wait=True, superseded=False)

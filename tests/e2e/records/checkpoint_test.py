@@ -24,7 +24,7 @@ class Checkpoints(unittest.TestCase):
         return data
 
     def fetched(self):
-        self.run_("checkpoint", "get", "back.bin", "--force")
+        self.run_("checkpoint", "get", "--name", "app", "back.bin", "--force")
         return (self.cluster.dir / "back.bin").read_bytes()
 
     def listed(self):
@@ -34,8 +34,8 @@ class Checkpoints(unittest.TestCase):
     def test_a_checkpoint_is_deleted_after_confirmation(self):
         self.run_("append", "a", "b")
         first = self.create("state.bin", 10)
-        self.run_("checkpoint", "put", "state.bin", "--upto", 1)
-        self.run_("checkpoint", "put", "-", "--upto", 2, stdin="later")
+        self.run_("checkpoint", "put", "--name", "app", "state.bin", "--upto", 1)
+        self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 2, stdin="later")
         self.run_("checkpoint", "delete", "end", "--yes", check=2)
         self.run_("checkpoint", "delete", 3, "--yes", check=6)
         self.assertIn("delete the checkpoint for LSN 2", self.run_("checkpoint", "delete", 2, check=2).stderr)
@@ -47,38 +47,39 @@ class Checkpoints(unittest.TestCase):
     def test_a_trim_reports_the_hold_that_stopped_it(self):
         self.run_("append", "a", "b", "c")
         self.run_("cursor", "set", "slow", 2, "--hold")
-        put = ("checkpoint", "put", "-", "--upto", 3, "--trim", "--yes")
+        put = ("checkpoint", "put", "--name", "app", "-", "--upto", 3, "--trim", "--yes")
         self.assertIn("cursor slow still holds the records starting at LSN 2", self.run_(*put, "-q", stdin="x").stderr)
         result = json.loads(self.run_(*put, "-o", "json", stdin="x").stdout)
         self.assertEqual((result["first_lsn"], result["held_by"]), (2, "slow"))
 
     def test_reader_continues_from_downloaded_checkpoint(self):
         self.run_("append", stdin="".join(f"{n}\n" for n in range(1, 31)))
-        self.run_("checkpoint", "get", check=6)
+        self.run_("checkpoint", "get", "--name", "app", check=6)
         data = self.create("state.bin", 3_000_001)
-        self.run_("checkpoint", "put", "state.bin", "--upto", 31, check=6)
-        self.run_("checkpoint", "put", "nothing.bin", "--upto", 20, check=6)
-        done = self.run_("checkpoint", "put", "state.bin", "--upto", 20, "--trim", "--yes", "-o", "json")
+        self.run_("checkpoint", "put", "--name", "app", "state.bin", "--upto", 31, check=6)
+        self.run_("checkpoint", "put", "--name", "app", "nothing.bin", "--upto", 20, check=6)
+        done = self.run_("checkpoint", "put", "--name", "app", "state.bin", "--upto", 20, "--trim", "--yes", "-o",
+                         "json")
         put = json.loads(done.stdout)
         self.assertEqual((put["upto"], put["size"], put["complete"]), (20, len(data), True))
         self.assertEqual((put["first_lsn"], put["held_by"]), (21, None))
         self.assertEqual(put["sha256"], hashlib.sha256(data).hexdigest())
         self.assertEqual(self.fetched(), data)
-        out = subprocess.run(["raftctl", "checkpoint", "get"], cwd=self.cluster.dir, env=ENVIRONMENT,
+        out = subprocess.run(["raftctl", "checkpoint", "get", "--name", "app"], cwd=self.cluster.dir, env=ENVIRONMENT,
                              capture_output=True, timeout=60, check=True)
         self.assertEqual(out.stdout, data)
         self.assertIn("--from 21", out.stderr.decode())
-        self.run_("checkpoint", "get", "back.bin", check=7)  # an existing file is not overwritten
-        result = json.loads(self.run_("checkpoint", "get", "new.bin", "-o", "json").stdout)
+        self.run_("checkpoint", "get", "--name", "app", "back.bin", check=7)  # an existing file is not overwritten
+        result = json.loads(self.run_("checkpoint", "get", "--name", "app", "new.bin", "-o", "json").stdout)
         self.assertEqual(self.run_("tail", "--from", result["upto"] + 1, "--strict").stdout,
                          "".join(f"{n}\n" for n in range(21, 31)))
         self.assertEqual(self.run_("tail", "-n", "all").stdout.split()[0], "21")
         # Only a checkpoint at a later LSN can supersede it.
-        self.run_("checkpoint", "put", "state.bin", "--upto", 20)  # repeating an upload is idempotent
+        self.run_("checkpoint", "put", "--name", "app", "state.bin", "--upto", 20)  # repeating an upload is idempotent
         other = self.create("other.bin", 0)
-        self.run_("checkpoint", "put", "other.bin", "--upto", 20, check=7)
-        self.run_("checkpoint", "put", "state.bin", "--upto", 15, check=6)
-        self.run_("checkpoint", "put", "other.bin", "--upto", 30)
+        self.run_("checkpoint", "put", "--name", "app", "other.bin", "--upto", 20, check=7)
+        self.run_("checkpoint", "put", "--name", "app", "state.bin", "--upto", 15, check=6)
+        self.run_("checkpoint", "put", "--name", "app", "other.bin", "--upto", 30)
         self.assertEqual(self.fetched(), other)
         self.assertEqual([c["upto"] for c in self.listed()], [20, 30])
         self.run_("trim", "--yes", "--before", 31)
@@ -104,7 +105,8 @@ class Checkpoints(unittest.TestCase):
                     wire.receive(connection)
                 return any(item["upto"] == upto for item in self.listed())
             until(upload_zeros, "the wrong upload")
-            done = self.run_("checkpoint", "put", "state.bin", "--upto", upto, "--trim", "--yes", check=8)
+            done = self.run_("checkpoint", "put", "--name", "app", "state.bin", "--upto", upto, "--trim", "--yes",
+                             check=8)
             self.assertIn("different bytes", done.stderr)
             self.assertEqual(self.listed()[-1]["received"], stored)
             self.assertEqual(self.run_("tail", "-n", "all").stdout, "one\ntwo\n")
@@ -112,12 +114,12 @@ class Checkpoints(unittest.TestCase):
     def test_dash_means_stdin_or_stdout(self):
         self.run_("append", stdin="one\ntwo\nthree\n")
         (self.cluster.dir / "-").write_text("an old file")
-        self.run_("checkpoint", "put", "-", "--upto", 3, "--trim", "--yes", stdin="state2\n")
-        self.assertEqual(self.run_("checkpoint", "get", "-").stdout, "state2\n")
-        self.run_("checkpoint", "get", "-", "-o", "json", check=2)
+        self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 3, "--trim", "--yes", stdin="state2\n")
+        self.assertEqual(self.run_("checkpoint", "get", "--name", "app", "-").stdout, "state2\n")
+        self.run_("checkpoint", "get", "--name", "app", "-", "-o", "json", check=2)
         self.assertEqual((self.cluster.dir / "-").read_text(), "an old file")
         self.run_("append", "four")
-        full = "trap '' XFSZ; ulimit -f 100; exec raftctl checkpoint put - --upto 4"  # simulates a full disk
+        full = "trap '' XFSZ; ulimit -f 100; exec raftctl checkpoint put --name app - --upto 4"  # simulates a full disk
         done = subprocess.run(["sh", "-c", full], cwd=self.cluster.dir, env=ENVIRONMENT, input=bytes(3_000_001),
                               capture_output=True, timeout=60, check=False)
         self.assertEqual(done.returncode, 1, done.stderr)
@@ -128,17 +130,17 @@ class Checkpoints(unittest.TestCase):
     def test_interrupted_upload_is_not_served(self):
         self.run_("append", "one")
         self.create("state.bin", 64 << 20)
-        upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"],
+        upload = subprocess.Popen(["raftctl", "checkpoint", "put", "--name", "app", "state.bin", "--upto", "1"],
                                   cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.DEVNULL,
                                   stderr=subprocess.DEVNULL)
         until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload in progress")
         upload.kill()
         upload.wait(60)
-        self.run_("checkpoint", "get", check=6)
+        self.run_("checkpoint", "get", "--name", "app", check=6)
         left = self.listed()
         self.assertEqual([c["complete"] for c in left], [False])
         data = self.create("small.bin", 70_000)
-        self.run_("checkpoint", "put", "small.bin", "--upto", 1)
+        self.run_("checkpoint", "put", "--name", "app", "small.bin", "--upto", 1)
         self.assertEqual(self.fetched(), data)
         self.run_("append", "two")
         self.run_("trim", "--yes", "--before", 3)
@@ -148,21 +150,22 @@ class Checkpoints(unittest.TestCase):
         """A later upload of the original file resumes after the stored chunks, so those must be correct."""
         self.run_("append", "one")
         data = self.create("state.bin", 64 << 20)
-        with subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"], cwd=self.cluster.dir,
+        with subprocess.Popen(["raftctl", "checkpoint", "put", "--name", "app", "state.bin", "--upto", "1"],
+                              cwd=self.cluster.dir,
                               env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as upload:
             until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload in progress")
             with open(self.cluster.dir / "state.bin", "r+b") as file:
                 file.write(bytes(len(data)))
             self.assertIn("changed while it was being read", upload.communicate(timeout=60)[1])
         (self.cluster.dir / "state.bin").write_bytes(data)
-        self.run_("checkpoint", "put", "state.bin", "--upto", 1)
+        self.run_("checkpoint", "put", "--name", "app", "state.bin", "--upto", 1)
         self.assertEqual(self.fetched(), data)
 
     def test_upload_survives_leader_failure_under_load(self):
         data = self.create("state.bin", 16 << 20)
         with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress(20)
-            upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "10"],
+            upload = subprocess.Popen(["raftctl", "checkpoint", "put", "--name", "app", "state.bin", "--upto", "10"],
                                       cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE,
                                       stderr=subprocess.PIPE, text=True)
             until(lambda: any(c["received"] > 1 << 20 for c in self.listed()) or upload.poll() is not None,

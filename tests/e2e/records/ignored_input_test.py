@@ -110,7 +110,7 @@ class IgnoredInput(unittest.TestCase):
                   ("init ../new --credentials .", "cannot use --credentials"),
                   ("init ../new --member a=127.0.0.1:65435", "HTTP port of a would be above"),
                   ("init ../new --member a=127.0.0.1:65300 --kafka", "Kafka port of a would be above"),
-                  ("checkpoint get --force", "--force requires FILE"),
+                  ("checkpoint get --name app --force", "--force requires FILE"),
                   ("debug bundle - -o json", "cannot write both"),
                   ("member list --toml -o json", "--toml cannot be used")]
         for line, message in cases:

@@ -155,7 +155,8 @@ class Locations(unittest.TestCase):
             self.assertEqual(self.http("GET", f"/v1/records/{location}"), (400, "bad_input"))
             self.assertRaises(raftd.Refused, self.log.set_cursor, "c", location)
         for location in ("first", "end", "-2h"):
-            done = self.cluster.run("checkpoint", "put", "-", "--upto", location, stdin="state", check=2)
+            done = self.cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", location, stdin="state",
+                                    check=2)
             self.assertIn("only the application knows", done.stderr)
         self.assertEqual((self.log.get("first").lsn, self.log.cursors(), self.log.checkpoints()), (1, {}, []))
 

@@ -168,7 +168,8 @@ class TopicRetention(unittest.TestCase):
         self.assertIn("gapless  from LSN 4", self.run_("retention", "show").stdout)
         refused = self.run_("cursor", "set", "c", 1, "--hold", check=6).stderr
         self.assertRegex(refused, "may be missing before LSN 4\nhint: raftctl cursor set c 4 --hold")
-        self.assertIn("for LSN 3 or later", self.run_("checkpoint", "put", "-", "--upto", 2, stdin="x", check=6).stderr)
+        self.assertIn("for LSN 3 or later", self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 2, stdin="x",
+                                                      check=6).stderr)
         self.assertEqual(self.document("cursor", "set", "c", "first")["lsn"], 1)
         self.assertEqual(self.document("cursor", "set", "c", "first", "--hold")["lsn"], 4)
         self.assertIn("skips the remaining records from LSN 1 to 3",
@@ -233,7 +234,7 @@ class TopicRetention(unittest.TestCase):
         self.run_("cursor", "delete", "reader")
         self.assertIn("erasure  incomplete: deleted or superseded records from LSN 1 on",
                       self.run_("retention", "show").stdout)
-        self.run_("checkpoint", "put", "-", "--upto", 2, stdin="x")
+        self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 2, stdin="x")
         self.assertRegex(delete("c"), "^deleted topic c; the checkpoint for LSN 2 keeps .*checkpoint delete 2")
         explained = self.run_("why", check=False)
         self.assertRegex(explained.stdout + explained.stderr, "(?s)checkpoint for LSN 2 keeps .*checkpoint delete 2")
@@ -242,7 +243,7 @@ class TopicRetention(unittest.TestCase):
     def test_erasure_without_topics_names_a_checkpoint_at_the_end(self):
         self.start(1)
         self.run_("append", "x")
-        self.run_("checkpoint", "put", "-", "--upto", 1, stdin="x")
+        self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="x")
         refused = self.run_("trim", "--before", "end", "--erase", "--yes", "-o", "json", check=7)
         self.assertIn("hint: raftctl checkpoint delete 1\n", refused.stderr)
         self.assertIn('"erasable_before_lsn":null,"erased":false', refused.stdout)

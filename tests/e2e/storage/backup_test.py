@@ -102,7 +102,7 @@ class Backup(unittest.TestCase):
     def test_messages_stay_out_of_data_on_standard_output(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
-            cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
+            cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="state")
             file = cluster.work / "mixed"
 
             def run_mixed(*arguments, check=True):  # as nohup does on a terminal
@@ -110,7 +110,8 @@ class Backup(unittest.TestCase):
                     subprocess.run(["raftctl", *arguments, "-v", "--progress", "always"], cwd=cluster.dir,
                                    env=ENVIRONMENT, stdout=output, stderr=output, check=check)
 
-            for command, data in (("checkpoint get", "state"), ("get 1", "one"), ("tail --format nul", "one\0"),
+            for command, data in (("checkpoint get --name app", "state"), ("get 1", "one"),
+                                  ("tail --format nul", "one\0"),
                                   ("tail --format length", "\0\0\0\3one")):
                 with self.subTest(command):
                     run_mixed(*command.split())
@@ -126,7 +127,8 @@ class Backup(unittest.TestCase):
                 cluster.run("append", stdin="".join(f"{n}\n" for n in range(begin, begin + 100)))
                 cluster.run("snapshot", "take")
             (cluster.work / "state.bin").write_bytes(b"the application's state" * 1000)
-            cluster.run("checkpoint", "put", cluster.work / "state.bin", "--upto", 300, "--trim", "--yes")
+            cluster.run("checkpoint", "put", "--name", "app", cluster.work / "state.bin", "--upto", 300, "--trim",
+                        "--yes")
             cluster.run("cursor", "set", "audit", "301")
             file, output = self.save(cluster)
             self.assertEqual((output["first_lsn"], output["lsn"]), (301, 300))
@@ -134,7 +136,7 @@ class Backup(unittest.TestCase):
             restore(cluster, file, cluster.work / "new", "--nodes", 1, "--base-port", PORTS)
             with Restored(cluster.work, cluster.work / "new", ["n1"]) as new:
                 result = cluster.work / "got.bin"
-                new.run("checkpoint", "get", result)
+                new.run("checkpoint", "get", "--name", "app", result)
                 self.assertEqual(result.read_bytes(), (cluster.work / "state.bin").read_bytes())
                 self.assertIn("audit", new.run("cursor", "list").stdout)
                 self.assertEqual(new.run("append", "next").stdout.split()[-1], "301")
@@ -447,8 +449,9 @@ class Backup(unittest.TestCase):
             cluster.run("snapshot", "save", link, "--force")  # a truncated backup is still a backup
             state = cluster.work / "state"
             state.write_text("state")
-            cluster.run("checkpoint", "put", state, "--upto", 1)
-            self.assertIn("not a regular file", cluster.run("checkpoint", "get", device, check=2).stderr)
+            cluster.run("checkpoint", "put", "--name", "app", state, "--upto", 1)
+            self.assertIn("not a regular file", cluster.run("checkpoint", "get", "--name", "app", device,
+                                                            check=2).stderr)
 
     def test_invalid_backup_files_are_rejected(self):
         with Cluster(1) as cluster:

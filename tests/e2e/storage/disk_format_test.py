@@ -289,7 +289,7 @@ class DiskFormat(unittest.TestCase):
         records = EARLY + ARCHIVED_ORDERS + JOB + RECENT_ORDERS + LATE
         self.assertEqual(cluster.records("n1"), list(enumerate(records, TRIMMED_COUNT + 1)))
         self.assertEqual(cluster.run("cursor", "get", "audit").stdout, f"{TRIMMED_COUNT + 5}\n")
-        self.assertEqual(cluster.run("checkpoint", "get", "-").stdout, STATE)
+        self.assertEqual(cluster.run("checkpoint", "get", "--name", "app", "-").stdout, STATE)
         cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21\n"]))
         self.assertEqual(cluster.records("n1"), list(enumerate([*records, "job 21"], TRIMMED_COUNT + 1)))
         self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3, "-f", "%o %k %h %s\n").stdout.splitlines(),

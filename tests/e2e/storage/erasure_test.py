@@ -145,7 +145,7 @@ class Erasure(unittest.TestCase):
         with Cluster(1) as cluster, ThreadPoolExecutor() as pool:
             cluster.run("append", "first")
             cluster.run("cursor", "set", "reader", 1, "--hold")
-            cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
+            cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="state")
             cluster.run("append", "--topic", "t", secret("held"))
             refused = cluster.run("topic", "delete", "t", "--erase", "--yes", "--timeout", "1h", check=7).stderr
             self.assertRegex(refused, "deleted topic t, but the checkpoint .*\n"
@@ -167,12 +167,12 @@ class Erasure(unittest.TestCase):
         deletion = "topic", "delete", "t", "--erase", "--yes", "--timeout", "60s"
         with Cluster(1) as cluster:
             cluster.run("append", "--topic", "t", secret("deleted"))
-            cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
+            cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="state")
             self.assertIn("hint: append any record and then store a checkpoint", cluster.run(*deletion, check=7).stderr)
             self.assertTrue(search(cluster, "n1", "SECRET"))
 
             cluster.run("append", "any")
-            cluster.run("checkpoint", "put", "-", "--upto", 2, stdin="state")
+            cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 2, stdin="state")
             self.assertIn("run raftctl trim --erase", cluster.run(*deletion, check=6).stderr)
             cluster.run("trim", "--erase", "--timeout", "60s")
             self.expect_erased(cluster, "SECRET")

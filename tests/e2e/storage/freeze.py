@@ -242,7 +242,7 @@ def add_log(cluster):
     cluster.run("append", stdin="\n".join(EARLY[:-len(LEDGER)]))
     append_to_ledger(cluster, EARLY, "--producer", "ledger")
     cluster.run("cursor", "set", "audit", TRIMMED_COUNT + 5, "--hold-max", "1GiB")
-    cluster.run("checkpoint", "put", "-", "--upto", TRIMMED_COUNT + 30, stdin=STATE)
+    cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", TRIMMED_COUNT + 30, stdin=STATE)
     cluster.run("retention", "set", "--records", 1000, "--yes")
     produce_orders(cluster, ARCHIVED_ORDERS)
     cluster.kcat("-G", "billing", "-X", "auto.offset.reset=earliest", "-e", "orders")

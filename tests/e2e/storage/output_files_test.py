@@ -22,7 +22,7 @@ class OutputFiles(unittest.TestCase):
             self.skipTest("NOT TESTED: a mounted file (cannot create a mount namespace)")
         with Cluster(1) as cluster:
             cluster.run("append", "one")
-            cluster.run("checkpoint", "put", "-", "--upto", 1, stdin="state")
+            cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="state")
 
             def run_mounted(file, mode, command):
                 script = f"mount -o bind,{mode} {file} {file} && raftctl {command}"
@@ -37,7 +37,7 @@ class OutputFiles(unittest.TestCase):
 
             file = cluster.work / "mounted"
             file.write_text("")
-            for command in ("checkpoint get", "snapshot save"):
+            for command in ("checkpoint get --name app", "snapshot save"):
                 self.assertIn("is a mount point", run_mounted(file, "rw", f"{command} {file} --force"))
 
 

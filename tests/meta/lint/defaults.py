@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from tree import Tree, rule
 
 # The number of calls of print_warning() and print_important_warning(). Lower it when you remove one; never raise it.
-WARNING_CALLS_MAX = 61
+WARNING_CALLS_MAX = 57
 WARNING_CALL = re.compile(r"(?<!void )\bprint_(?:important_)?warning\(")
 
 # A string literal in which a command that takes a path is followed by a placeholder or by concatenation.

@@ -52,7 +52,7 @@ TEST_F(SimClientRequestTest, CheckpointDeletionSucceedsIfItsResponseIsLost) {
     LosingRunner& faults = *runner;
     Client api = connect(std::move(runner), seconds(30));
     ASSERT_TRUE(api.append("x"));
-    const auto checkpoint = api.put_checkpoint(Lsn{1}, 1, {}, [](MutableBytes) { return Result<void>(); });
+    const auto checkpoint = api.put_checkpoint("app", Lsn{1}, 1, {}, [](MutableBytes) { return Result<void>(); });
     ASSERT_TRUE(checkpoint) << checkpoint.error().message;
     faults.lose_next_response();
     EXPECT_TRUE(api.delete_checkpoint(*checkpoint));

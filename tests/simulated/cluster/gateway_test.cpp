@@ -252,12 +252,12 @@ std::string checkpoint_data(uint64_t seed, size_t size) {
 TEST(SimGateway, CheckpointStatusesMatchTheCatalog) {
     GatewayWorld world(1);
     const auto put = [&](const std::string& upto, const std::string& data) {
-        const io::HttpId id = world.gateway->send("PUT", "/v1/checkpoints/" + upto, data, {}, 50'000);
+        const io::HttpId id = world.gateway->send("PUT", "/v1/checkpoints/" + upto + "?name=app", data, {}, 50'000);
         world.run_until([&] { return world.gateway->response(id).is_finished(); });
         return world.gateway->response(id);
     };
     world.request_until_ok("POST", "/v1/records?format=lines", "a\nb\nc\n");
-    EXPECT_EQ(world.request("GET", "/v1/checkpoints/latest").status, 404);
+    EXPECT_EQ(world.request("GET", "/v1/checkpoints/latest?name=app").status, 404);
     EXPECT_EQ(put("4", "early").status, 416);
     EXPECT_EQ(put("1", "").value("sha256"), "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855");
     const std::string data = checkpoint_data(1, 200'000);
@@ -266,10 +266,10 @@ TEST(SimGateway, CheckpointStatusesMatchTheCatalog) {
     EXPECT_EQ(put("3", data).body, stored.body);
     EXPECT_EQ(put("3", "other").value("code"), "conflict");
     EXPECT_EQ(put("2", "older").status, 409);
-    EXPECT_EQ(world.request("GET", "/v1/checkpoints/2").status, 404);
-    const fakes::FakeResponse empty = world.request("GET", "/v1/checkpoints/1");
+    EXPECT_EQ(world.request("GET", "/v1/checkpoints/2?name=app").status, 404);
+    const fakes::FakeResponse empty = world.request("GET", "/v1/checkpoints/1?name=app");
     EXPECT_TRUE(empty.status == 200 && empty.ended && empty.body.empty());
-    const fakes::FakeResponse latest = world.request("GET", "/v1/checkpoints/latest");
+    const fakes::FakeResponse latest = world.request("GET", "/v1/checkpoints/latest?name=app");
     EXPECT_TRUE(latest.ended && latest.body == data);
     EXPECT_EQ(latest.header("Content-Length"), "200000");
     EXPECT_EQ(latest.header("Raftd-Upto"), "3");
@@ -279,10 +279,11 @@ TEST(SimGateway, CheckpointStatusesMatchTheCatalog) {
 TEST(SimGateway, DeletionRemovesOnlyTheNamedCheckpoint) {
     GatewayWorld world(1);
     world.request_until_ok("POST", "/v1/records?format=lines", "a\nb\n");
-    for (const std::string upto : {"1", "2"}) world.request_until_ok("PUT", "/v1/checkpoints/" + upto, "state");
+    for (const std::string upto : {"1", "2"})
+        world.request_until_ok("PUT", "/v1/checkpoints/" + upto + "?name=app", "state");
     EXPECT_EQ(world.request("DELETE", "/v1/checkpoints/latest").status, 400);
     for (const int status : {204, 404}) EXPECT_EQ(world.request("DELETE", "/v1/checkpoints/2").status, status);
-    EXPECT_EQ(world.request("GET", "/v1/checkpoints/latest").header("Raftd-Upto"), "1");
+    EXPECT_EQ(world.request("GET", "/v1/checkpoints/latest?name=app").header("Raftd-Upto"), "1");
 }
 
 TEST(SimGateway, InterruptedCheckpointUploadIsUnknownAndResumes) {
@@ -290,25 +291,25 @@ TEST(SimGateway, InterruptedCheckpointUploadIsUnknownAndResumes) {
     world.request_until_ok("POST", "/v1/records", "record");
     const std::string data = checkpoint_data(2, 300'000);
     const auto& catalog = world.state(world.leader()).retention().checkpoints().all();
-    const io::HttpId id = world.gateway->send("PUT", "/v1/checkpoints/1", data);
+    const io::HttpId id = world.gateway->send("PUT", "/v1/checkpoints/1?name=app", data);
     for (int step = 0; step < 500'000 && catalog.empty(); ++step) world.run_for(microseconds(10));
     world.block_responses(true);
     world.run_until([&] { return world.gateway->response(id).is_finished(); });
     EXPECT_EQ(world.gateway->response(id).status, 504);
     world.block_responses(false);
     EXPECT_EQ(world.request_until_ok("GET", "/v1/checkpoints").value("complete"), "false");
-    EXPECT_EQ(world.request("GET", "/v1/checkpoints/latest").status, 404);
+    EXPECT_EQ(world.request("GET", "/v1/checkpoints/latest?name=app").status, 404);
     world.disrupt_leader();
-    world.request_until_ok("PUT", "/v1/checkpoints/1", data);
-    EXPECT_TRUE(world.request_until_ok("GET", "/v1/checkpoints/1").body == data);
+    world.request_until_ok("PUT", "/v1/checkpoints/1?name=app", data);
+    EXPECT_TRUE(world.request_until_ok("GET", "/v1/checkpoints/1?name=app").body == data);
 }
 
 TEST(SimGateway, InterruptedCheckpointDownloadIsAborted) {
     GatewayWorld world(1);
     world.request_until_ok("POST", "/v1/records", "record");
     const std::string data = checkpoint_data(3, 1'500'000);  // more than the tail's window
-    world.request_until_ok("PUT", "/v1/checkpoints/1", data);
-    const io::HttpId id = world.gateway->send("GET", "/v1/checkpoints/1");
+    world.request_until_ok("PUT", "/v1/checkpoints/1?name=app", data);
+    const io::HttpId id = world.gateway->send("GET", "/v1/checkpoints/1?name=app");
     for (int step = 0; step < 500'000 && !world.gateway->response(id).begun; ++step) world.run_for(microseconds(10));
     world.block_responses(true);
     world.run_until([&] { return world.gateway->response(id).is_finished(); });

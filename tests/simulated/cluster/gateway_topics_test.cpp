@@ -745,7 +745,7 @@ TEST_F(SimGatewayGaps, AGapIsTrimmedForWhoeverNeedsEveryRecord) {
         EXPECT_EQ(outcome(gate.get(target)) + " " + gate.get(target).value("gap_lsn"), "410 trimmed 3") << target;
     EXPECT_EQ(gate.get("/v1/records/first").body, "a");
     EXPECT_EQ(gate.get("/v1/retention").value("gapless_lsn"), "7");
-    EXPECT_EQ(gate.call("PUT", "/v1/checkpoints/2", "state").value("gapless_lsn"), "7");
+    EXPECT_EQ(gate.call("PUT", "/v1/checkpoints/2?name=app", "state").value("gapless_lsn"), "7");
     EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=2&hold").value("gapless_lsn"), "7");
     EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=-1h&hold").status, 410);
     EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=first&hold").status, 204);

@@ -45,6 +45,7 @@ struct World : SimFixture {
     static pb::Request upload(uint64_t offset) {
         pb::Request request;
         pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+        part.set_name("app");
         part.set_upto(1);
         part.set_size(2);
         part.set_sha256(std::string(32, 'h'));

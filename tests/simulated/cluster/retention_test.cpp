@@ -341,6 +341,7 @@ TEST_F(RetentionTest, CheckpointUploadSurvivesCrashes) {
     for (std::byte& byte : content) byte = static_cast<std::byte>(random.next());
     pb::Request request;
     pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+    part.set_name("app");
     part.set_upto(20);
     part.set_size(content.size());
     part.set_sha256(std::string(32, 'x'));

@@ -246,7 +246,7 @@ TEST_F(ClientApi, InvalidArgumentsAreRejected) {
     EXPECT_TRUE(is_rejected(client.set_cursor("c", Lsn{1}, {.expected = Lsn{1}, .must_not_exist = true})));
     EXPECT_TRUE(is_rejected(client.advance_cursor("c", Lsn{1}, Lsn{0})));
     EXPECT_TRUE(is_rejected(client.set_retention({.records = 0})));
-    EXPECT_TRUE(is_rejected(client.put_checkpoint(Lsn{1}, 1, {}, nullptr)));
+    EXPECT_TRUE(is_rejected(client.put_checkpoint("app", Lsn{1}, 1, {}, nullptr)));
     EXPECT_EQ(cluster.member(1).hellos, 0u);
 }
 

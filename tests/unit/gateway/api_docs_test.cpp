@@ -49,6 +49,7 @@ $ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.ex
 ```
 
 - Each request below lists the permission that it requires. The gateway's own certificate also needs that permission.
+  `read` includes `monitor`, but cannot change [another client's cursor](../guides/sharing.md#owners-of-cursors).
 - A credential that is [limited to patterns](../guides/sharing.md) needs that permission as a grant for the topic, and a
   `cursor` grant for a cursor's name. Its lists contain only what it may use. Requests that concern the entire log or
   the cluster fail with status 403, except that any `read` grant allows `GET /v1/retention`.
@@ -246,8 +247,8 @@ latter replaces invalid bytes with U+FFFD, so the original bytes are lost.
 
 ## Checkpoints
 
-To restore an application's state, download `/v1/checkpoints/latest` and then read the records from `Raftd-Upto` + 1.
-**A cluster has one series of checkpoints**, so only one application per cluster can use them.
+To restore an application's state, download `/v1/checkpoints/latest?name=NAME` and then read the records from
+`Raftd-Upto` + 1. **A cluster has one series of checkpoints**, which the first upload names.
 
 After a lost response or a 504, repeat the request to resume the upload. The limit of 16 MiB can be lower
 if the gateway's `memory_bytes_max` is below its default. Store larger checkpoints with `raftctl checkpoint put`. A

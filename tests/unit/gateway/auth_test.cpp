@@ -29,7 +29,7 @@ AuthConfig make_auth_config(const char* gateway_permissions, const char* token_p
     return auth;
 }
 
-/// `allowed` lists the authorized callers: `r` read, `a` append, `+` both, `*` admin, `-` anonymous.
+/// `allowed` lists the authorized callers: `r` read, `a` append, `+` both, `*` admin, `m` monitor, `-` anonymous.
 const struct {
     const char *method, *target, *allowed;
 } kPermissionCases[] = {
@@ -52,9 +52,9 @@ const struct {
     {"PUT", "/v1/cursors/c?lsn=1&hold_max=1GiB", ""},
     {"DELETE", "/v1/cursors/c", "r+*"},
     {"GET", "/v1/checkpoints", "r+*"},
-    {"PUT", "/v1/checkpoints/1", ""},  // the gateway itself lacks the admin permission
+    {"PUT", "/v1/checkpoints/1?name=app", ""},  // the gateway itself lacks the admin permission
     {"DELETE", "/v1/checkpoints/1", ""},
-    {"GET", "/v1/checkpoints/latest", "r+*"},
+    {"GET", "/v1/checkpoints/latest?name=app", "r+*"},
     {"GET", "/v1/retention", "r+*"},
     {"GET", "/v1/retention/rules", "r+*"},
     {"PUT", "/v1/retention?age=1d", ""},  // the gateway itself lacks the admin permission, also in the next rows
@@ -64,16 +64,16 @@ const struct {
     {"POST", "/v1/trim?before=1", ""},
     {"POST", "/v1/trim?before=1&topic=t", ""},
     {"POST", "/v1/erase", ""},
-    {"GET", "/v1/status", "ra+*"},
-    {"GET", "/v1/why", "ra+*"},
-    {"GET", "/v1/events", "r+*"},
-    {"GET", "/v1/history", "r+*"},
-    {"GET", "/v1/watch", "r+*"},
-    {"GET", "/", "-ra+*"},
-    {"GET", "/openapi.json", "-ra+*"},
-    {"GET", "/metrics", "r+*"},
-    {"GET", "/healthz", "-ra+*"},
-    {"GET", "/readyz", "-ra+*"},
+    {"GET", "/v1/status", "ra+*m"},
+    {"GET", "/v1/why", "ra+*m"},
+    {"GET", "/v1/events", "r+*m"},
+    {"GET", "/v1/history", "r+*m"},
+    {"GET", "/v1/watch", "r+*m"},
+    {"GET", "/", "-ra+*m"},
+    {"GET", "/openapi.json", "-ra+*m"},
+    {"GET", "/metrics", "r+*m"},
+    {"GET", "/healthz", "-ra+*m"},
+    {"GET", "/readyz", "-ra+*m"},
 };
 
 // Every new route needs a row in kPermissionCases, which forces a decision about its permissions.
@@ -88,7 +88,7 @@ TEST(Authorization, EachRouteRequiresItsPermission) {
                   allowed_signs.find('-') != allowed_signs.npos ? 200 : 401)
             << method << " " << target;
         for (const auto& [sign, permissions] :
-             {std::pair{'r', "read"}, {'a', "append"}, {'+', "append+read"}, {'*', "admin"}}) {
+             {std::pair{'r', "read"}, {'a', "append"}, {'+', "append+read"}, {'*', "admin"}, {'m', "monitor"}}) {
             const int expected = allowed_signs.find(sign) != allowed_signs.npos ? 200 : 403;
             io::HttpRequest with_certificate = make_test_request(method, target);
             with_certificate.principal = {kClusterId, {}, *parse_permissions(permissions), "bob"};

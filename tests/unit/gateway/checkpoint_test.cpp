@@ -10,19 +10,20 @@ using GatewayCheckpoints = GatewayTest;
 /// Returns the headers of an upload whose body has `size` bytes.
 io::HttpRequest checkpoint_upload(uint64_t size) {
     return {.method = "PUT",
-            .target = "/v1/checkpoints/1",
+            .target = "/v1/checkpoints/1?name=app",
             .headers = {{"host", "localhost"}, {"content-length", std::to_string(size)}},
             .body_bytes = size};
 }
 
 TEST_F(GatewayCheckpoints, RejectInvalidRequests) {
     const auto put = [&](const std::string& upto, io::HttpHeaders headers = {}) {
-        return wait_for_response(http.send_request("PUT", "/v1/checkpoints/" + upto, "state", std::move(headers)))
+        return wait_for_response(
+                   http.send_request("PUT", "/v1/checkpoints/" + upto + "?name=app", "state", std::move(headers)))
             .status;
     };
     for (const std::string upto : {"0", "-1", "1x", "newest", "99999999999999999999"}) {
         EXPECT_EQ(put(upto), 400) << upto;
-        EXPECT_EQ(get("/v1/checkpoints/" + upto).status, 400) << upto;
+        EXPECT_EQ(get("/v1/checkpoints/" + upto + "?name=app").status, 400) << upto;
     }
     EXPECT_EQ(put("latest"), 400);
     EXPECT_EQ(put("1", {{"transfer-encoding", "chunked"}}), 411);

@@ -12,7 +12,7 @@ namespace raftd::sim {
 namespace {
 
 const Permissions kReadOnly{.read = true}, kAppendOnly{.append = true}, kReadAppend{.read = true, .append = true};
-const Permissions kPermissionSets[] = {kReadOnly, kAppendOnly, kReadAppend, Permissions::all()};
+const Permissions kPermissionSets[] = {kReadOnly, kAppendOnly, kReadAppend, Permissions::all(), {.monitor = true}};
 
 std::vector<std::string> read_source_lines(const std::string& path) {
     std::ifstream file(RAFTD_SOURCE_DIR "/" + path);
@@ -46,7 +46,7 @@ std::map<std::string, pb::Request> all_request_types() {
 
 /// Maps each backquoted word in the documented table to the permission of its row.
 std::multimap<std::string, std::string> documented_permissions() {
-    const std::regex row("\\| (any|read|append|admin|gateway) \\| (.*) \\|"), word("`(\\w+)`");
+    const std::regex row("\\| (any|monitor|read|append|admin|gateway) \\| (.*) \\|"), word("`(\\w+)`");
     std::multimap<std::string, std::string> result;
     for (const std::string& line : read_source_lines("docs/reference/protocol.md")) {
         std::smatch match;
@@ -61,6 +61,7 @@ std::multimap<std::string, std::string> documented_permissions() {
 bool is_permitted(const Permissions& permissions, const std::string& needed) {
     if (needed == "gateway") return false;
     if (needed == "any" || permissions.admin) return true;
+    if (needed == "monitor") return permissions.monitor || permissions.read;
     return (needed == "read" && permissions.read) || (needed == "append" && permissions.append);
 }
 

@@ -63,6 +63,7 @@ TEST_F(InvalidRequestsTest, RejectsInvalidStateChanges) {
     request.mutable_change_cursor()->set_op(pb::CursorChange::SET);
     expect_refused(Errc::bad_input, "LSNs start at 1");
     pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+    part.set_name("app");
     part.set_upto(1);
     part.set_sha256(std::string(32, 'h'));
     part.set_data(std::string(64u << 10, 'd'));

@@ -13,6 +13,7 @@ struct ReplicatedRequestsTest : RequestFixture, testing::Test {
     static pb::Request checkpoint_part(uint64_t upto, uint64_t size, uint64_t offset, size_t bytes) {
         pb::Request request;
         pb::CheckpointChunk& chunk = *request.mutable_put_checkpoint();
+        chunk.set_name("app");
         chunk.set_upto(upto), chunk.set_size(size), chunk.set_offset(offset);
         chunk.set_sha256(std::string(32, 'h'));
         chunk.set_data(std::string(bytes, 'd'));

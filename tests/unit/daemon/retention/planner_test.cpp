@@ -139,7 +139,7 @@ TEST_F(Planning, HoldAndCheckpointKeepDeadRecordsAndRaiseAnAlarm) {
     trim_topic(4);
     harness.run_for(seconds(2));
     EXPECT_TRUE(has_held_alarm("cursor=reader"));
-    rpc(fmt::format("put_checkpoint {{ upto: 2 size: 1 sha256: '{}' data: 'x' }}", std::string(32, 'h')));
+    rpc(fmt::format("put_checkpoint {{ name: 'app' upto: 2 size: 1 sha256: '{}' data: 'x' }}", std::string(32, 'h')));
     ASSERT_EQ(state().retention().checkpoints().all().size(), 1u);
     rpc("change_cursor { op: REMOVE name: 'reader' }");
     harness.run_for(seconds(2));
