@@ -582,13 +582,15 @@ void Connection::refuse_metadata(Exchange& exchange, const MetadataRequest& requ
     for (const std::string& name : request.topics.value_or(std::vector<std::string>()))
         response.topics.push_back({ErrorCode::topic_authorization_failed, name});
     exchange.respond(std::move(response));
-    exchange.close_afterward("kafka_authentication", refusal_);
+
+    // The connection stays open, because a client's first request often names no topic.
+    backend_.rejections.add(backend_.clock.now(), {"kafka_authentication", peer_, "", "", refusal_});
 }
 
 void Connection::check_timeouts(Instant now) {
     const Duration timeout = backend_.settings.body_timeout;
     if (!is_authenticated_ && now >= opened_at_ + kAuthenticationTimeout)
-        return drop("kafka_authentication", "the client did not authenticate in time");
+        return drop("kafka_authentication", refusal_.empty() ? "the client did not authenticate in time" : refusal_);
 
     if (incoming_ && incoming_->state() == Exchange::State::receiving && is_reading_) {
         const Duration step_time = incoming_->holds_scarce_memory() ? std::min(kContendedStepTime, timeout) : timeout;

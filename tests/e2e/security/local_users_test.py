@@ -134,7 +134,7 @@ class Ports(LocalUsersTest):
                 self.assertNotIn("certificate", done.stdout + done.stderr)
 
             with acting_as(STRANGER), self.assertRaisesRegex(raftd.Error, re.escape(SETTING)):
-                raftd.Log(cluster.url(), timeout=3600).append("forged")
+                raftd.Log(f"http://127.0.0.1:{HTTP}", timeout=3600).append("forged")
             self.check_kafka(cluster)
             self.assertEqual(request(0, READ), (200, "secret\n"))
 
@@ -193,7 +193,7 @@ class Ports(LocalUsersTest):
             cluster.configure("n1", "listen", users=["no-such-user"])
             done = cluster.run("config", "check")
             self.assertIn("no user `no-such-user`", done.stdout + done.stderr)
-            self.assertIn("no user `no-such-user`", cluster.run("start", check=1).stderr)
+            self.assertIn("no user `no-such-user`", cluster.run("start", check=2).stderr)
 
     @long_tier
     def test_the_exposure_opens_only_other_addresses_than_loopback(self):
@@ -240,7 +240,7 @@ class Ports(LocalUsersTest):
             self.assertIn(SETTING, done.stderr)
             urls = [f"http://127.0.0.1:{HTTP + index}" for index in (2, 0)]
             with acting_as(STRANGER), self.assertRaisesRegex(raftd.Error, re.escape(SETTING)):
-                raftd.Log(urls, timeout=3600).append("forged")
+                raftd.Log(*urls, timeout=3600).append("forged")
 
     @long_tier
     @requires_kcat
