@@ -223,8 +223,9 @@ class Ports(LocalUsersTest):
     @long_tier
     def test_a_strangers_gateway_is_refused(self):
         with Cluster(1):
-            self.spawn(*run_as(STRANGER), "raftgate", "--endpoint", f"127.0.0.1:{CLIENT}", "--listen",
-                       f"127.0.0.1:{SPARE}", stderr=subprocess.DEVNULL)
+            # Nothing listens at the second endpoint, as if that member were stopped.
+            self.spawn(*run_as(STRANGER), "raftgate", "--endpoint", f"127.0.0.1:{CLIENT},127.0.0.1:{CLIENT + 1}",
+                       "--listen", f"127.0.0.1:{SPARE}", stderr=subprocess.DEVNULL)
             until(lambda: is_listening(SPARE), "the gateway listens")
             status, body = request(STRANGER, READ, port=SPARE)
             self.assertEqual(status, 403, body)
