@@ -79,7 +79,7 @@ class FakeGateway(unittest.TestCase):
         self.addCleanup(self.is_over.set)
 
     def log(self, timeout=SHORT_S, url_count=1):
-        return self.enterContext(raftd.Log(*[self.url] * url_count, timeout=timeout))
+        return self.enterContext(raftd.Log(*[self.url] * url_count, timeout=timeout, cluster="0123abcd"))
 
 
 class Uploads(FakeGateway):

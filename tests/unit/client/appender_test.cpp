@@ -287,7 +287,9 @@ TEST_F(ClientAppend, FailFastDoesNotWaitWhenEachEndpointRefuses) {
 TEST_F(ClientAppend, UnresponsiveMemberDoesNotDelayAppend) {
     cluster.member(1).reachability = FakeMember::Reachability::silent;
     cluster.set_leader(2);
-    start();
+    SessionOptions options = options_for(cluster);
+    options.cluster = cluster.member(2).cluster;
+    start(options);
     Instant before = cluster.now();
     submit("r1");
     ASSERT_TRUE(wait_for(1));
@@ -359,6 +361,7 @@ TEST_F(ClientAppend, SilentEndpointDelaysOneSecondAndIsCheckedLater) {
 
     cluster.member(2).reachability = FakeMember::Reachability::up;
     for (const uint64_t id : {1u, 3u}) cluster.disconnect(id);
+    cluster.run_for(seconds(1));  // lets the client notice, so that the next append needs a new connection
     submit("r2");
     ASSERT_TRUE(wait_for(2));
     EXPECT_GT(cluster.member(2).hellos, 0u);

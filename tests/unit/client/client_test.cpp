@@ -362,7 +362,7 @@ TEST_F(ClientApi, LongPauseBetweenCallsDoesNotTimeOut) {
 
 // A consumer's handler may take longer than the time after which a silent member is abandoned.
 TEST_F(ClientApi, SlowReaderKeepsItsConnection) {
-    Client client = open();
+    Client client = open({.cluster = cluster.member(1).cluster});
     ASSERT_TRUE(client.append("a"));
     Tail tail = client.tail({.follow = true});
     ASSERT_TRUE(tail.next(1s).value());
