@@ -18,6 +18,7 @@
 #include "backup/backup_reader.h"
 #include "backup/generations.h"
 #include "client/backup_fetcher.h"
+#include "raftd/instant.h"
 
 namespace raftd::backup {
 

@@ -7,7 +7,9 @@
 #include "base/format.h"
 #include "base/layout.h"
 #include "io/staging_dir.h"
+#include "snapshot/archive.h"
 #include "snapshot/file_names.h"
+#include "snapshot/state_file.h"
 #include "view/location.h"
 
 namespace raftd::backup {
