@@ -18,6 +18,7 @@
 #include "conf/gateway.h"
 #include "conf/listeners.h"
 #include "conf/settings_table.h"
+#include "conf/units.h"
 
 namespace raftd::cli {
 namespace {
