@@ -147,7 +147,7 @@ such a gap and reports it:
 
 ## Keys, headers and tombstones
 
-For one record, pass the key and headers as parameters, and percent-encode any bytes. For many, use `format=jsonl`:
+For one record, pass the key and headers as URL-encoded parameters, where `+` is a space. For many, use `format=jsonl`:
 
 ```
 $ curl --data-binary 'Ada' 'URL/v1/records?topic=users&record_key=17&header=source=signup'
