@@ -3,6 +3,7 @@ raftd_add_unit_tests(state core
         archive_bounds_test.cpp
         cleaning_test.cpp
         clock_history_test.cpp
+        ownership_test.cpp
         position_marks_test.cpp
         retention_bounds_test.cpp
         retention_state_test.cpp
