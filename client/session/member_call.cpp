@@ -66,8 +66,8 @@ void MemberCall::handle(io::Event& event) {
 Instant MemberCall::run(Instant now) {
     pool_.expire(now);
     // The session may have learned its cluster after this connection was opened.
-    const std::optional<ClusterId> expected = session_pin_ ? session_pin_->id : std::nullopt;
-    if (is_connected() && expected && pool_.cluster() != expected)
+    const bool is_pinned = session_pin_ && session_pin_->id;
+    if (is_connected() && is_pinned && pool_.cluster() != session_pin_->id)
         pool_.fail(*pool_.find_ready(link().conn), now, Errc::conflict,
                    "belongs to cluster " + to_hex(*pool_.cluster()));
     if (has_ended()) return kNever;
