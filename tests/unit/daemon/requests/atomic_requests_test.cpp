@@ -168,13 +168,13 @@ TEST_F(AtomicRequestsTest, MalformedRequestIsRefused) {
         SCOPED_TRACE(at);
         AppendDraft request = atomic_of({batch_for(a, 1), batch_for(b)});
         changes[at](request);
-        expect_refused(request, AppendCode::bad_batch, 0);
+        expect_refused(request, AppendCode::bad_batch);
     }
 
     const auto kafka = rpc("open_producer { name: 'k' is_proxied: true initial_records: 0 }").producer();
     ASSERT_NE(kafka.id(), 0u);
     expect_refused(atomic_of({batch_for(a), batch_for(b)}).with_producer(kafka.id(), kafka.epoch(), 1),
-                   AppendCode::bad_batch, UINT32_MAX);
+                   AppendCode::bad_batch);
 }
 
 TEST_F(AtomicRequestsTest, LimitsAreExact) {
