@@ -12,6 +12,7 @@ from ._topics import is_pattern, parse_rule, topic_query
 from ._types import Erased, Error, Refused, Remnant, Retention, Topic, Trimmed
 
 _ERASURE_POLL_S = 0.1
+_ENTIRE_LOG: Any = object()  # None cannot mean this in a deletion, because topic() returns None for a missing topic.
 
 
 def _format_age(age):
@@ -104,7 +105,7 @@ class RetentionMethods:
         """Lets the rules delete records again after the cluster was restored from a backup."""
         self._change_retention("POST", "/v1/retention/resume", {})
 
-    def trim(self, before: int | str, *, topic: str | Topic | None = None) -> Trimmed:
+    def trim(self, before: int | str, *, topic: str | Topic = _ENTIRE_LOG) -> Trimmed:
         """Deletes the records that precede the location `before`.
 
         A trim of the entire log spares the topics that have an age of their own. A trim of `topic` ignores rules and
@@ -117,6 +118,11 @@ class RetentionMethods:
             Error: With the code `held` if the hold of the cursor `details["held_by"]` has stopped the trim. Only the
                 records before `details["first_lsn"]` are deleted.
         """
+        if topic is None:
+            raise TypeError("topic is None, so it may not exist; to trim the entire log, omit `topic`")
+        return self._trim(before, None if topic is _ENTIRE_LOG else topic)
+
+    def _trim(self, before, topic):
         check_location("before", before)
         topic_query(topic)  # checks the argument
         if is_pattern(topic):
@@ -135,7 +141,7 @@ class RetentionMethods:
                 raise Error(refusal.code, str(refusal), details=refusal.details) from None
             if "location" not in refusal.details:
                 raise
-            return self.trim(refusal.details["location"], topic=topic)  # The gateway's clock is ahead of log time.
+            return self._trim(refusal.details["location"], topic)  # The gateway's clock is ahead of log time.
 
         if cursor := found["held_by"]:  # A gateway of version 0.5.0 reports a hold with status 200.
             raise Error("held", f"the hold of cursor {cursor} has stopped the trim", details=found)

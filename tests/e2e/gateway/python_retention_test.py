@@ -77,6 +77,7 @@ class Retention(OneMember):
         self.assertEqual([read(to=lsns[3]), read(to=lsns[3], follow=True)], [["a", "b"]] * 2)
         self.assert_refused("bad_input", log.append, "d", topic="order/*")
         self.assertRaises(ValueError, log.delete_topic, "order/*")
+        self.assertRaisesRegex(TypeError, "omit `topic`", log.trim, "end", topic=log.topic("misspelled"))
         log.trim(2, topic="order/1")
         self.assert_refused("trimmed", read)
         self.assertRaisesRegex(raftd.Refused, "from=first", read)
