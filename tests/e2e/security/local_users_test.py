@@ -7,6 +7,7 @@ import errno
 import http.client
 import json
 import os
+import pathlib
 import platform
 import pwd
 import re
@@ -271,7 +272,14 @@ class VanishedCallers(LocalUsersTest):
             self.assertEqual(request(0, READ), (200, ""))
 
     def test_a_closed_socket_is_not_roots(self):
-        self.check_refused_after(lambda connection, address: connection.close())
+        def is_shown_as_roots(port):
+            rows = map(str.split, pathlib.Path("/proc/net/tcp").read_text().splitlines())
+            return any(row[1].endswith(f":{port:04X}") and row[7] == "0" for row in rows)
+
+        def leave(connection, address):
+            connection.close()
+            until(lambda: is_shown_as_roots(address[1]), "the kernel forgets the socket's user")
+        self.check_refused_after(leave)
 
     def test_a_listener_on_the_callers_port_is_not_the_caller(self):
         def leave(connection, address):
