@@ -14,6 +14,7 @@
 #include "conf/load.h"
 #include "conf/units.h"
 #include "daemon/bootstrap/member_keys.h"
+#include "io/asio/access_rules.h"
 #include "io/asio/resolver.h"
 #include "snapshot/datadir/identity.h"
 
@@ -163,6 +164,8 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
         TRY_VOID(check_data_dir(member, settings, cluster_id, !running.empty()));
         TRY_VOID(check_no_copy_running(member, settings));
         TRY_VOID(check_member_certificates(member, settings, used.peer, !running.empty()));
+        if (settings.tls.dir.empty())
+            TRY_VOID(io::asio::load_access_rules(settings.listen_users, member.config_file(), settings.is_exposed()));
 
         const std::string &peer = settings.listen_peer, &client = settings.listen_client;
         for (const ListenAddress& listener :

@@ -186,7 +186,7 @@ class Ports(LocalUsersTest):
 
     @long_tier
     def test_invalid_users_are_reported(self):
-        with Cluster(1, start=False) as cluster:
+        with Cluster(1) as cluster:
             for users in "alice", [""], [True]:
                 cluster.configure("n1", "listen", users=users)
                 done = cluster.run("config", "check", check=2)
@@ -194,7 +194,8 @@ class Ports(LocalUsersTest):
             cluster.configure("n1", "listen", users=["no-such-user"])
             done = cluster.run("config", "check")
             self.assertIn("no user `no-such-user`", done.stdout + done.stderr)
-            self.assertIn("no user `no-such-user`", cluster.run("start", check=2).stderr)
+            self.assertIn("no user `no-such-user`", cluster.run("restart", check=2).stderr)
+            self.assertTrue(cluster.alive("n1"))
 
     @long_tier
     def test_the_exposure_opens_only_other_addresses_than_loopback(self):
