@@ -12,7 +12,7 @@ namespace {
 using view::Json;
 
 constexpr std::string_view kApiDescription =
-    "The HTTP API of a raftd cluster. A gateway without a certificate does not authenticate callers and ignores the "
+    "The HTTP API of a raftd cluster. A gateway without a certificate serves admitted local users and ignores the "
     "security requirements. Later versions may add fields to responses. For a stream, `x-item-schema` describes each "
     "line, or the data of each event. See docs/reference/http.md for retries, streams and error codes.";
 

@@ -36,8 +36,9 @@ so ignore those that you do not know.
 
 ## Authentication and permissions
 
-A gateway without a certificate does not authenticate callers, and by default listens only on loopback. Web pages from
-other origins cannot write unless you [allow their origin](../guides/gateway.md).
+A gateway without a certificate gives all permissions to the [callers that it admits](../guides/gateway.md#without-tls).
+Others get 403, except from `/healthz`, `/readyz` and `/metrics`. Web pages from other origins cannot write unless you
+[allow their origin](../guides/gateway.md).
 
 A gateway [with a certificate](../guides/certificates.md) serves HTTPS and can listen on any address. Callers
 must authenticate with a bearer token or a client certificate, each of which grants a set of permissions:
