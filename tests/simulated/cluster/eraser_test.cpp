@@ -11,15 +11,17 @@ namespace {
 
 constexpr Duration kCleanDelay = milliseconds(125), kEraseDelay = kCleanDelay * 72;
 
-ClusterOptions erasing_options(uint64_t wal_keep_bytes) {
+ClusterOptions erasing_options(uint64_t wal_keep_bytes, bool has_large_segments) {
     ClusterOptions options = small_archives();
     options.wal_keep_bytes = wal_keep_bytes;
     options.clean_delay = kCleanDelay;
+    if (has_large_segments) options.segment_bytes = 1u << 20;
     return options;
 }
 
 struct SimEraser : SimFixture, testing::Test {
-    explicit SimEraser(uint64_t wal_keep_bytes = 64u << 20) : SimFixture(7, erasing_options(wal_keep_bytes)) {}
+    explicit SimEraser(uint64_t wal_keep_bytes = 64u << 20, bool has_large_segments = false)
+        : SimFixture(7, erasing_options(wal_keep_bytes, has_large_segments)) {}
 
     void SetUp() override {
         start_all();
@@ -163,8 +165,13 @@ TEST_F(SimEraser, RequestIsServedAtOnceUnderLoad) {
     expect_states_equal();
 }
 
+/// No segment fills up, so only the eraser causes a roll.
+struct SimEraserLargeSegments : SimEraser {
+    SimEraserLargeSegments() : SimEraser(64u << 20, true) {}
+};
+
 // The member's roll comes after a new leader's entry, which is no reason to end an archive by itself.
-TEST_F(SimEraser, LateMemberGetsOneBoundary) {
+TEST_F(SimEraserLargeSegments, LateMemberGetsOneBoundary) {
     stop_appending();
     const uint32_t late = follower(), old_leader = leader(), other = 6 - late - old_leader;
     cluster.storage(late).fault_hook = [](uint64_t, const DiskCall& call) {
