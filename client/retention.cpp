@@ -1,7 +1,7 @@
 #include "client/retention.h"
 
-#include "base/shell_quote.h"
 #include "base/text.h"
+#include "client/cursor_hint.h"
 #include "client/decode.h"
 #include "client/types.h"
 #include "proto/control.pb.h"
@@ -19,13 +19,10 @@ Result<TrimResult> check_trim(TrimOutcome outcome) {
     const std::string& cursor = outcome.held_by;
     if (cursor.empty()) return std::move(outcome.result);
 
-    // A name that starts with `-` would be read as a flag.
-    std::vector<std::string> command{"raftctl", "cursor", "set", cursor, "LSN"};
-    if (cursor.starts_with('-')) command.insert(command.begin() + 3, "--");
     return error(Errc::conflict, Reason::held,
                  "cannot trim LSN " + std::to_string(raw(outcome.result.first_lsn)) + " or later records: cursor " +
                      escape_unprintable(cursor) + " holds them",
-                 "move the cursor with " + shell_join(command) + "; add --no-hold to release its hold");
+                 "move the cursor with " + cursor_set_command(cursor, "LSN") + "; add --no-hold to release its hold");
 }
 
 uint64_t encode_tombstone_age(std::optional<std::chrono::milliseconds> age) {

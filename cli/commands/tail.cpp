@@ -8,10 +8,10 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/records/count_back.h"
-#include "cli/records/cursor_hint.h"
 #include "cli/records/exec_consumer.h"
 #include "cli/records/read_options.h"
 #include "client/asio_runner.h"
+#include "client/cursor_hint.h"
 #include "client/lookups.h"
 #include "view/location.h"
 

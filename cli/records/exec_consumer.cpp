@@ -3,9 +3,9 @@
 #include <utility>
 
 #include "base/format.h"
-#include "cli/records/cursor_hint.h"
 #include "cli/records/read_options.h"
 #include "cli/records/shell_command.h"
+#include "client/cursor_hint.h"
 #include "client/lookups.h"
 
 namespace raftd::cli {

@@ -3,9 +3,9 @@
 
 #include <string>
 
-#include "cli/framework/command.h"
+#include "base/shell_quote.h"
 
-namespace raftd::cli {
+namespace raftd {
 
 /// Returns the shell command that moves the cursor `name` to `lsn`. `flags` is empty or starts with a space. A name
 /// that starts with `-` has to follow `--`, so the flags come first in that case.
@@ -14,4 +14,4 @@ inline std::string cursor_set_command(const std::string& name, const std::string
     return "raftctl cursor set" + (name.starts_with('-') ? flags + " --" + arguments : arguments + flags);
 }
 
-}  // namespace raftd::cli
+}  // namespace raftd
