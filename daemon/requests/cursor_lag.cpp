@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/compacted_batch.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -18,6 +19,13 @@ constexpr uint64_t kTopicLagReadBytes = 256u << 10;
 constexpr int64_t kScanPauseFactor =
     10;  // a scan that has found nothing is repeated after this many times its duration
 constexpr uint64_t kTopicWorkPerLookup = 256;  // one turn visits about 30,000 topics, or those of one pattern
+
+/// Returns true if compaction has left a record in `batch` at `offset` or later.
+bool has_record_from(const EntryHeader& batch, ByteView body, uint64_t offset) {
+    for (BatchReader reader(batch, body); const std::optional<BatchRecord> record = reader.next();)
+        if (record->offset >= offset) return true;
+    return false;
+}
 
 }  // namespace
 
@@ -73,6 +81,8 @@ bool CursorLag::has_lost_record(TopicId id, const Sample& sample) const {
 /// Returns true if another lookup for a cursor at `at` would add nothing to `sample`.
 bool CursorLag::is_current(TopicId topic, const Sample& sample, Position at) const {
     if (sample.at != at) return false;
+    // A later round may have removed the record that was found, and all that follow it.
+    if (sample.found != Position{} && sample.round != reader_.finished_round() && may_end_with_gap(topic)) return false;
     if (topic == kNoTopic || sample.found == at) return true;
 
     // The position had no record. That finding is outdated if the topic has grown since, or if the floor has passed the
@@ -88,6 +98,13 @@ bool CursorLag::needs_lookup(TopicId topic, const Sample& sample, Position at) c
 
     // Compaction can remove the record that proves that the position is live, and a reader then fails.
     return at < start_of(topic).first_max && !has_lost_record(topic, sample);
+}
+
+/// Returns true if the plan allows the removal of the last record of `topic`.
+bool CursorLag::may_end_with_gap(TopicId topic) const {
+    const state::PlanRow* row =
+        topic != kNoTopic && state_.has_plan() ? state_.cleaning().plan()->find(topic) : nullptr;
+    return row != nullptr && row->sweep_before >= floor_of(topic).end_lsn;
 }
 
 /// Returns true if compaction is known to have removed all records from the cursor on.
@@ -182,8 +199,7 @@ void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
 }
 
 void CursorLag::refresh_final_gap(const CursorId& id, const state::Cursor& cursor) {
-    const state::PlanRow* row = state_.has_plan() ? state_.cleaning().plan()->find(id.topic) : nullptr;
-    if (row != nullptr && row->sweep_before != Lsn{}) refresh(id, cursor);
+    if (may_end_with_gap(id.topic)) refresh(id, cursor);
 }
 
 /// Visits the topics of `pattern`, unless that was done within the last second or this turn has visited too many.
@@ -296,6 +312,7 @@ void CursorLag::read_next() {
 
         is_reading_ = true;
         lsn_min_ = {};
+        round_ = reader_.finished_round();
         if (id.topic != kNoTopic) {
             search_topic(id, {id.topic, cursor->position, creation_index(id.topic) + 1});
             continue;
@@ -345,7 +362,11 @@ void CursorLag::search_topic(const CursorId& id, snapshot::TopicQuery query) {
 void CursorLag::read_range(const CursorId& id, const snapshot::TopicQuery& query, IndexRange range) {
     const Position at = query.position;
     std::vector<Slice> entries;
-    if (const auto last = reader_.read_from_memory(range.first, range.last, UINT64_MAX, entries)) {
+    // Memory may still have the records that compaction has removed, which would hide a final gap.
+    const bool needs_files = range.first <= reader_.base().index && may_end_with_gap(id.topic);
+    const auto last =
+        needs_files ? std::nullopt : reader_.read_from_memory(range.first, range.last, UINT64_MAX, entries);
+    if (last) {
         if (std::ranges::any_of(entries, [&](const Slice& slice) { return sample_batch(id, at, slice.view()); }))
             return finish_read();
         return search_topic(id, {query.topic, query.position, *last + 1});
@@ -374,6 +395,15 @@ bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) 
             continue;
         }
 
+        // The final gap can begin inside a batch, which then proves whether the cursor's position is live.
+        if (topic && first <= at && may_end_with_gap(id.topic)) {
+            const Lsn lsn{header->lsn_first + (at - first)};
+            if (lsn >= floor_of(id.topic).lsn && !has_record_from(*header, cursor.body(), at - first)) {
+                lsn_min_ = lsn;
+                continue;
+            }
+        }
+
         // Where gaps are possible, the next record stands in for a missing one.
         const bool is_covered = first <= at || !topic || topic->details.has_gaps != 0;
         const Lsn record_lsn{is_covered ? header->lsn_first + (at - std::min(at, first)) : 0};
@@ -386,6 +416,7 @@ bool CursorLag::sample_batch(const CursorId& id, Position at, ByteView entries) 
 
 void CursorLag::store_sample(const CursorId& id, Sample sample) {
     sample.lsn_min = lsn_min_;
+    sample.round = round_;
     sample.read_at = context_.now;
     sample.requested_at = samples_[id].requested_at;
     samples_[id] = sample;

@@ -54,8 +54,9 @@ private:
         Position found{};  // the first position from `at` on that a batch covers; 0 if there is none
         Lsn record_lsn{};  // the LSN of `found`; 0 if the log no longer contains that record
         uint64_t timestamp_ms = 0;
-        Lsn lsn_min{};   // if `at` was certainly live, it has at least this LSN; otherwise 0
-        Position end{};  // the topic's next position at the time
+        Lsn lsn_min{};       // if `at` was certainly live, it has at least this LSN; otherwise 0
+        Position end{};      // the topic's next position at the time
+        uint64_t round = 0;  // the round of cleaning that the files had finished before the read
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
     /// The latest known PatternExtent::loss_end of a pattern.
@@ -93,6 +94,7 @@ private:
     bool has_lost_record(TopicId id, const Sample& sample) const;
     bool is_current(TopicId topic, const Sample& sample, Position at) const;
     bool needs_lookup(TopicId topic, const Sample& sample, Position at) const;
+    bool may_end_with_gap(TopicId topic) const;
     bool is_in_final_gap(const CursorId& id, const state::Cursor& cursor) const;
     uint64_t lag_of(TopicId topic, const state::Cursor& cursor) const;
     const Sample* find_sample(const CursorId& id, Position at) const;
@@ -127,6 +129,7 @@ private:
     Instant surveyed_at_ = kDistantPast;
     bool is_reading_ = false;
     Lsn lsn_min_{};             // Sample::lsn_min of the current read
+    uint64_t round_ = 0;        // Sample::round of the current read
     bool is_draining_ = false;  // read_next() is running
     uint64_t lookup_turn_ = 0;  // the latest turn in which refresh() started a lookup
     size_t lookups_in_turn_ = 0;
