@@ -55,6 +55,11 @@ void describe_remnant(const state::State& state, const state::NamedTopic& topic,
             "the cluster removes them by itself; to avoid any delay, run raftctl trim --erase again now, and once more "
             "after the tombstone age");
     }
+
+    if (kind != proto::kObstacleCompactionOff && state.feature_level() == state::kLastRecordLevel)
+        remnant.set_hint(
+            "the topic's last record stays in any case until you run raftctl feature raise; apart from that, " +
+            remnant.hint());
 }
 
 }  // namespace

@@ -9,7 +9,9 @@ import urllib.error
 import urllib.request
 
 from client.python import raftd
+from tests.e2e.storage.disk_format_test import start_fixture, unpacked
 from tests.e2e.storage.erasure_test import search
+from tests.e2e.storage.freeze import FROZEN
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.kafka_wire import Client
@@ -96,6 +98,7 @@ class Deletion(unittest.TestCase):
         self.log.append(topic="t", key="SECRET", is_tombstone=True)
         commit(1)
         self.assertEqual(committed(), 1)
+        self.assertEqual(self.log.cursor_info("kafka/g", topic="t").lag_records, 2)  # the leader remembers this lookup
         until(is_key_gone, "the erasure of the key")
         self.assertEqual([record.data for record in self.log.tail(topic="t")], [b"stays"])
         until(lambda: committed() == 3, "the group is at the end")
@@ -105,6 +108,30 @@ class Deletion(unittest.TestCase):
         self.assertEqual(committed(), 1)
         commit(0)
         self.assertEqual([committed(), committed()], [0, 0])
+
+
+@long_tier
+class Upgrade(unittest.TestCase):
+    def test_last_tombstone_waits_for_the_feature_level(self):
+        def erase():
+            notes = cluster.run("trim", "--topic", "t", "--before", 1, "--erase", "--yes", "--timeout", f"{TIMEOUT}s")
+            return notes.stderr
+
+        with unpacked(FROZEN / "cluster-0.5.0.tar.zst") as (cluster, _):
+            start_fixture(cluster)
+            for cursor in json.loads(cluster.run("cursor", "list", "-o", "json").stdout)["cursors"]:
+                if cursor["hold"]:
+                    cluster.run("cursor", "delete", cursor["name"], "--yes")
+            for checkpoint in json.loads(cluster.run("checkpoint", "list", "-o", "json").stdout)["checkpoints"]:
+                cluster.run("checkpoint", "delete", checkpoint["upto"], "--yes")
+            cluster.run("retention", "set", "--topic", "t", "--compact", "--tombstone-age", "1ms")
+            cluster.run("append", "--topic", "t", "--key", "SECRET", "--tombstone")
+            for _ in range(4):
+                self.assertIn("until you run raftctl feature raise", erase())
+            self.assertTrue(search(cluster, "n1", "SECRET"))
+
+            cluster.run("feature", "raise")
+            until(lambda: "deleted keys" not in erase() and not search(cluster, "n1", "SECRET"), "the key's erasure")
 
 
 @long_tier
