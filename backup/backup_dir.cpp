@@ -371,7 +371,8 @@ Result<void> BackupDirWriter::keep_unreferenced() {
     // A first save that was interrupted has written only the genesis.
     if (std::ranges::count_if(names, snapshot::is_manifest_name) < 2) return {};
 
-    // Without an intact manifest, the generation has no CURRENT, but it still has the archives.
+    // Find the newest manifest that is intact and has all of its files.
+    const auto exists = [&](const std::string& name) { return std::ranges::binary_search(names, name); };
     std::string current_line;
     Index newest{};
     for (const std::string& name : names) {
@@ -380,9 +381,16 @@ Result<void> BackupDirWriter::keep_unreferenced() {
         if (io::read_file(files_, dir_ + "/" + name, snapshot::backup_file_bytes_max(name), text).error != 0) continue;
         const auto manifest = snapshot::parse_snapshot_manifest(text);
         if (!manifest || manifest->at.index < newest) continue;
+        if (!std::ranges::all_of(list_data_files(*manifest), exists)) continue;
         newest = manifest->at.index;
         current_line = format_current_line(name, text);
     }
+
+    // Without such a manifest, the generation cannot be restored, and only saves the archives that would be removed.
+    const auto is_obsolete = [&](const std::string& name) {
+        return snapshot::is_archive_name(name) && !manifest_->needs_file(name);
+    };
+    if (current_line.empty() && std::ranges::none_of(names, is_obsolete)) return {};
     return add_generation(std::move(names), current_line);
 }
 
