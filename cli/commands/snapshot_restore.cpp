@@ -768,6 +768,18 @@ Result<Report> restore_from_bucket(const Context& context, const RestoreOptions&
     }
 }
 
+/// Names the generations in `from`, or returns an empty string if it is not a backup directory that has any.
+std::string describe_generations(const std::string& from) {
+    io::asio::FileTable table;
+    OwnerFiles files(table);
+    if (!backup::is_backup_dir(files, from)) return {};
+    const auto names = backup::Generations(files, from).list();
+    if (!names || names->empty()) return {};
+    return fmt::format("the directory also has {}, of which the newest is {}",
+                       format_count(names->size(), "earlier backup"),
+                       shell_quote((fs::path(from) / names->back()).string()));
+}
+
 Result<Report> snapshot_restore(const Context& context, const RestoreOptions& given) {
     if (backup::is_bucket_location(given.dir))
         return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
@@ -787,10 +799,17 @@ Result<Report> snapshot_restore(const Context& context, const RestoreOptions& gi
         options.dir = dir;
     }
 
-    const Result<Report> report =
+    Result<Report> report =
         is_bucket ? restore_from_bucket(context, options) : execute_restore(context, options, nullptr);
-    if (!report) return backup::with_upgrade_hint(report.error());
-    return report;
+
+    // After a mistake, the user needs an earlier backup, and may never have seen the output of the save that kept it.
+    const std::string earlier = is_bucket || given.is_from_stdin() ? "" : describe_generations(options.from);
+    if (report) return report->note(earlier);
+
+    Error failure = backup::with_upgrade_hint(report.error());
+    const bool is_backup_lacking = failure.code == Errc::not_found || failure.code == Errc::damaged;
+    if (is_backup_lacking && !earlier.empty()) failure.hint += (failure.hint.empty() ? "" : "; ") + earlier;
+    return failure;
 }
 
 void add_restore_flags(Command& command, RestoreOptions& options, const std::string& voters) {

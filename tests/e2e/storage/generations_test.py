@@ -2,7 +2,6 @@
 copy of the records."""
 
 import fcntl
-import json
 import unittest
 
 from tests.e2e.storage.backup_test import Restored, restore, save_into, verified_lsn
@@ -23,6 +22,12 @@ class Generations(unittest.TestCase):
     def generations(self):
         return sorted(self.directory.glob("before-*"))
 
+    def assert_restores(self, backup, records):
+        self.cluster.run("stop")
+        restore(self.cluster, backup, self.cluster.work / "new", "--nodes", 1)
+        with Restored(self.cluster.work, self.cluster.work / "new", ["n1"]) as new:
+            self.assertEqual(new.records("n1"), records)
+
     def test_records_survive_a_mistaken_trim_and_later_saves(self):
         self.save(record="precious")
         self.cluster.run("trim", "--before", "end", "--yes")
@@ -31,11 +36,17 @@ class Generations(unittest.TestCase):
         self.assertEqual([verified_lsn(self.cluster, path) for path in self.generations()], [1, 1])
         self.assertEqual(previous, str(self.generations()[0]))
         self.assertIsNone(self.save()["previous"])  # nothing has changed
+        self.assert_restores(previous, [(1, "precious")])
 
-        self.cluster.run("stop")
-        restore(self.cluster, previous, self.cluster.work / "new", "--nodes", 1)
-        with Restored(self.cluster.work, self.cluster.work / "new", ["n1"]) as new:
-            self.assertEqual(new.records("n1"), [(1, "precious")])
+    @long_tier
+    def test_restore_names_the_newest_generation(self):
+        self.cluster.run("append", "--batch", 1, "a", "b")
+        self.save()
+        self.cluster.run("trim", "--before", "end", "--yes")
+        previous = self.save()["previous"]
+        for flags, code in ([], 0), (["--to", 1], 6):
+            done = restore(self.cluster, self.directory, "../new", "--dry-run", *flags, check=code)
+            self.assertIn(previous, done.stderr)
 
     @long_tier
     def test_only_keep_deletes_generations(self):
@@ -88,8 +99,7 @@ class Generations(unittest.TestCase):
         self.cluster.run("trim", "--before", "end", "--yes")
         self.save()
         generation, = self.generations()
-        inspected = json.loads(self.cluster.run("snapshot", "verify", generation, "-o", "json").stdout)["files"][0]
-        self.assertEqual((inspected["first_lsn"], inspected["lsn"]), (1, 1))
+        self.assert_restores(generation, [(1, "precious")])
 
 
 if __name__ == "__main__":
