@@ -60,13 +60,6 @@ std::string client::list_unerased_members(const pb::Erasure& erasure) {
     return names.empty() ? "the members" : names;
 }
 
-EraseResult client::decode_erase_result(const pb::Erasure& erasure) {
-    EraseResult result;
-    for (const pb::Erasure::Obstacle& remnant : erasure.remnants())
-        result.remnants.push_back({remnant.kind(), remnant.subject(), remnant.message(), remnant.hint()});
-    return result;
-}
-
 Error client::unfinished_erasure_error(const pb::Erasure& erasure) {
     const auto& obstacles = erasure.obstacles();
     const auto first = std::ranges::find_if_not(obstacles, only_delays);
@@ -96,7 +89,11 @@ Result<EraseResult> Client::erase(const EraseOptions& options) {
     const Duration timeout = options.timeout ? client::to_bounded_duration(*options.timeout) : impl_->timeout();
     TRY(info, client::await_erasure(*this, request.erase(), timeout));
     if (info.erasure().state() != pb::Erasure::DONE) return client::unfinished_erasure_error(info.erasure());
-    return client::decode_erase_result(info.erasure());
+
+    EraseResult result;
+    for (const pb::Erasure::Obstacle& remnant : info.erasure().remnants())
+        result.remnants.push_back({remnant.kind(), remnant.subject(), remnant.message(), remnant.hint()});
+    return result;
 }
 
 }  // namespace raftd

@@ -19,8 +19,6 @@ Result<pb::RetentionInfo> await_erasure(Client& client, pb::EraseRequest request
 
 /// Lists the members that have not confirmed `erasure`, as in "n2, n3 (down)", or else returns "the members".
 std::string list_unerased_members(const pb::Erasure& erasure);
-/// Returns the result of an `erasure` that is done.
-EraseResult decode_erase_result(const pb::Erasure& erasure);
 /// Returns the error for an `erasure` that is not done: `unavailable` if it only waits for members, and otherwise
 /// `conflict` with the obstacles and the hint of the first one.
 Error unfinished_erasure_error(const pb::Erasure& erasure);

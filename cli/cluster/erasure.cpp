@@ -104,9 +104,7 @@ Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection&
 
     TRY(info, client::await_erasure(connection.client, request, context.timeout, show_progress));
     const pb::Erasure& erasure = info.erasure();
-    if (erasure.state() == pb::Erasure::DONE)
-        return ErasureOutcome{.result = client::decode_erase_result(erasure),
-                              .remnants_json = view::remnants_to_json(erasure)};
+    if (erasure.state() == pb::Erasure::DONE) return ErasureOutcome{.done = erasure};
 
     ErasureOutcome outcome{view::obstacles_to_json(erasure), client::unfinished_erasure_error(erasure)};
     if (!erasure.obstacles().empty() && erasure.obstacles(0).kind() == proto::kObstacleHold)

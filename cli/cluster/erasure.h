@@ -7,10 +7,7 @@
 #include <vector>
 
 #include "cli/cluster/connect.h"
-
-namespace raftd::pb {
-class RetentionInfo;
-}
+#include "proto/control.pb.h"
 
 namespace raftd::cli {
 
@@ -45,8 +42,7 @@ struct ErasureOutcome {
     std::optional<Error> failure{};  // set unless the erasure is done
     /// Set only in a cluster that erases whole archives: some records stay until the log is trimmed before this LSN.
     std::optional<Lsn> trim_needed_before{};
-    EraseResult result{};  // empty unless the erasure is done
-    Json remnants_json = Json::array();
+    pb::Erasure done{};  // the leader's answer if the erasure is done, and otherwise empty
 };
 /// Makes the members erase the records in `scope`, and waits as client::await_erasure() does. Fails only if a request
 /// fails.

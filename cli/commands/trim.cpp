@@ -10,6 +10,7 @@
 #include "client/lookups.h"
 #include "conf/units.h"
 #include "proto/erasure.h"
+#include "view/erasure.h"
 
 namespace raftd::cli {
 namespace {
@@ -44,11 +45,11 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
 }
 
 /// Names what the topics' policies keep despite a finished erasure.
-void note_remnants(const Context& context, Report& report, const EraseResult& erased) {
-    for (const EraseResult::Remnant& remnant : erased.remnants) {
-        const std::string text = remnant.message + "; " + add_cluster_flag(context, remnant.hint);
+void note_remnants(const Context& context, Report& report, const pb::Erasure& erasure) {
+    for (const pb::Erasure::Obstacle& remnant : erasure.remnants()) {
+        const std::string text = remnant.message() + "; " + add_cluster_flag(context, remnant.hint());
         // A key is less of a surprise than a value.
-        if (remnant.kind == proto::kObstacleCompactionOff)
+        if (remnant.kind() == proto::kObstacleCompactionOff)
             print_important_warning(text);
         else
             report.note(text, Formats::all);
@@ -83,11 +84,11 @@ Result<Report> report_erasure(const Context& context, Client& client, const Resu
     Report report(json.add("erasable_before_lsn", erasure->trim_needed_before)
                       .add("erased", !erasure->failure)
                       .add("obstacles", erasure->obstacles)
-                      .add("remnants", erasure->remnants_json));
+                      .add("remnants", view::remnants_to_json(erasure->done)));
     if (erasure->failure) return report.fail(explain_failure(*erasure->failure, prefix), Formats::all);
 
     report.summary(kErasedSummary);
-    note_remnants(context, report, erasure->result);
+    note_remnants(context, report, erasure->done);
     return report.warning(describe_paused_rules(client), Formats::all);
 }
 
@@ -135,8 +136,8 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.erase) TRY_VOID(check_may_erase(client));
     TRY(scope, find_scope(client, options.topic));
 
-    // An erasure must not leave records in other partitions that the user may have meant. Only a number belongs to one
-    // partition, whereas `end` and a time apply to all.
+    // find_scope() refuses a bare name only if partition 1 exists. An erasure must not leave records in any later
+    // partition either. Only a number belongs to one partition, whereas `end` and a time apply to all.
     const bool may_mean_all_partitions = options.erase && scope.is_topic() && !given.number();
     if (may_mean_all_partitions) TRY_VOID(check_single_partition(client, options.topic));
     TRY(position, resolve_trim_point(context, client, scope, given, options.before));

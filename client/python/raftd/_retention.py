@@ -143,7 +143,7 @@ class RetentionMethods:
                 raise
             return self._trim(refusal.details["location"], topic)  # The gateway's clock is ahead of log time.
 
-        if cursor := found["held_by"]:  # A gateway of version 0.5.0 reports a hold with status 200.
+        if cursor := found["held_by"]:  # A trim that a hold has stopped is a failure, whatever the status.
             raise Error("held", f"the hold of cursor {cursor} has stopped the trim", details=found)
         return Trimmed(found["first_lsn"], found["erasable_before_lsn"], tuple(map(parse_rule, found["rules"])))
 
