@@ -161,7 +161,7 @@ TEST_F(Planning, TombstonesWaitForEveryMemberAndThenTheLogRests) {
     EXPECT_EQ(plan().confirmed, 0u);
     EXPECT_EQ(plan().find(topic)->sweep_before, Lsn{});
     finish_round(3);
-    ASSERT_TRUE(harness.run_until([&] { return plan().find(topic)->sweep_before == Lsn{4}; }));
+    ASSERT_TRUE(harness.run_until([&] { return plan().find(topic)->sweep_before == Lsn{5}; }));
     harness.run_for(seconds(20));
     const Index end = last();
     harness.run_for(seconds(60));

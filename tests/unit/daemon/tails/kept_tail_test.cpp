@@ -107,10 +107,10 @@ TEST_F(KeptTails, EndOfATableInASetMovesWhenCompactionPassesIt) {
     EXPECT_EQ(collect_from_set(set, a), (TailResult{{1, 2}, Code::end, 0})) << "the other topic keeps its end";
 }
 
-// A Kafka client that commits the offset after its last record would otherwise have a lag forever.
-TEST_F(KeptTails, TableKeepsItsLastTombstone) {
+// The key would otherwise stay forever.
+TEST_F(KeptTails, TableLosesItsLastTombstone) {
     const TopicId table = create_swept_table();
-    EXPECT_EQ(read(table, {Start::lsn, 9}), (TailResult{{9, 11}, Code::end, 11}));
+    EXPECT_EQ(read(table, {Start::lsn, 9}), (TailResult{{9}, Code::end, 11}));
 }
 
 TEST_F(KeptTailsAtFirstLevel, GroupBeforeAFinalGapHasNoLag) {
