@@ -180,6 +180,7 @@ bool SimClient::submit(bool is_probe) {
 
     if (load_.topics != 0) oracle_.on_submitted(first, batch, has_keys);
     if (batch.topic_id != kNoTopic) batch.topic.clear();
+    if (batch.has_keys && !batch.topic.empty()) batch.topic += "@0";  // the topic may have partitions
     if (session_->submit(std::move(batch)) == 0) return false;
     on_submitted(count, is_probe);
     return true;
@@ -190,6 +191,8 @@ bool SimClient::submit_atomic() {
     const AtomicSubmission append = make_atomic_append(random_, load_, oracle_, first);
     client::EncodedBatch batch = client::EncodedBatch::join(append.parts, append.expected_lsn).value();
     CHECK(batch.is_atomic);
+    for (client::AtomicTopic& topic : batch.topics)
+        if (topic.has_keys) topic.name += "@0";  // the topic may have partitions
 
     const uint32_t count = batch.count;
     if (session_->submit(std::move(batch)) == 0) return false;

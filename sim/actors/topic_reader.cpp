@@ -65,13 +65,13 @@ std::optional<client::TailRequest> TopicReader::continuation(Random& random) con
 
 void TopicReader::open(const client::TailRequest& options) {
     if (tail_) session_.close_tail(*tail_);
-    tail_ = session_.open_tail(options);
     options_ = options;
+    options_.scope = options.scope.as_partition();  // the topic may have partitions
+    tail_ = session_.open_tail(options_);
     opened_at_ = oracle_.commit_mark();
     opened_ms_ = oracle_.committed_time_ms();
     visible_ = options.linearizable ? opened_at_ : CommitMark{};
-    id_ = options.scope.id() != kNoTopic ? options.scope.id()
-                                         : session_.topics().find_cached(options.scope.as_partition());
+    id_ = options.scope.id() != kNoTopic ? options.scope.id() : session_.topics().find_cached(options_.scope);
     next_ = {};
     successors_end_ = {};
     is_complete_ = false;

@@ -393,7 +393,7 @@ struct SimTopicRetentionReads : SimTopicRetention {
         client::TailRequest log{.follow = true};
         log.allow_gaps = allows_gaps;
         open(log);
-        open({.follow = true, .scope = "t1"});
+        open({.follow = true, .scope = "t1@0"});
         open({.follow = true, .scope = "t*"});
     }
     client::TailStream& tail(const Reader& reader) { return consumer.session().tail(reader.id); }
