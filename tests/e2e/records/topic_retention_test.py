@@ -283,7 +283,7 @@ class TopicRetention(unittest.TestCase):
         self.assertIn("the oldest available position is 3", self.run_(*consume, "old", check=6).stderr)
         until(lambda: self.document("cursor", "list")["cursors"][0]["trimmed"], "the report of the loss")
         self.run_(*consume, "old", "--skip-trimmed")
-        self.run_(*consume, "new")
+        self.assertIn("cursor set new first", self.run_(*consume, "new", check=6).stderr)
 
     @long_tier
     def test_compacted_topic_is_readable_from_a_trim_within_a_gap(self):

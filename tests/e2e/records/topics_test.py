@@ -307,8 +307,9 @@ class Topics(unittest.TestCase):
                     output, errors = process.communicate(text, TIMEOUT)
                     self.assertEqual((process.returncode, output), (6, ""), errors)
                     self.assertIn("was deleted", errors)
-            self.assertEqual([(r["topic"], r["position"], r["data"]) for r in objects(cluster, "tail")],
+            self.assertEqual([(r["topic"], r["position"], r["data"]) for r in objects(cluster, "tail", "--strict")],
                              [(None, 1, "old"), ("t", 1, "new"), ("t", 2, "newer")])
+            self.assertEqual(cluster.run("tail").stdout, "new\nnewer\n")
             self.assertEqual(objects(cluster, "cursor", "list"), [])
 
     @long_tier
