@@ -38,7 +38,7 @@ struct AtomicWorld : SimFixture {
     /// Returns the topic and the position of each record, such as "a1 b1 -0".
     std::string log() {
         std::string text;
-        for (const Record& record : other.tail({.allow_gaps = true})) {
+        for (const Record& record : other.tail()) {
             text += text.empty() ? "" : " ";
             text += record.topic.empty() ? "-" : record.topic;
             text += std::to_string(raw(record.position.value_or(Position{})));

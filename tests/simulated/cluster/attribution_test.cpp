@@ -73,7 +73,7 @@ TEST_F(SimAttribution, StoredGroupsCountForTheirCreator) {
 TEST_F(SimAttribution, TheCallerAtAGatewaysLimitIsNamed) {
     const std::string series = R"(name="limit_reached",limit="caller_streams",client="shop"} 1)";
     for (uint64_t count = 0; count < conf::GatewaySettings().caller_streams_max; ++count)
-        begin_http("GET /v1/records?topic=t&follow=true", identity("shop", "read:t"), {});
+        begin_http("GET /v1/records?topic=t@0&follow=true", identity("shop", "read:t"), {});
 
     const std::string metrics = view::format_prometheus(view::collect_metrics(observe(), ""));
     EXPECT_NE(metrics.find(series), std::string::npos) << metrics.substr(metrics.find("raftd_alarm"), 500);

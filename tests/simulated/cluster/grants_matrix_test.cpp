@@ -187,11 +187,11 @@ const TextProbe kHttpProbes[] = {
     {kAppend | kOwner,
      "POST /v1/records?topic=shop.shared&producer=$producer&key=$key&epoch=$epoch&sequence=$sequence"},
     {kUnlimited, "GET /v1/records?from=first"},
-    {kRead, "GET /v1/records?topic=@.t", "@.record"},
-    {kRead, "GET /v1/records?topic=@.t&stale", "@.record"},
+    {kRead, "GET /v1/records?topic=@.t&last=10", "@.record"},
+    {kRead, "GET /v1/records?topic=@.t&last=10&stale", "@.record"},
     {kRead, "GET /v1/records?topic=@.*&from=first", "@.record"},
     {kRead | kStar | kAnyTenant, "GET /v1/records?topic=shop*&from=first", "shop.record"},
-    {kRead | kOwner | kOrMissing, "GET /v1/records?topic=shop.t&topic_id=$topic", "@.record"},
+    {kRead | kOwner | kOrMissing, "GET /v1/records?topic=shop.t&topic_id=$topic&last=10", "@.record"},
     {kUnlimited, "GET /v1/records/1"},
     {kRead, "GET /v1/records/end?topic=@.t", "@.record"},
     {kRead | kOwner | kOrMissing, "GET /v1/records/end?topic=shop.t&topic_id=$topic", "@.record"},
@@ -289,7 +289,7 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
             return require(owner, tenant.fill(line), tenant.fill(body));
         };
         tenant.topic_id = std::stoull(send("POST /v1/records?topic=@.t", "@.record").value("topic_id"));
-        send("PUT /v1/cursors/@.c?topic=@.t&position=1");
+        send("PUT /v1/cursors/@.c?topic=@.t%400&position=1");  // NAME@0, because a probe adds a partition
         send("PUT /v1/cursors/@.c?topic=shop.shared&position=1");
         send("PUT /v1/cursors/@.cp?topic=@.*&lsn=1");
         const fakes::FakeResponse& producer = send("POST /v1/producers?name=@.p");

@@ -257,7 +257,7 @@ TEST_F(SimGrants, ChangedTokenLosesItsStreamsAndGroupMembers) {
             gateways[std::exchange(gate, 1 - gate)].reset();
             wait_for_coordinator(gate);
         }
-        const fakes::FakeResponse& stream = begin_http("GET /v1/records?topic=t&follow", {}, "shop");
+        const fakes::FakeResponse& stream = begin_http("GET /v1/records?topic=t@0&follow", {}, "shop");
         run_for(seconds(1));
         ASSERT_FALSE(stream.is_finished()) << stream.body;
         ASSERT_EQ(stored_groups(), Values({"g0", "g1"}));
