@@ -1,6 +1,7 @@
 // Serves `DELETE /v1/topics/NAME@*`. The handler looks up the partitions, and deletes them by their IDs with one
 // command, so that either all of them are deleted or none. Single-threaded.
 // Read next: gateway/http/control_handler.h.
+#include "base/kafka_numbers.h"
 #include "client/partitions.h"
 #include "gateway/http/control_handler.h"
 #include "proto/control.pb.h"
@@ -13,6 +14,8 @@ public:
     using ControlHandler::ControlHandler;
 
 private:
+    enum class Step : uint8_t { finding, listing, deleting };
+
     std::optional<HttpError> start() override {
         pb::Request request;
         request.mutable_get_topics()->add_names(name_);
@@ -22,15 +25,30 @@ private:
     }
 
     bool respond_success(LeaderResponse response, Instant /*now*/) override {
-        if (is_deleting_) return respond_no_content();
-        if (response.message->topics().topics().empty()) return respond_error(no_topic_error(name_));
+        if (step_ == Step::deleting) return respond_no_content();
 
-        pb::Request request;
-        for (const pb::TopicInfo& partition : response.message->topics().topics()) {
-            request.mutable_delete_topics()->add_topics()->set_id(partition.id());
-            context_.session.topics().forget(partition.name(), TopicId{partition.id()});
+        const pb::Topics& found = response.message->topics();
+        for (const pb::TopicInfo& topic : found.topics()) {
+            if (partition_of(topic.name()).first != name_) continue;
+            deletion_.mutable_delete_topics()->add_topics()->set_id(topic.id());
+            context_.session.topics().forget(topic.name(), TopicId{topic.id()});
         }
-        is_deleting_ = true;
+
+        if (step_ == Step::finding && found.topics().empty()) return list_remaining({});
+        if (step_ == Step::listing && found.more()) return list_remaining(found.topics().rbegin()->name());
+        if (!deletion_.has_delete_topics()) return respond_error(no_topic_error(name_));
+
+        step_ = Step::deleting;
+        send(deletion_.SerializeAsString());
+        return false;
+    }
+
+    /// Looks for the partitions that remain after the deletion of partition 0, among the names that follow `after`.
+    bool list_remaining(const std::string& after) {
+        pb::Request request;
+        request.mutable_get_topics()->set_prefix(name_ + ":");
+        request.mutable_get_topics()->set_after(after);
+        step_ = Step::listing;
         send(request.SerializeAsString());
         return false;
     }
@@ -38,12 +56,13 @@ private:
     bool respond_unknown(const Error& cause) override {
         HttpError http_error = unknown_outcome_error(cause);
         http_error.status = 424;  // A retry could delete a newer topic.
-        http_error.resolve_request = "GET /v1/topics/" + name_;
+        http_error.resolve_request = "GET /v1/topics?prefix=" + name_;
         return respond_error(http_error);
     }
 
     const std::string name_ = client::name_of_all_partitions(request_.path_param).value();
-    bool is_deleting_ = false;
+    Step step_ = Step::finding;
+    pb::Request deletion_;
 };
 
 }  // namespace

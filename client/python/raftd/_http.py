@@ -520,9 +520,10 @@ class Gateways:
                 for resource in filter(None, (response, connection)):
                     resource.close()
 
-    def call(self, method, path, query, deadline, body=None, read=_read_document):
+    def call(self, method, path, query, deadline, body=None, read=_read_document, is_repeatable=True):
         """Repeats a request until it gets a final response, or until `deadline`. Returns the last status, the last
-        document, and the number of attempts that may have had an effect without reporting it."""
+        document, and the number of attempts that may have had an effect without reporting it. A request that is
+        not repeatable gets no attempt after such a one."""
         path += "?" + urllib.parse.urlencode(query, quote_via=urllib.parse.quote) if query else ""
         lost, slow_failures, pause = 0, 0, PAUSE_MIN_S
         share_s, attempt_s = self.get_share(deadline.get_left()), _ATTEMPT_S
@@ -551,6 +552,8 @@ class Gateways:
                 cause = " (the gateway may be down, or the cluster may have no quorum)" if reason.was_sent else ""
                 status, document = 503, _error_document("unavailable", f"no response from {reason}{cause}")
 
+            if lost and not is_repeatable:
+                return status, document, lost
             slow_failures += deadline.clock.transfer_s - transfer_s > PAUSE_MAX_S
             if (deadline if slow_failures < _SLOW_FAILURES_MAX else unextended).get_left() <= wait:
                 return status, document, lost

@@ -714,7 +714,7 @@ class Log(CheckpointMethods, RetentionMethods):
     def delete_topic(self, topic: str | Topic) -> None:
         """Deletes a topic and its cursors, and ends its readers. The records leave gaps in the log.
 
-        A topic with several partitions requires `NAME@*`, which deletes them one by one, or `NAME@0`.
+        A topic with several partitions requires `NAME@*`, which deletes all of them, or `NAME@0`.
 
         The tails and consumers of patterns that have not read all of the records fail with the code `trimmed`.
 
@@ -723,21 +723,15 @@ class Log(CheckpointMethods, RetentionMethods):
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
         if isinstance(topic, str) and topic.endswith("@*"):
-            return self._delete_partitions(topic.removesuffix("@*"))
+            # The request has no IDs, so a retry could delete a newer topic of the same name.
+            settle("DELETE", *self._get_producer().gateways.call("DELETE", topic_path(topic), None,
+                                                                 Deadline(self._timeout), is_repeatable=False))
+            return
         if not isinstance(topic, Topic):  # With the ID, a retry cannot delete a newer topic of the same name.
             check_topic_name(topic)
             topic = self._find_last(topic)[0]
         self._get_producer().gateways.change(
             "DELETE", topic_path(topic_query(topic)["topic"]), {"topic_id": topic.id}, Deadline(self._timeout))
-
-    def _delete_partitions(self, name: str) -> None:
-        """Deletes the last partition first, so that a call which has failed can be repeated."""
-        partitions = [self._find_last(name + "@0")[0]]
-        others = {topic.name: topic for topic in self.topics(name + ":")}
-        while partition := others.get(f"{name}:{len(partitions)}"):
-            partitions.append(partition)
-        for partition in reversed(partitions):
-            self.delete_topic(partition)
 
     # Consumers and their cursors
 
