@@ -35,6 +35,8 @@ public:
         if (!is_tombstone_ && !data_)
             return error(Errc::bad_input, R"(the record needs "data", "data_base64" or "tombstone":true)");
         if (topic_) TRY_VOID(check_topic_text(*topic_));
+        // A line with a position comes from a read, which names partition 0 without `@0`.
+        if (topic_ && record_fields_.contains("position") && is_bare_name(*topic_)) *topic_ += "@0";
 
         const RecordMetadata metadata{.is_null = is_tombstone_, .key = key_, .headers = headers_};
         return std::optional(
@@ -183,7 +185,8 @@ Result<std::string> LineRouter::route(const std::string& named) {
         named.empty() || (!options_.topic.empty() && Scope(named).name() == Scope(options_.topic).name());
     const std::string& topic = options_.ignores_topics || is_default ? options_.topic : named;
     if (!options_.topic.empty() && topic != options_.topic)
-        return error(Errc::bad_input, fmt::format("the record belongs to topic {}, not to {}", topic, options_.topic),
+        return error(Errc::bad_input,
+                     fmt::format("the record belongs to topic {}, not to {}", Scope(topic).name(), options_.topic),
                      fmt::format("add {} to copy the records into {}, or name no topic to keep their own",
                                  options_.ignore_option, options_.topic));
 

@@ -155,7 +155,7 @@ private:
             if (!topics && !is_interrupted()) outcomes_.on_failure(topics.error());
             if (!topics) return;
             topic_ids_[name] = topics->front().id;
-            if (topics->front().is_new) print_note(context_, "created topic " + name);
+            if (topics->front().is_new) print_note(context_, "created topic " + topics->front().name);
         }
 
         const Scope topic = name.empty() ? Scope() : Scope(name, topic_ids_.at(name));
