@@ -2,6 +2,7 @@
 
 #include "base/bare_name.h"
 #include "client/client_impl.h"
+#include "client/partitions.h"
 #include "client/session/locator.h"
 #include "proto/control.pb.h"
 
@@ -15,9 +16,21 @@ Result<Position> Client::locate(Location location, const Scope& topic) {
 }  // namespace raftd
 
 namespace raftd::client {
+namespace {
+
+/// Like Client::topic(), but asks for the partitions too, because a leader of version 0.5.0 does not report
+/// TopicInfo::has_partitions.
+Result<TopicInfo> find_first_partition(Client& client, const std::string& name) {
+    TRY_VOID(check_topic_name(name));
+    TRY(partitions, find_partitions(client, name));
+    partitions.front().has_partitions = partitions.size() > 1;
+    return partitions.front();
+}
+
+}  // namespace
 
 Result<TopicInfo> find_topic(Client& client, const Scope& scope) {
-    TRY(topic, client.topic(scope.text()));
+    TRY(topic, is_bare_name(scope) ? find_first_partition(client, scope.name()) : client.topic(scope.text()));
     if (scope.id() != kNoTopic && scope.id() != topic.id) return wrong_topic_id_error(scope.name(), scope.id());
     TRY_VOID(check_bare_name(scope, topic.has_partitions));
     return topic;

@@ -42,8 +42,8 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
     std::vector<std::string> singles = names;
     std::erase_if(singles, [](const std::string& text) { return name_of_all_partitions(text).has_value(); });
     TRY(topics, find_topics_by_name(client, singles));
-    for (size_t index = 0; index < singles.size(); ++index)
-        TRY_VOID(check_bare_name(singles[index], topics[index].has_partitions));
+    for (const std::string& text : singles)
+        if (is_bare_name(text)) TRY_VOID(find_topic(client, text));
 
     for (const std::string& text : names) {
         const std::optional<std::string> name = name_of_all_partitions(text);
