@@ -434,7 +434,10 @@ private:
         const std::string message = trimmed_before_message(range_.scope, first);
         // Other topics of a pattern may have records before `first`.
         const std::string start = range_.scope.is_pattern() ? "first" : std::to_string(raw(first));
-        if (is_strict())
+        // A number in --to alone asks for the history of a topic up to there, or at least for that record of the log.
+        const bool has_start = !options_.from.empty() || !options_.lines.empty() || has_cursor();
+        const bool is_up_to_number = !has_start && range_.to && range_.to_ms == UINT64_MAX;
+        if (is_strict() || (is_up_to_number && (range_.scope.is_topic() || *range_.to < first)))
             return error(Errc::not_found, Reason::trimmed, message,
                          fmt::format("raftctl tail{} --from {}", topic_flag(range_.scope), start));
         print_warning(context_, message);

@@ -48,7 +48,8 @@ class CompleteReads(unittest.TestCase):
         self.assertIn("from=first", refusal["error"]["hint"])
         done = self.run_line("tail --topic s --from 1", check=6)
         self.assertEqual((done.stdout, last_hint(done)), ("", "raftctl tail --topic s --from first"))
-        self.run_line("tail --topic s --from 1 -q -f", check=6)
+        for flags in "--from 1 -q -f", "--to 5", "--to 22":
+            self.assertEqual(self.run_line("tail --topic s " + flags, check=6).stdout, "", flags)
         self.assertEqual(self.run_line("tail --topic s --from first").stdout, numbers(21, 25))
 
         consume = "tail --topic s --cursor c --exec cat"
@@ -60,7 +61,9 @@ class CompleteReads(unittest.TestCase):
         self.assertEqual(self.run_line("tail --topic s --cursor d --exec cat --skip-trimmed").stdout, "2122232425")
 
         self.run_line("trim --before 23 --yes")
-        self.assertEqual(self.run_line("tail --from 22 -q", check=6).stdout, "")
+        for flags in "--from 22 -q", "--to 22":
+            self.assertEqual(self.run_line("tail " + flags, check=6).stdout, "", flags)
+        self.assertEqual(self.run_line("tail --to 23").stdout, "23\n")
 
     def test_the_bare_name_of_a_partitioned_topic_is_refused(self):
         self.assertEqual(self.request("POST", "records?topic=t", b"zero")[0], 200)  # The gateway caches the ID.
@@ -121,6 +124,21 @@ class CompleteReads(unittest.TestCase):
         self.log.delete_topic("v@*")
         self.log.delete_topic("w@0")
         self.assertEqual(self.names(), ["w:1", "w:2"])
+        self.run_line("topic create w:x w:1:2")
+        self.log.delete_topic("w@*")  # Partition 0 is already gone.
+        self.assertEqual(self.names(), ["w:1:2", "w:x"])
+        self.assertRaisesRegex(raftd.Refused, "does not exist", self.log.delete_topic, "w@*")
+
+    @long_tier
+    def test_the_output_of_a_read_names_partition_0_exactly(self):
+        self.run_line("topic create t --partitions 2")
+        for name in "t@0", "t:1":
+            self.run_line(f"append --topic {name} --key k {name}")
+        lines = self.run_line("tail --topic t@* -o jsonl").stdout
+        self.run_line("append --format jsonl", stdin=lines)
+        self.run_line("append --format jsonl --atomic", stdin=lines)
+        self.assertEqual(self.request("POST", "records?format=jsonl", lines.encode())[0], 200)
+        self.assertEqual((self.read("topic=t@0"), self.read("topic=t:1")), (["t@0"] * 4, ["t:1"] * 4))
 
     @long_tier
     def test_a_writer_with_keys_notices_a_new_partition(self):
