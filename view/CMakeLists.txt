@@ -11,6 +11,7 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
         gateways.cpp
         groups.cpp
         json.cpp
+        json_record_detector.cpp
         limits.cpp
         location.cpp
         metrics.cpp

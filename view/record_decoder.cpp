@@ -16,16 +16,6 @@ std::string_view strip_line(std::string_view line) {
     return line.substr(0, line.find_last_not_of(kSpace) + 1);
 }
 
-bool is_json_record(std::string_view line) {
-    // Most plain lines need no parser.
-    constexpr std::string_view kShortest = R"({"data":""})";
-    line = strip_line(line);
-    if (line.size() < kShortest.size() || !line.starts_with('{') || !line.ends_with('}')) return false;
-
-    const Result<std::optional<InputRecord>> parsed = parse_record_json(line);
-    return parsed && parsed->has_value();
-}
-
 RecordSplitter make_splitter(const RecordDecoder::Options& options) {
     return {options.format.framing, options.has_inline_keys() ? options.line_bytes_max : options.record_bytes_max};
 }
@@ -77,6 +67,7 @@ bool RecordDecoder::finish() {
 void RecordDecoder::start_input() {
     // An assignment would keep the buffers of the strings.
     std::exchange(splitter_, make_splitter(options_));
+    std::exchange(detector_, JsonRecordDetector());
     number_ = 0;
     lacks_delimiter_ = false;
     shrink();
@@ -229,10 +220,10 @@ Result<void> RecordDecoder::check_start(std::string_view input) const {
                  R"(convert them with tr '\r' '\n')");
 }
 
-Result<void> RecordDecoder::check_not_json(std::string_view input) const {
+Result<void> RecordDecoder::check_not_json(std::string_view input) {
     for (size_t start = 0, end = 0; start < input.size(); start = end + 1) {
         end = std::min(input.find('\n', start), input.size());
-        if (!is_json_record(input.substr(start, end - start))) continue;
+        if (!detector_.add_line(input.substr(start, end - start))) continue;
 
         const OptionNames& names = options_.names;
         return error(

@@ -1,13 +1,15 @@
 // Turns the input of an append into records and conditions, for `raftctl append` and for POST /v1/records alike.
 //
-// Every rule about what input means belongs here, so that both interfaces accept and refuse the same input. Input with
-// two plausible meanings is refused, and the data of a record is never converted. Performs no I/O.
+// Every rule about what input means belongs here, so that both interfaces read it alike. Input with two plausible
+// meanings is refused, and the data of a record is never converted. Only size limits differ: a gateway also limits the
+// headers of a record to what its reads return, and has a lower Options::line_bytes_max. Performs no I/O.
 #pragma once
 
 #include <optional>
 #include <string>
 #include <vector>
 
+#include "view/json_record_detector.h"
 #include "view/records.h"
 
 namespace raftd::view {
@@ -58,7 +60,7 @@ class RecordDecoder {
 public:
     struct Options {
         InputFormat format = {};
-        /// Refuse lines that are JSON records or conditions. Is set if the user asks for an atomic append but names no
+        /// Refuse input that has JSON records or conditions. Is set if the user asks for an atomic append but names no
         /// format, because the conditions of a forgotten `jsonl` would be stored as data.
         bool refuses_json_records = false;
         bool is_atomic = false;       // allows conditions and, for a conditional append, several topics
@@ -67,7 +69,9 @@ public:
         bool ignores_topics = false;  // all lines go to `topic`, whichever topic they name
         InputMetadata metadata = {};
         uint64_t record_bytes_max = 0, batch_bytes_max = 0;  // the limits of the cluster
-        uint64_t line_bytes_max = 0;                         // replaces record_bytes_max for input with keys or JSON
+        /// Replaces record_bytes_max for input with keys or JSON. A gateway buffers a line for each of its requests, so
+        /// it allows only what Base64 needs, whereas raftctl allows for any escapes.
+        uint64_t line_bytes_max = 0;
         OptionNames names = {};
 
         /// Returns true if the input contains more than the data of its records.
@@ -101,20 +105,21 @@ public:
     /// Returns `cause` with the place of that record before its message.
     Error locate(Error cause) const;
     /// Returns the size of the buffers for records that span chunks.
-    uint64_t buffer_bytes() const { return splitter_.buffer_bytes(); }
+    uint64_t buffer_bytes() const { return splitter_.buffer_bytes() + detector_.buffer_bytes(); }
 
 private:
     Result<bool> decode(std::string_view input);
     Result<bool> decode_json(std::string_view line);
     Result<bool> decode_keyed(std::string_view input);
     Result<void> check_start(std::string_view input) const;
-    Result<void> check_not_json(std::string_view input) const;
+    Result<void> check_not_json(std::string_view input);
     Result<void> check_size() const;
     uint64_t fitting_bytes() const;
 
     Options options_;
     RecordSplitter splitter_;
     LineRouter router_;
+    JsonRecordDetector detector_;
     std::string headers_, common_metadata_;  // encoded from the options
     bool has_arguments_ = false;
     bool lacks_delimiter_ = false;  // the result of finish()

@@ -89,6 +89,13 @@ class Input(unittest.TestCase):
         for encoding, words in (("utf-8", "add format=jsonl"), ("utf-8-sig", "add format=jsonl"), ("utf-16", "UTF-16")):
             status, text = self.request("/v1/records?atomic", TRANSFER.encode(encoding))
             self.assertEqual((status, words in text), (400, True), text)
+
+        # An encoder may spread an object over several lines, or put the objects into an array.
+        objects = [{"topic": "ann", "data": '}"\\', "headers": [{"name": "{"}]}]
+        for body in (json.dumps(objects), json.dumps(objects, indent=2), json.dumps(objects[0], indent=2),
+                     "{ plain\n" + TRANSFER):
+            self.assertIn("no format is named", self.append_file(body, "--atomic", check=2).stderr)
+            self.assertIn("no format is named", self.request("/v1/records?atomic", body.encode())[1])
         self.assertEqual(self.records(), [])
 
         self.cluster.run("append", "--atomic", stdin='plain\n{"amount":5000}\n')
