@@ -229,7 +229,7 @@ class Upgrade(unittest.TestCase):
         def as_reader(name, line, check=True):
             cluster.run("--credentials", f"{name}-tls", *line.split(), check=check)
 
-        release.build_release()
+        release.PREVIOUS.build()
         with using(OLD):
             cluster = self.enterContext(Cluster(3, flags=["--tls"]))
             cluster.run("append", *"abcd")
