@@ -10,6 +10,7 @@
 #include "client/lookups.h"
 #include "client/partitions.h"
 #include "client/retention.h"
+#include "proto/checkpoints.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 #include "proto/serialize.h"
@@ -460,7 +461,7 @@ Result<Checkpoint> Client::put_checkpoint(std::string_view name, Lsn upto, uint6
 Result<std::vector<Checkpoint>> Client::checkpoints(std::optional<std::string_view> name) {
     if (name) TRY_VOID(proto::check_checkpoint_name(*name));
     pb::Request request;
-    request.mutable_checkpoints()->set_name(std::string(name.value_or("")));
+    request.mutable_checkpoints()->set_name(std::string(name.value_or(proto::kAnyCheckpointName)));
     TRY(response, impl_->call_leader(request.SerializeAsString()));
     std::vector<Checkpoint> result;
     if (!response.retention) return result;

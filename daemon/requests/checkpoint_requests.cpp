@@ -2,6 +2,7 @@
 
 #include "base/format.h"
 #include "daemon/requests/retention_responses.h"
+#include "proto/checkpoints.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 
@@ -24,8 +25,9 @@ pb::CheckpointChunk without_data(const pb::CheckpointChunk& chunk) {
 
 void CheckpointRequests::handle_list(const Requester& from, const pb::Request& request) {
     pending_.read(from, [this, name = request.checkpoints().name()](const Requester& to, Index) {
-        if (name.empty()) return send_checkpoints(to, 0);
-        const Result<void> checked = proto::check_checkpoint_name(name, state_.retention().checkpoints().name());
+        const std::string& series = state_.retention().checkpoints().name();
+        if (name == series || name == proto::kAnyCheckpointName) return send_checkpoints(to, 0);
+        const Result<void> checked = proto::check_checkpoint_name(name, series);
         if (!checked) return send_error(clients_, to, checked.error());
         send_checkpoints(to, 0);
     });

@@ -11,6 +11,7 @@
 #include "client/checkpoint_parts.h"
 #include "gateway/backend/caller_requests.h"
 #include "gateway/http/request_handler.h"
+#include "proto/checkpoints.h"
 #include "proto/requests.h"
 
 namespace raftd::gateway {
@@ -83,7 +84,7 @@ public:
                       const std::string& caller)
         : RequestHandler(context, id),
           operation_(parsed.route->operation),
-          name_(parsed.text("name")),
+          name_(parsed.has("name") ? parsed.text("name") : proto::kAnyCheckpointName),
           usage_(context.quotas, caller),
           leader_call_(context.session, usage_),
           timeout_(context.session.pool(), context.clock.now()) {
@@ -382,7 +383,7 @@ private:
     bool fail(const Error& cause) { return fail(to_http_error(cause)); }
 
     const Operation operation_;
-    const std::string name_;  // empty only in a request for the list
+    const std::string name_;
     Quotas::Usage usage_;
     CallerCall leader_call_;
     Step step_ = Step::queued;

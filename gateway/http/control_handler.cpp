@@ -407,6 +407,8 @@ private:
         if (parse_id(request_.path_param) == 0)
             return bad_request(fmt::format("invalid checkpoint `{}`: expected an LSN of at least 1",
                                            request_.path_param.substr(0, 200)));
+        if (const Result<void> valid = proto::check_checkpoint_name(request_.text("name")); !valid)
+            return to_http_error(valid.error());
 
         pb::Request request;
         request.mutable_checkpoints()->set_name(request_.text("name"));

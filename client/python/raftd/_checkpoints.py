@@ -98,27 +98,28 @@ class CheckpointMethods:
         _verify_checkpoint(checkpoint.upto, checkpoint.data, found["headers"]["Raftd-Sha256"])
         return checkpoint
 
-    def delete_checkpoint(self, upto: int, *, name: str | None = None) -> None:
+    def delete_checkpoint(self, upto: int, *, name: str) -> None:
         """Deletes the checkpoint and the incomplete uploads for the LSN `upto`.
 
         Raises:
             Refused: Nothing was deleted. The code is `not_found` if there is no such checkpoint, or `conflict` if an
-                upload was completed during the call or the checkpoints have another name than `name`.
+                upload was completed during the call or the checkpoints have another name.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
         check_number("upto", upto)
-        if name is not None:
-            check_text("name", name)
+        check_text("name", name)
 
         # With the IDs, a retry cannot delete a checkpoint that was stored or completed later.
-        listed = self._get("/v1/checkpoints", {"name": name} if name else None)["checkpoints"]
+        listed = self._get("/v1/checkpoints", {"name": name})["checkpoints"]
         selected = [found for found in listed if found["upto"] == upto]
         if not selected:
             raise Refused("not_found", f"there is no checkpoint for LSN {upto}")
 
         gateways, path = self._get_producer().gateways, f"/v1/checkpoints/{upto}"
         for deleted, found in enumerate(selected):
-            query = {"id": found["id"]} if found["complete"] else {"id": found["id"], "incomplete": "true"}
+            query = {"name": name, "id": found["id"]}
+            if not found["complete"]:
+                query["incomplete"] = "true"
             status, document, lost = gateways.call("DELETE", path, query, Deadline(self._timeout))
             if document.get("error", {}).get("code") != "not_found":  # Another client may have been faster.
                 settle("DELETE", status, document, lost + deleted)

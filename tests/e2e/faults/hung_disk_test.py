@@ -81,7 +81,7 @@ class HungDisk(unittest.TestCase):
         cluster.run("append", "x")
         (cluster.dir / "state.bin").write_text("state")
         gateway = re.search(r'http = "(.*?)"', (cluster.dir / "cluster.toml").read_text())[1]
-        request = urllib.request.Request(f"http://{gateway}/v1/checkpoints/1", method="DELETE")
+        request = urllib.request.Request(f"http://{gateway}/v1/checkpoints/1?name=app", method="DELETE")
 
         def is_answered():
             try:

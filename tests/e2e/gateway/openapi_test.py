@@ -189,7 +189,7 @@ class OpenApi(unittest.TestCase):
         client.call("PUT", "/v1/checkpoints/99?name=app", b"early", status=416)
         client.call("PUT", "/v1/checkpoints/3?name=app", headers={"Content-Length": str((16 << 20) + 1)}, status=413)
         for status in (204, 404):
-            client.call("DELETE", "/v1/checkpoints/2", status=status)
+            client.call("DELETE", "/v1/checkpoints/2?name=app", status=status)
 
     def call_topic_routes(self, client):
         topic = client.call("PUT", "/v1/topics/shop%2Forders", status=201)[1]

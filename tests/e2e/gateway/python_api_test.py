@@ -211,9 +211,9 @@ class Api(OneMember):
         with unittest.mock.patch.object(raftd._checkpoints, "read_bytes",
                                         lambda got: {**raftd._http.read_bytes(got), "data": b"x"}):
             self.assertRaisesRegex(raftd.Error, "corrupt", log.get_checkpoint, name="app")
-        log.delete_checkpoint(lsn)
+        log.delete_checkpoint(lsn, name="app")
         self.assertEqual(log.checkpoints(), [])
-        self.assert_refused("not_found", log.delete_checkpoint, lsn)
+        self.assert_refused("not_found", lambda: log.delete_checkpoint(lsn, name="app"))
 
     def test_async_appends_are_ordered_and_tails_can_be_canceled(self):
         async def run():

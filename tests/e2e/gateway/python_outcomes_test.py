@@ -19,7 +19,7 @@ CHANGES = {
     "set_retention": lambda log: log.set_retention(records=1),
     "create_topic": lambda log: log.create_topic("t"),
     "delete_topic": lambda log: log.delete_topic(TOPIC),
-    "delete_checkpoint": lambda log: log.delete_checkpoint(1),
+    "delete_checkpoint": lambda log: log.delete_checkpoint(1, name="a"),
     "trim": lambda log: log.trim(1),
     "trim_topic": lambda log: log.trim(1, topic=TOPIC),
 }
@@ -71,7 +71,7 @@ class Outcomes(unittest.TestCase):
 
         # Every attempt names the upload that the first lookup has found.
         _, paths = self.run_change("delete_checkpoint", ["lost", "success"])
-        self.assertEqual(paths, ["/v1/checkpoints"] + ["/v1/checkpoints/1?id=7&incomplete=true"] * 2)
+        self.assertEqual(paths, ["/v1/checkpoints?name=a"] + ["/v1/checkpoints/1?name=a&id=7&incomplete=true"] * 2)
 
 
 if __name__ == "__main__":

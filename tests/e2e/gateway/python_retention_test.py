@@ -60,7 +60,7 @@ class Retention(OneMember):
         self.assertEqual((caught.exception.code, caught.exception.details["obstacles"][0]["kind"]),
                          ("conflict", "checkpoint"))
         self.assertRaises(ValueError, log.erase, superseded=False)
-        log.delete_checkpoint(last)
+        log.delete_checkpoint(last, name="app")
         log.erase(wait=True, timeout=TIMEOUT)
         self.assertEqual(search(self.cluster, "n1", "SECRET"), [])
 

@@ -159,10 +159,12 @@ class Checkpoints(unittest.TestCase):
                          lambda: log.put_checkpoint(2, "x", name="audit"),
                          lambda: log.delete_checkpoint(1, name="audit")):
                 self.assertRaisesRegex(raftd.Refused, "have the name shop", call)
-            with self.assertRaises(urllib.error.HTTPError) as raised:
-                urllib.request.urlopen(cluster.url() + "/v1/checkpoints/latest", timeout=TIMEOUT)
-            with raised.exception as refusal:
-                self.assertIn(b"missing parameter `name`", refusal.read())
+            for method, path in (("GET", "latest"), ("DELETE", "1"), ("GET", "1?name=*"), ("DELETE", "1?name=*")):
+                request = urllib.request.Request(f"{cluster.url()}/v1/checkpoints/{path}", method=method)
+                with self.assertRaises(urllib.error.HTTPError) as raised:
+                    urllib.request.urlopen(request, timeout=TIMEOUT).close()
+                with raised.exception as refusal:
+                    self.assertRegex(refusal.read(), b"missing parameter `name`|requires a name")
 
             self.assertEqual([(found.name, found.upto) for found in log.checkpoints()], [("shop", 1)])
             self.assertEqual(log.load_checkpoint(name="shop").data, b"state")
@@ -257,8 +259,11 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(get("audit"), "state 2")
         with using(OLD):
             put(3, check=USAGE)
+            cluster.run("checkpoint", "get")
         put(3, "--name", "shop")
         get("audit", check=CONFLICT)
+        with using(OLD):
+            self.assertIn("requires a name", cluster.run("checkpoint", "get", check=USAGE).stderr)
         cluster.run("verify")
 
 

@@ -281,8 +281,8 @@ TEST(SimGateway, DeletionRemovesOnlyTheNamedCheckpoint) {
     world.request_until_ok("POST", "/v1/records?format=lines", "a\nb\n");
     for (const std::string upto : {"1", "2"})
         world.request_until_ok("PUT", "/v1/checkpoints/" + upto + "?name=app", "state");
-    EXPECT_EQ(world.request("DELETE", "/v1/checkpoints/latest").status, 400);
-    for (const int status : {204, 404}) EXPECT_EQ(world.request("DELETE", "/v1/checkpoints/2").status, status);
+    EXPECT_EQ(world.request("DELETE", "/v1/checkpoints/latest?name=app").status, 400);
+    for (const int status : {204, 404}) EXPECT_EQ(world.request("DELETE", "/v1/checkpoints/2?name=app").status, status);
     EXPECT_EQ(world.request("GET", "/v1/checkpoints/latest?name=app").header("Raftd-Upto"), "1");
 }
 

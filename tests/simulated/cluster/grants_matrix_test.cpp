@@ -231,7 +231,7 @@ const TextProbe kHttpProbes[] = {
     {kUnlimited, "GET /v1/checkpoints"},
     {kUnlimited, "PUT /v1/checkpoints/1?name=app"},
     {kUnlimited, "GET /v1/checkpoints/latest?name=app"},
-    {kUnlimited, "DELETE /v1/checkpoints/1"},
+    {kUnlimited, "DELETE /v1/checkpoints/1?name=app"},
     {kRead | kAnyTenant, "GET /v1/retention"},
     {kUnlimited, "PUT /v1/retention?records=1"},
     {kUnlimited, "GET /v1/retention/rules"},

@@ -363,16 +363,16 @@ TEST_F(SimGatewayChange, KafkaRefusalAfterALostAttemptIsUnknown) {
 
 TEST_F(SimGatewayChange, DeletionSparesAnUploadThatCompletesMeanwhile) {
     block_responses(true);
-    const auto& deleted = send("DELETE", "/v1/checkpoints/1");
+    const auto& deleted = send("DELETE", "/v1/checkpoints/1?name=app");
     run_for(milliseconds(100));  // the leader lists the incomplete upload
     EXPECT_FALSE(call(upload(1)).has_error());
     block_responses(false);
     EXPECT_EQ(status_of(deleted), 409);
 
     const uint64_t id = other.checkpoints().value().at(0).id;
-    EXPECT_EQ(status_of(send("DELETE", fmt::format("/v1/checkpoints/1?id={}&incomplete=true", id))), 409);
-    EXPECT_EQ(status_of(send("DELETE", fmt::format("/v1/checkpoints/1?id={}", id + 1))), 404);
-    EXPECT_EQ(status_of(send("DELETE", fmt::format("/v1/checkpoints/1?id={}", id))), 204);
+    EXPECT_EQ(status_of(send("DELETE", fmt::format("/v1/checkpoints/1?name=app&id={}&incomplete=true", id))), 409);
+    EXPECT_EQ(status_of(send("DELETE", fmt::format("/v1/checkpoints/1?name=app&id={}", id + 1))), 404);
+    EXPECT_EQ(status_of(send("DELETE", fmt::format("/v1/checkpoints/1?name=app&id={}", id))), 204);
 }
 
 }  // namespace

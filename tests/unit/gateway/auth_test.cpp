@@ -53,7 +53,7 @@ const struct {
     {"DELETE", "/v1/cursors/c", "r+*"},
     {"GET", "/v1/checkpoints", "r+*"},
     {"PUT", "/v1/checkpoints/1?name=app", ""},  // the gateway itself lacks the admin permission
-    {"DELETE", "/v1/checkpoints/1", ""},
+    {"DELETE", "/v1/checkpoints/1?name=app", ""},
     {"GET", "/v1/checkpoints/latest?name=app", "r+*"},
     {"GET", "/v1/retention", "r+*"},
     {"GET", "/v1/retention/rules", "r+*"},

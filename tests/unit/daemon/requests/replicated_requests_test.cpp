@@ -178,7 +178,7 @@ TEST_F(ReplicatedRequestsTest, RejectedRetentionRequestsReportReason) {
     EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 10, 21)), Errc::failed, "had no effect"));
     EXPECT_EQ(harness.rpc(checkpoint_part(5, 10, 0, 10)).retained().checkpoints_size(), 1)
         << "the response lists only the uploaded checkpoint";
-    const pb::RetentionInfo retention = rpc("checkpoints {}").retained();
+    const pb::RetentionInfo retention = rpc("checkpoints { name: '*' }").retained();
     ASSERT_EQ(retention.checkpoints_size(), 2);
     EXPECT_EQ(retention.checkpoints(0).received(), 10u);
 }
