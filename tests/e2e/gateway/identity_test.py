@@ -211,7 +211,8 @@ class Copy(unittest.TestCase):
 
             def responds(url=url, expected=expected):
                 with contextlib.suppress(ConnectionError):
-                    return ask_gateway(url, "PUT", "/v1/topics/order%2F1", {"Raftd-Cluster": self.own_id})[:2] == expected
+                    response = ask_gateway(url, "PUT", "/v1/topics/order%2F1", {"Raftd-Cluster": self.own_id})
+                    return response[:2] == expected
 
             with subprocess.Popen(command, env=ENVIRONMENT, stderr=subprocess.DEVNULL) as gateway:
                 try:

@@ -21,8 +21,7 @@ struct ClientConnectionsTest : RequestFixture, testing::Test {
         const Principal principal{
             .cluster = harness.genesis.cluster_id, .permissions = Permissions::all(), .name = name};
         const int64_t warning_s = kWallStartMs / 1000 + (days_left - 30) * kDaySeconds;
-        harness.post_as_client(
-            io::Opened{conn, io::ConnClass::client, true, "played", principal, warning_s});
+        harness.post_as_client(io::Opened{conn, io::ConnClass::client, true, "played", principal, warning_s});
         EXPECT_FALSE(closes_on_frame(conn, message_frame(Type::hello, 0, client_hello())));
         return conn;
     }
