@@ -437,7 +437,8 @@ private:
         // A number in --to alone asks for the history of a topic up to there, or at least for that record of the log.
         const bool has_start = !options_.from.empty() || !options_.lines.empty() || has_cursor();
         const bool is_up_to_number = !has_start && range_.to && range_.to_ms == UINT64_MAX;
-        if (is_strict() || (is_up_to_number && (range_.scope.is_topic() || *range_.to < first)))
+        const bool lacks_named_records = is_up_to_number && (range_.scope.is_topic() || *range_.to < first);
+        if (is_strict() || lacks_named_records)
             return error(Errc::not_found, Reason::trimmed, message,
                          fmt::format("raftctl tail{} --from {}", topic_flag(range_.scope), start));
         print_warning(context_, message);
