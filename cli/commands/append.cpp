@@ -65,7 +65,7 @@ public:
     Result<ExitCode> run() {
         // The checks come first, so that a mistake neither waits for input nor fences another producer.
         TRY_VOID(find_topic());
-        TRY_VOID(validate_input(options_, decoder_));
+        TRY_VOID(validate_input(options_, decoder_, client_));
         if (!options_.producer.empty()) TRY_VOID(producer_.open(scope_));
         if (producer_.has_met_condition()) batcher_.clear_condition();
 

@@ -3,7 +3,12 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <set>
+
+#include "base/record_metadata.h"
 #include "cli/records/input_files.h"
+#include "client/batch.h"
+#include "client/partitions.h"
 
 namespace raftd::cli {
 namespace {
@@ -48,7 +53,25 @@ bool has_only_short_records(InputFile& file, FileRange range, Framing framing, u
     return true;
 }
 
-Result<void> validate_file(const AppendFlags& options, const std::string& path, RecordDecoder& decoder) {
+using KeyedTopics = std::set<std::string, std::less<>>;
+
+/// Checks the records that `decoder` has, and adds the topics of JSON lines with a key to `topics`. In the other
+/// formats, all records have one topic and all or none have a key, so the cluster refuses the first batch.
+Result<void> check_decoded(const AppendFlags& options, RecordDecoder& decoder, KeyedTopics& topics) {
+    if (!options.format().is_json) return decoder.check();
+
+    while (true) {
+        TRY(record, decoder.next());
+        if (record == nullptr) return {};
+        if (record->topic.empty() || topics.contains(record->topic)) continue;
+
+        const std::optional<RecordMetadata> metadata = RecordMetadata::decode(record->metadata);
+        if (metadata && metadata->key) topics.emplace(record->topic);
+    }
+}
+
+Result<void> validate_file(const AppendFlags& options, const std::string& path, RecordDecoder& decoder,
+                           KeyedTopics& topics) {
     // Opening a named pipe would block, or take the place of its real reader.
     if (path != "-" && !is_regular_input(path)) return {};
     InputFile file(path);
@@ -67,27 +90,36 @@ Result<void> validate_file(const AppendFlags& options, const std::string& path, 
 
         offset += chunk.size();
         decoder.feed(chunk);
-        TRY_VOID(decoder.check());
+        TRY_VOID(check_decoded(options, decoder, topics));
     }
 
     // --resume holds back a last record that may be unfinished.
     const bool lacks_delimiter = decoder.finish();
     if (lacks_delimiter && options.resume) return {};
-    return decoder.check();
+    return check_decoded(options, decoder, topics);
 }
 
 }  // namespace
 
-Result<void> validate_input(const AppendFlags& options, RecordDecoder decoder) {
+Result<void> validate_input(const AppendFlags& options, RecordDecoder decoder, Client& client) {
     // An atomic append sends nothing before it has decoded all of its input.
     if (options.atomic) return {};
 
     for (const std::string& record : options.records) decoder.add_argument(as_bytes(record));
     if (const Result<void> valid = decoder.check(); !valid) return with_prefix("nothing was appended: ", valid.error());
 
+    KeyedTopics topics;
     for (const std::string& path : options.inputs())
-        if (const Result<void> valid = validate_file(options, path, decoder); !valid)
+        if (const Result<void> valid = validate_file(options, path, decoder, topics); !valid)
             return with_prefix("nothing was appended: " + (path == "-" ? "" : path + ": "), valid.error());
+
+    for (const std::string& topic : topics) {
+        client::EncodedBatch keyed;
+        keyed.topic = topic;
+        keyed.has_keys = true;
+        if (const Result<void> valid = client::check_keyed_topics(client, keyed); !valid && !is_interrupted())
+            return with_prefix("nothing was appended: ", valid.error());
+    }
     return {};
 }
 

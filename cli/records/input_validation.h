@@ -3,11 +3,13 @@
 #pragma once
 
 #include "cli/records/append_flags.h"
+#include "raftd/client.h"
 
 namespace raftd::cli {
 
 /// Returns the first error that `decoder`, which must be unused, would find in the arguments or in a regular file,
 /// including one on standard input. Does not consume input, and reads no pipe. Returns success after an interrupt.
-Result<void> validate_input(const AppendFlags& options, RecordDecoder decoder);
+/// Also fails if a JSON line has a key for the bare name of a partitioned topic, which it looks up with `client`.
+Result<void> validate_input(const AppendFlags& options, RecordDecoder decoder, Client& client);
 
 }  // namespace raftd::cli

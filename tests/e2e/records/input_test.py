@@ -138,6 +138,14 @@ class Input(unittest.TestCase):
             self.assertEqual(len({(r["topic"], r.get("key"), str(r.get("headers"))) for r in records}), 1, records)
 
     @long_tier
+    def test_a_file_with_a_key_for_an_ambiguous_topic_is_refused_as_a_whole(self):
+        self.cluster.run("topic", "create", "parted", "--partitions", 2)
+        body = '{"topic":"new","key":"k","data":"a"}\n{"topic":"parted","key":"k","data":"b"}\n'
+        self.assertIn("partitions", self.append_file(body, "--format", "jsonl", check=2).stderr)
+        self.append_file(body.replace("parted", "parted@0"), "--format", "jsonl")
+        self.assertEqual(self.data(), ["a", "b"])
+
+    @long_tier
     def test_a_file_with_one_long_record_is_refused_as_a_whole(self):
         limit = 1 << 20
         for name, end in (("lines", b"\n"), ("nul", b"\0")):
