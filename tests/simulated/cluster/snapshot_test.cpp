@@ -272,6 +272,7 @@ TEST(SlowArchivesTest, SmallWritersAreNotThrottledUnlessTheyOutrunArchiving) {
         SlowArchiveWorld world(41, 3);
         ClientLoad load{.appends_per_second = 2, .window = 1, .batch_max = 1, .reads_per_second = 0};
         const auto light = start_client(world, 2, load);
+        world.run_until([&] { return light->acked() != 0; });  // A new client waits for a silent endpoint.
         const uint32_t follower = world.follower(), slow = is_leader_slow ? world.leader() : follower;
         world.cluster.kill(1 + 2 + 3 - follower - world.leader());  // Only the majority's logs are bounded.
         world.cluster.disk(slow).archive_delay = SlowArchiveWorld::kPieceTime;
