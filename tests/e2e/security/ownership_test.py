@@ -206,6 +206,8 @@ class OtherUsersDirectory(unittest.TestCase):
     def start_with_outside_member(self, user):
         """Starts n1 as the owner, and n2 outside the cluster's directory as `user`. Returns the process of n2."""
         raftctl("init", "demo", "--nodes", 2, "--base-port", BASE_PORT, "--no-http", cwd=self.work)
+        for file in self.dir.glob("n?/raftd.toml"):
+            file.write_text(file.read_text().replace("[listen]\n", f"[listen]\nusers = [{user}, {self.user}]\n"))
         outside = (self.dir / "n2").rename(self.work / "outside")
         settings = outside / "raftd.toml"
         settings.write_text(settings.read_text().replace("../cluster.toml", str(self.dir / "cluster.toml")))
