@@ -215,11 +215,12 @@ class TrailingGap(unittest.TestCase):
             def offsets(start, topic="t"):
                 return cluster.kcat("-C", "-t", topic, "-o", start, *TO_END, "-f", "%o;").stdout
 
-            until(lambda: offsets(0) == "0;3;", "all tombstones but the last are removed")
-            self.assertEqual([offsets(start, "__all") for start in (0, 1, 4)], ["0;3;", "3;", ""])
+            until(lambda: offsets(0) == "0;", "all tombstones are removed")
+            self.assertEqual([offsets(start, "__all") for start in (0, 1, 4)], ["0;", "", ""])
             self.assertIn("offset 4", cluster.kcat("-Q", "-t", "t:0:-1").stdout)
             cluster.kcat("-G", "g", *FROM_START, *TO_END, "t")
-            self.assertEqual(list_cursors(cluster, "t"), [("kafka/g", 5, 0)])
+            until(lambda: [(name, lag) for name, _, lag in list_cursors(cluster, "t")] == [("kafka/g", 0)],
+                  "the group has no lag")
 
 
 if __name__ == "__main__":

@@ -137,7 +137,7 @@ class Keys(unittest.TestCase):
         self.assertIn("settings of 3 topics override the rule: aged, table, whole",
                       self.rule("*", "--age", "7d", "--yes").stderr)
         self.assertRegex(self.run_("topic", "list").stdout,
-                         r"table +1  forever, compacted \(tombstones forever\) +settings over rule \*")
+                         r"table +1  forever, compacted \(tombstones 1 d\) +settings over rule \*")
         self.assertIn("cleanup.policy=delete retention.ms=86400000", self.run_("topic", "describe", "whole").stdout)
         self.assertEqual(self.document("topic", "describe", "aged")["policy"]["age_ms"], 30 * DAY_MS)
         self.assertEqual(self.document("retention", "show")["settings_topics"], 3)

@@ -68,7 +68,9 @@ class Locations(unittest.TestCase):
         for location in ("first", "end", "-2h", FUTURE):
             self.check(location, 1, None)
             self.check(location, 1, None, "t")
-            self.assertEqual(self.trim(location)["first_lsn"], 1)
+            if location != FUTURE:
+                self.assertEqual(self.trim(location)["first_lsn"], 1)
+        self.assertIn("in the future", self.cluster.run("trim", "--before", FUTURE, check=2).stderr)
 
     def test_each_form_before_and_after_trims(self):
         times = self.fill()
@@ -94,7 +96,7 @@ class Locations(unittest.TestCase):
 
     def test_dry_run_and_confirmation_show_the_lsn_and_change_nothing(self):
         times = self.fill()
-        for location, lsn in (("first", 1), ("-2h", 1), (at(times[5]), 5), ("end", 7), (FUTURE, 7)):
+        for location, lsn in (("first", 1), ("-2h", 1), (at(times[5]), 5), ("end", 7), (at(times[6] + 1), 7)):
             self.assertEqual(self.trim(location, "--dry-run")["before_lsn"], lsn)
             done = self.cluster.run("trim", "--before", location, "--dry-run")
             shown = "" if location in ("first", "end") else r" \(\d{4}-\S+Z\)"

@@ -539,8 +539,8 @@ class Commands(unittest.TestCase):
             self.assertEqual(signers(), {"PROCESS"})
 
     def test_usage_errors(self):
-        for command, message in [(f"save {LOCATION}", "needs --into"), ("save --into dir --follow", "need an S3"),
-                                 ("save file --keep 1d", "need an S3"), ("save --into https://host/b", "s3://BUCKET"),
+        for command, message in [(f"save {LOCATION}", "needs --into"), ("save --into dir --follow", "needs an S3"),
+                                 ("save file --keep 1d", "needs --into"), ("save --into https://host/b", "s3://BUCKET"),
                                  (f"save --into {LOCATION} --hold h", "requires --follow"),
                                  (f"save --into {LOCATION} --follow --hold h --hold-max 0", "expected a size"),
                                  ("save file --sse AES256", "need an S3"),
