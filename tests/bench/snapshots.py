@@ -336,7 +336,8 @@ def incremental_backup(options):
         directory = cluster.work / "backup"
 
         def files():
-            return {(file.name, file.stat().st_mtime_ns, file.stat().st_size) for file in directory.glob("*")}
+            return {(file.name, file.stat().st_mtime_ns, file.stat().st_size)
+                    for file in directory.glob("*") if file.is_file()}
 
         def save():
             before, begin = files(), time.monotonic()

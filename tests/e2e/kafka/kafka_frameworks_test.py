@@ -300,7 +300,7 @@ class Frameworks(unittest.TestCase):
             self.restore(topic, partitions)
         # A worker may have obtained its end offset before the records up to that offset were removed.
         end = len(self.model["connect-configs", 0])
-        self.assertEqual(self.read("connect-configs", 0, start=end - 2, end=end - 1).keys(), {end - 1})
+        self.assertEqual(self.read("connect-configs", 0, start=end - 2, end=end - 1), {})
 
     def mirror_topic(self, source, target):
         """Creates or extends the target topic, and copies the settings. Defaults are reset instead of being copied."""

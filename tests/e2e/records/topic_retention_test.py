@@ -312,7 +312,7 @@ class TopicRetention(unittest.TestCase):
         self.run_("append", "--topic", "plain", "x")
         self.assertNotIn("tombstones", self.run_("trim", "--erase", "--timeout", "60s").stderr)
         self.run_("append", "--topic", "table", "--key", "k", "--tombstone")
-        self.assertIn("tombstones, which contain their keys: table;",
+        self.assertIn("deleted keys remain in topic table,",
                       self.run_("trim", "--erase", "--timeout", "60s").stderr)
         for topic in "plain", "table":
             done = self.run_("trim", "--topic", topic, "--before", 1, "--erase", "--timeout", "60s")
