@@ -212,7 +212,7 @@ class OpenApi(unittest.TestCase):
         client.call("PUT", cursor + "&position=2&expect_position=0", status=204)
         self.assertEqual(client.call("GET", cursor)[1]["position"], 2)
         client.call("DELETE", "/v1/topics/shop%2Forders", status=204)
-        self.assertIsNone(client.call("GET", "/v1/records?last=1")[1][0]["topic"])
+        self.assertIsNone(client.call("GET", "/v1/records?last=1&allow_gaps=false")[1][0]["topic"])
         for method, target in (("GET", records), ("GET", "/v1/records/1?topic=shop/orders"), ("GET", cursor),
                                ("GET", "/v1/cursors?topic=shop/orders"), ("PUT", cursor + "&position=1"),
                                ("DELETE", cursor), ("DELETE", "/v1/topics/shop%2Forders?")):

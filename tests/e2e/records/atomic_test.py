@@ -123,9 +123,9 @@ class AtomicAppend(unittest.TestCase):
             cluster.run("topic", "create", "b")
             hint = last_hint(append_lines(cluster, lines, resume, check=2))
             self.assertRegex(hint, "^raftctl tail")  # A new producer would repeat the committed append.
-            self.assertEqual(len(follow(hint, cluster.dir).stdout.splitlines()), 3)
+            self.assertEqual(len(follow(hint, cluster.dir).stdout.splitlines()), 2)  # b's record is deleted
             append_lines(cluster, [*lines, {"topic": "b", "topic_id": ids["b"]}], resume)
-            self.assertEqual([data for _, data in read(cluster)], ["1", "2", "3"])
+            self.assertEqual(cluster.run("tail", "--strict").stdout.split(), ["1", "2", "3"])
 
     @long_tier
     def test_a_condition_does_not_pass_to_a_recreated_topic(self):

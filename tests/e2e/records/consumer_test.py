@@ -102,7 +102,7 @@ class Consumer(unittest.TestCase):
         self.assertIn("killed by signal 13", self.consume("kill -PIPE $$", check=1).stderr)
 
         time = datetime.datetime.fromtimestamp(times[0] // 1000, datetime.timezone.utc)
-        line = f"{time:%Y-%m-%dT%H:%M:%S}.{times[0] % 1000:03}Z\ta\0b\n"
+        line = f"{time:%Y-%m-%dT%H:%M:%S}.{times[0] % 1000:03}Z\ta\\x00b\n"
         self.assertEqual(self.ctl("tail", "--to", 1, "--with-time").stdout, line)
         self.assertEqual(self.ctl("tail", "--to", 1, "--with-time", "--with-lsn").stdout, "1\t" + line)
 

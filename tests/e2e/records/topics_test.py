@@ -110,8 +110,8 @@ class Topics(unittest.TestCase):
                 done = cluster.run("tail", "--topic", "t", *line.split(), check=6)
                 self.assertEqual(done.stdout, "")
                 self.assertRegex(done.stderr, "trimmed.*\nhint: ", line)
-            done = cluster.run("tail", "--topic", "t", "--cursor", "c", "--exec", "true")
-            self.assertIn("not trimmed, position 2", done.stderr)
+            done = cluster.run("tail", "--topic", "t", "--cursor", "c", "--exec", "true", check=6)
+            self.assertIn("position is 2\nhint: raftctl cursor set c first --topic t", done.stderr)
             for line in ("-n 3", "--from -1h", "--to 3 -n 3"):
                 self.assertIn("were trimmed", cluster.run("tail", *line.split()).stderr, line)
             for line in ("", "-n 2", "-n all", "--from first", "--topic t -n 2"):
@@ -127,9 +127,10 @@ class Topics(unittest.TestCase):
             self.assertIn("topic t has not moved", cluster.run("cursor", "set", "c", 1).stderr)
             self.assertEqual(cluster.run("tail", "--cursor", "c", "--exec", "cat").stdout, "a")
             cluster.run("topic", "create", "t:1")
-            for line in ("tail", "get 1", "append b", "cursor set c 1", "cursor get c", "cursor list",
+            for line in ("tail", "get 1", "append b --key k", "cursor set c 1", "cursor get c", "cursor list",
                          "cursor delete c"):
-                self.assertIn("only partition 0", cluster.run(*line.split(), "--topic", "t").stderr, line)
+                self.assertIn("use t@0", cluster.run(*line.split(), "--topic", "t", check=2).stderr, line)
+                cluster.run(*line.split(), "--topic", "t@0")
             self.assertEqual(cluster.run("tail", "--topic", "t:1").stderr, "")
 
     @long_tier

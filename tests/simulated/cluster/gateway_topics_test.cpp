@@ -341,7 +341,7 @@ TEST_F(SimGatewayTopics, ADeletionDoesNotSpliceAStalledRead) {
     run_for(seconds(3));
     other.call("DELETE", "/v1/topics/a-long-name");
     run_for(seconds(1));
-    const std::string after = gate.get("/v1/records?from=1").body;
+    const std::string after = gate.get("/v1/records?from=1&allow_gaps=false").body;
     for (FakeResponse* reader : readers) {
         const size_t sent = reader->body.size();
         reader->window = UINT64_MAX;
