@@ -10,6 +10,13 @@ constexpr Duration kHeartbeatWait = seconds(1), kRefusalRetryDelay = millisecond
 /// If the leader does not confirm the shutdown in this time, it notices the closed connection instead.
 constexpr Duration kLeaveTimeout = milliseconds(500);
 
+/// Returns true if a member has refused the gateway's key as revoked. Any other denial of a certificate has a reason.
+bool is_own_key_revoked(const client::ConnectionPool& pool) {
+    return std::ranges::any_of(pool.links(), [](const client::ConnectionPool::Link& link) {
+        return link.error == Errc::denied && link.reason == Reason::none;
+    });
+}
+
 }  // namespace
 
 Registration::Registration(io::Network& network, io::Clock& clock, client::Session& callers,
@@ -56,6 +63,12 @@ bool Registration::run(Instant now) {
             LogLine(*log_, LogLevel::warn, "lease_expired")(
                 "message", call_.last_error() ? call_.last_error()->message : session_.pool().summary());
     }
+
+    // The removal of a member revokes its gateway's key, so no heartbeat reaches the leader to be refused.
+    if (state_ == State::expired && confirmed_at_ != kDistantPast && is_own_key_revoked(session_.pool()))
+        on_refusal(error(Errc::not_found, "the gateway's certificate was revoked",
+                         "stop the gateway if its member was removed or replaced"),
+                   now);
 
     if (needs_heartbeat() && now >= retry_at_) send_heartbeat(now);
     CHECK_EQ(expires_at_ != kNever, state_ == State::live || state_ == State::leaving);
