@@ -13,6 +13,7 @@ import tempfile
 import unittest
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl, stop_processes_in, until
+from tests.harness.tiers import long_tier
 
 OWNER = "nobody"
 
@@ -228,6 +229,7 @@ class OtherUsersDirectory(unittest.TestCase):
         self.assert_outcome(["stop"], 0, r"\A\Z", start=True, group=1)  # may signal them, but not inspect them
         self.run_("status", check=3)
 
+    @long_tier
     def test_a_user_is_not_told_of_a_private_cluster_if_all_members_are_accounted_for(self):
         (self.work / "private").mkdir(0o700)
         raftctl("init", "private/other", "--nodes", 1, "--base-port", BASE_PORT + 10, "--no-http", cwd=self.work)
@@ -236,6 +238,7 @@ class OtherUsersDirectory(unittest.TestCase):
         for command in ["stop"], ["stop", "n1"]:
             self.assert_outcome(command, 0, r"\A\Z", start=True)
 
+    @long_tier
     def test_a_user_is_warned_of_an_outside_member_that_an_unrelated_user_runs(self):
         daemon = self.start_with_outside_member(user=1)
         for command in ["stop"], ["stop", "-q"]:
@@ -261,6 +264,7 @@ class OtherUsersDirectory(unittest.TestCase):
                               capture_output=True, timeout=TIMEOUT, check=False)
         self.assertEqual(done.returncode, 9, done.stderr)
 
+    @long_tier
     def test_a_user_is_told_of_a_member_whose_port_an_unrelated_user_has_for_ipv6(self):
         if not socket.has_dualstack_ipv6():
             self.skipTest("NOT TESTED: two listeners on one port (requires IPv6)")
