@@ -17,6 +17,8 @@ namespace {
 
 constexpr std::string_view kGenerationPrefix = "before-";
 
+std::string path_in(const std::string& dir, const std::string& name) { return dir + "/" + name; }
+
 /// The name has no colon, which FAT and SMB forbid. Names sort in order of time.
 std::string format_generation_name(int64_t time_ms) {
     std::string time = view::format_time_ms(time_ms);
@@ -55,7 +57,7 @@ Result<std::string> Generations::add(const std::vector<std::string>& names, cons
     TRY(existing, list());
     int64_t time_ms = static_cast<int64_t>(raw(now)) + kSecondMs;
     while (std::ranges::binary_search(existing, format_generation_name(time_ms))) time_ms += kSecondMs;
-    const std::string name = format_generation_name(time_ms), path = dir_ + "/" + name;
+    const std::string name = format_generation_name(time_ms), path = path_in(dir_, name);
 
     // Durable: commit_staging_dir() syncs the links before the rename, and the rename before it returns.
     const std::string staging = io::staging_dir_path(path);
@@ -72,7 +74,7 @@ Result<std::string> Generations::add(const std::vector<std::string>& names, cons
 
 Result<void> Generations::fill(const std::string& staging, const std::vector<std::string>& names) {
     for (const std::string& name : names) {
-        const std::string from = dir_ + "/" + name, to = staging + "/" + name;
+        const std::string from = path_in(dir_, name), to = path_in(staging, name);
 
         // The small files are copied. A crash during their replacement can leave the old file under the name NAME.tmp,
         // which the next save overwrites in place.
@@ -86,12 +88,12 @@ Result<void> Generations::fill(const std::string& staging, const std::vector<std
 Result<void> Generations::repair(const std::string& name) {
     TRY(generations, list());
     for (const std::string& generation : generations) {
-        const std::string generation_dir = dir_ + "/" + generation, path = generation_dir + "/" + name;
+        const std::string generation_dir = path_in(dir_, generation), path = path_in(generation_dir, name);
         if (!io::ScopedFile(files_, path, io::OpenMode::read)) continue;
 
         const std::string temporary = path + ".tmp";
         files_.remove(temporary);  // A killed save may have left the file behind.
-        int err = io::link_or_copy(files_, dir_ + "/" + name, temporary);
+        int err = io::link_or_copy(files_, path_in(dir_, name), temporary);
         if (err == 0) err = files_.rename(temporary, path).error;
         if (err == 0) err = files_.sync_dir(generation_dir).error;
         if (err != 0) return io::file_error("repair", path, err);
@@ -104,7 +106,7 @@ Result<uint64_t> Generations::remove_before(std::optional<WallTime> time) {
     uint64_t count = 0;
     for (const std::string& name : generations) {
         if (time && *parse_generation_name(name) >= *time) break;
-        TRY(was_backup, remove(dir_ + "/" + name));
+        TRY(was_backup, remove(path_in(dir_, name)));
         count += was_backup;
     }
     return count;
@@ -114,7 +116,7 @@ Result<void> Generations::remove_unfinished() {
     int err = 0;
     for (const std::string& name : files_.list(dir_, err)) {
         const std::string stem = name.substr(0, name.find('.'));
-        if (has_generation_name(stem) && name == io::staging_dir_path(stem)) TRY_VOID(remove(dir_ + "/" + name));
+        if (has_generation_name(stem) && name == io::staging_dir_path(stem)) TRY_VOID(remove(path_in(dir_, name)));
     }
     if (err != 0) return io::file_error("list", dir_, err);
     return {};
@@ -136,8 +138,8 @@ Result<bool> Generations::remove(const std::string& path) {
 
     for (const std::string& name : names) {
         if (name != kLabelName && !snapshot::is_snapshot_file_name(name)) continue;
-        err = files_.remove(path + "/" + name).error;
-        if (err != 0 && err != ENOENT) return io::file_error("remove", path + "/" + name, err);
+        err = files_.remove(path_in(path, name)).error;
+        if (err != 0 && err != ENOENT) return io::file_error("remove", path_in(path, name), err);
     }
 
     err = files_.remove(path).error;
