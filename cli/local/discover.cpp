@@ -110,7 +110,8 @@ Result<ClusterPath> search_parent_dirs() {
         }
         if (ec == std::errc::permission_denied)
             return os_error(Errc::denied, "cannot access " + dir.string(), EACCES,
-                            "run the command as the owner of that directory or as root");
+                            "run the command as the owner of that directory or as root; a user whom the members admit "
+                            "can pass --endpoint HOST:PORT instead");
         if (dir == dir.parent_path()) break;
     }
 

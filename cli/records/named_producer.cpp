@@ -42,7 +42,7 @@ Result<void> NamedProducer::resume(const ProducerInfo& info, const Scope& topic)
     std::vector<client::BatchInfo> batches;
     if (info.records > 0) {
         if (topic.is_topic() && topic.id() == kNoTopic)
-            return explain_failure(no_topic_error(topic.name()), "cannot resume: ");
+            return mismatch_error(explain_failure(no_topic_error(topic.name()), "cannot resume: "));
         TRY(remembered, admin_.last_batches());
         batches = std::move(remembered);
     }

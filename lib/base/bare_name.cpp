@@ -17,7 +17,7 @@ Error bare_name_error(std::string_view name) {
     const std::string topic(name);
     return error(Errc::bad_input, "topic " + topic + " has several partitions, so its name alone is ambiguous",
                  "use " + topic + "@0 for partition 0, " + partition_name(name, 1) + " for partition 1, or '" + topic +
-                     "@*' to read or delete all partitions");
+                     "@*' for all partitions, except in trims and appends");
 }
 
 Result<void> check_bare_name(const Scope& scope, bool has_partitions) {
@@ -28,7 +28,7 @@ Result<void> check_bare_name(const Scope& scope, bool has_partitions) {
 Result<void> check_topic_text(std::string_view text) {
     const Scope scope(text);
     const std::string& name = scope.name();
-    const Result<void> valid = check_topic_name(name);
+    Result<void> valid = check_topic_name(name);
     const size_t at = name.find('@');
     if (valid || at == name.npos || name.find_first_not_of("0123456789", at + 1) != name.npos) return valid;
 

@@ -43,8 +43,8 @@ def check_bare_name(text: str, has_partitions: bool) -> None:
     """Refuses the bare name of a partitioned topic as a gateway does, for a call that may need no further request."""
     if has_partitions and name_of(text) == text:
         raise Refused("bad_input", f"topic {text} has several partitions, so its name alone is ambiguous",
-                      f"use {text}@0 for partition 0, {text}:1 for partition 1, or '{text}@*' to read or delete all "
-                      "partitions")
+                      f"use {text}@0 for partition 0, {text}:1 for partition 1, or '{text}@*' for all partitions, "
+                      "except in trims and appends")
 
 
 def is_pattern(topic):
