@@ -438,7 +438,7 @@ class StoppedUpgrade(unittest.TestCase):
         release.OLDEST.build()
         oldest = release.OLDEST.programs
         with using(oldest):
-            cluster = self.enterContext(Cluster(3))
+            cluster = self.enterContext(Cluster(3, gateways=3))
             cluster.run("append", "--producer", "job", stdin="archived\n")
             cluster.run("snapshot", "take")
             cluster.run("append", "--topic", "orders", "recent")
@@ -448,9 +448,9 @@ class StoppedUpgrade(unittest.TestCase):
         # Programs that were overlooked are refused, and do not keep the others from running.
         cluster.run("start", "n1", "n2")
         with using(oldest):
-            cluster.run("start", "n3", check=None)
+            cluster.run("start", "n3", "--timeout", "1s", check=False)
             self.assertIn("saver is too old", self.save(cluster).stderr)
-        until(lambda: "upgrade n3 to the version" in cluster.run("why", check=None).stderr, "why names the old member")
+        until(lambda: "upgrade n3 to the version" in cluster.run("why", check=False).stderr, "why names n3")
         until(lambda: "gateway is too old" in (cluster.dir / "n3/raftgate.log").read_text(), "the gateway is refused")
         cluster.run("stop", "n3")
         cluster.run("start")
