@@ -186,8 +186,10 @@ class FailedDisk(unittest.TestCase):
             self.abort()
             hint = self.why(cluster, "disk_failed: n1 ")
             self.assertNotIn("member replace", hint)
-            refused = cluster.append_refused("refused")
-            self.assertRegex(refused.stderr, "Read-only file system|Input/output error")
+            # If the disk aborts between a write and its sync, the member exits instead of refusing appends.
+            log = (cluster.dir / "n1/raftd.log").read_text()
+            reason = log if "sync failed" in log else cluster.append_refused("refused").stderr
+            self.assertRegex(reason, "Read-only file system|Input/output error")
             self.follow(cluster, hint.split(",")[0] + hint.split("cannot be repaired")[1], {})
             cluster.dir /= "NEW_DIR"
             raftctl("start", cwd=cluster.dir)

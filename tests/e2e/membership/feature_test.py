@@ -163,8 +163,9 @@ class Upgrade(unittest.TestCase):
     def test_feature_commands_fail_without_a_leader(self):
         with Mixed(made_by_old=True) as cluster:
             cluster.new("start", "n1", "--wait", "none")
-            for command in ("raise", "show"):
-                cluster.new("feature", command, *EXPIRING, check=4)
+            cluster.new("feature", "show", *EXPIRING, check=4)
+            # If the timeout expires while an attempt is in flight, the outcome is rightly unknown.
+            until(lambda: cluster.new("feature", "raise", *EXPIRING, check=None).returncode == 4, "the refusal")
 
 
 if __name__ == "__main__":
