@@ -51,13 +51,14 @@ target_link_options(raftd_shared PRIVATE -Wl,-z,nodelete)
 if(NOT RAFTD_SANITIZE)  # clang links the sanitizer runtime only into programs.
     target_link_options(raftd_shared PRIVATE -Wl,-z,defs)
 endif()
-target_link_libraries(raftd_shared PRIVATE protobuf::libprotobuf OpenSSL::SSL PkgConfig::XXHASH Threads::Threads)
+target_link_libraries(raftd_shared PRIVATE PkgConfig::RAFTD_PROTOBUF OpenSSL::SSL PkgConfig::XXHASH Threads::Threads)
 raftd_add_public_library(client_shared raftd_shared)
 
 # raftd::raft and raftd::client are the same archive, but only the client needs protobuf, OpenSSL and threads.
 target_link_libraries(raftd_archive INTERFACE PkgConfig::XXHASH)
 add_library(raftd_static_client INTERFACE)
-target_link_libraries(raftd_static_client INTERFACE raftd_archive protobuf::libprotobuf OpenSSL::SSL Threads::Threads)
+target_link_libraries(raftd_static_client
+                      INTERFACE raftd_archive PkgConfig::RAFTD_PROTOBUF OpenSSL::SSL Threads::Threads)
 set_target_properties(raftd_archive PROPERTIES EXPORT_NAME raft)
 set_target_properties(raftd_static_client PROPERTIES EXPORT_NAME client)
 set_target_properties(raftd_shared PROPERTIES EXPORT_NAME client_shared)

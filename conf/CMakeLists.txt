@@ -9,7 +9,7 @@ raftd_add_library(raftd_conf PCH raftd_fmt_pch
         settings_table.cpp
         tokens.cpp
         units.cpp
-    LINK raftd_base fmt::fmt PkgConfig::TOML raftd_sha256)
+    LINK raftd_base fmt::fmt tomlplusplus::tomlplusplus raftd_sha256)
 target_compile_options(raftd_conf PRIVATE ${RAFTD_COLD_OPTIONS})
 
 # This library is separate because it is compiled with less optimization. Programs link it last, so that the linker

@@ -4,6 +4,8 @@
 #include <cerrno>
 #include <cstdio>
 
+#include "conf/help_row.h"
+
 namespace raftd::conf {
 namespace {
 constexpr size_t kFlagColumnWidth = 24;
@@ -20,7 +22,7 @@ ArgumentParser::~ArgumentParser() = default;
 
 void ArgumentParser::add_flag(const std::string& name, bool& target, const std::string& description) {
     app_->add_flag(name, target);
-    CLI::detail::format_help(flags_help_, name, description, kFlagColumnWidth);
+    flags_help_ += format_help_row(name, kFlagColumnWidth, description);
 }
 
 void ArgumentParser::add_option(const std::string& name, const std::string& description,
@@ -29,7 +31,7 @@ void ArgumentParser::add_option(const std::string& name, const std::string& desc
     app_->add_option(name.substr(0, name.find(' ')))->take_all()->check([store, advice](const std::string& value) {
         return store(value) ? std::string() : "invalid value `" + value + "`" + advice;
     });
-    CLI::detail::format_help(flags_help_, name, description, kFlagColumnWidth);
+    flags_help_ += format_help_row(name, kFlagColumnWidth, description);
 }
 
 void ArgumentParser::add_string(const std::string& name, std::string& target, const std::string& description) {
@@ -65,7 +67,7 @@ Result<bool> ArgumentParser::parse(int argc, char** argv) {
     }
 
     if (wants_help)
-        std::printf("%s\n%s\n%s", app_->get_description().c_str(), flags_help_.str().c_str(), footer_.c_str());
+        std::printf("%s\n%s\n%s", app_->get_description().c_str(), flags_help_.c_str(), footer_.c_str());
     else if (wants_version)
         std::printf("%s %s\n", program.c_str(), version_.c_str());
     else if (const auto unknown = app_->remaining(); !unknown.empty())

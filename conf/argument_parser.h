@@ -4,7 +4,6 @@
 
 #include <functional>
 #include <memory>
-#include <sstream>
 #include <string>
 
 #include "base/result.h"
@@ -39,8 +38,7 @@ public:
 
 private:
     std::unique_ptr<CLI::App> app_;
-    std::string version_, footer_;
-    std::ostringstream flags_help_;
+    std::string version_, footer_, flags_help_;
 };
 
 }  // namespace raftd::conf

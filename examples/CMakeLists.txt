@@ -16,11 +16,11 @@ target_link_libraries(election PRIVATE raftd::raft)
 # A replicated key-value server, and its client: kv/README.md.
 find_package(CLI11 CONFIG REQUIRED)
 find_package(nlohmann_json REQUIRED)
-find_package(PkgConfig REQUIRED)
-pkg_check_modules(TOML REQUIRED IMPORTED_TARGET tomlplusplus)
+find_package(tomlplusplus CONFIG REQUIRED)
 add_executable(kvd kv/kvd_main.cpp kv/server.cpp kv/connection.cpp kv/replica.cpp kv/checkpoint.cpp kv/store.cpp
                    kv/command.cpp kv/cluster_file.cpp)
-target_link_libraries(kvd PRIVATE raftd::client CLI11::CLI11 nlohmann_json::nlohmann_json PkgConfig::TOML)
+target_link_libraries(kvd PRIVATE raftd::client CLI11::CLI11 nlohmann_json::nlohmann_json
+                                  tomlplusplus::tomlplusplus)
 add_executable(kv kv/kv_main.cpp kv/client.cpp)
 target_link_libraries(kv PRIVATE CLI11::CLI11 nlohmann_json::nlohmann_json)
 foreach(program kvd kv)

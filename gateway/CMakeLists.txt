@@ -47,7 +47,7 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         kafka/topic_config.cpp
         kafka/topic_requests.cpp
         member_files.cpp
-    LINK raftd_client raftd_view raftd_conf fmt::fmt raftd_sha256 PkgConfig::KAFKA_CODECS)
+    LINK raftd_client raftd_view raftd_conf fmt::fmt raftd_sha256 PkgConfig::KAFKA_CODECS Snappy::snappy)
 
 raftd_add_program(raftgate LINK raftd_gateway raftd_asio raftd_argument_parser)
 

@@ -6,6 +6,7 @@
 
 #include "base/format.h"
 #include "cli/framework/aliases.h"
+#include "conf/help_row.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -24,6 +25,14 @@ std::string path_of(const CLI::App& command) {
     return parent == nullptr ? command.get_name() : path_of(*parent) + " " + command.get_name();
 }
 
+/// Returns the options of `command` without the global flags, which newer versions of CLI11 also list.
+std::vector<const CLI::Option*> options_of(const CLI::App& command) {
+    std::vector<const CLI::Option*> options = command.get_options();
+    if (const CLI::App* parent = command.get_parent())
+        for (const CLI::Option* inherited : parent->get_options()) std::erase(options, inherited);
+    return options;
+}
+
 /// Returns the spellings of `option` for the help: the short ones and the long one.
 std::vector<std::string> spellings_of(const CLI::Option& option) {
     std::vector<std::string> spellings;
@@ -33,30 +42,36 @@ std::vector<std::string> spellings_of(const CLI::Option& option) {
     return spellings;
 }
 
-class HelpFormatter final : public CLI::Formatter {
-    std::string make_option_name(const CLI::Option* option, bool /*is_positional*/) const override {
-        return fmt::format("{}", fmt::join(spellings_of(*option), ","));
+constexpr size_t kDescriptionColumn = 30;  // where flag descriptions start in the help
+
+bool is_repeated(const CLI::Option& option) { return option.get_expected_max() > 1; }
+
+/// Returns the line that shows the syntax of `command`.
+std::string format_usage(const CLI::App& command) {
+    std::string usage = "Usage: " + path_of(command) + " [OPTIONS]";
+    for (const CLI::Option* option : options_of(command)) {
+        if (!option->get_positional()) continue;
+        const std::string name = option->get_name() + (is_repeated(*option) ? "..." : "");
+        usage += option->get_required() ? " " + name : " [" + name + "]";
     }
-    /// Formats the entry for `subcommand` in its parent's help, with the summary but without the examples.
-    std::string make_subcommand(const CLI::App* subcommand) const override {
-        std::string summary = subcommand->get_description();
-        // lint: allow message-text. Only line breaks are matched.
-        while (summary.ends_with('\n')) summary.pop_back();
-        summary.erase(0, summary.rfind('\n') + 1);
-        std::stringstream text;
-        CLI::detail::format_help(text, subcommand->get_name(), summary, get_column_width());
-        return text.str();
+    return usage + (command.get_require_subcommand_min() > 0 ? " SUBCOMMAND\n" : "\n");
+}
+
+/// Returns the help for `option`. It shows only the syntax, such as `--nodes N` or `MEMBER ...`. Dependencies and
+/// conflicts between flags are reported only when they are violated.
+std::string format_option_row(const CLI::Option& option) {
+    std::string syntax = fmt::format("{}", fmt::join(spellings_of(option), ","));
+    if (option.get_items_expected_max() > 0) {
+        if (!option.get_type_name().empty()) syntax += " " + option.get_type_name();
+        if (is_repeated(option)) syntax += " ...";
+        if (option.get_required() && !option.get_positional()) syntax += " (required)";
     }
-    /// Shows only the syntax, such as `--nodes N` or `MEMBER...`. Dependencies and conflicts between flags are
-    /// reported only when they are violated.
-    std::string make_option_opts(const CLI::Option* option) const override {
-        if (option->get_type_size() == 0) return "";
-        const std::string type = option->get_type_name();
-        const bool is_repeated = option->get_expected_max() == CLI::detail::expected_max_vector_size;
-        return (type.empty() ? "" : " " + type) + (is_repeated ? " ..." : "") +
-               (option->get_required() && !option->get_positional() ? " (required)" : "");
-    }
-};
+    return conf::format_help_row(syntax, kDescriptionColumn, option.get_description());
+}
+
+std::string format_section(const std::string& title, const std::string& rows) {
+    return rows.empty() ? "" : "\n" + title + ":\n" + rows;
+}
 
 /// Marks an argument as literal data. CLI11 treats `[a,b]` as a list, `++` as the end of a subcommand and
 /// `--name=` as a flag whose value is the next word. It also keeps parsing flags after a positional argument
@@ -83,7 +98,6 @@ std::string strip_data_mark(std::string word) {
     return word;
 }
 
-constexpr size_t kDescriptionColumn = 30;  // where flag descriptions start in the help
 constexpr const char* kFlagCharacters = "-abcdefghijklmnopqrstuvwxyz";
 
 /// Returns `args` with data marks added and in reverse order, as CLI11 expects.
@@ -131,8 +145,8 @@ std::string describe_parse_error(const CLI::ParseError& e) {
     if (message.starts_with(kConversionPrefix))
         return fmt::format("{} does not take a value",
                            message.substr(kConversionPrefix.size(), message.find(" = ") - kConversionPrefix.size()));
-    if (const size_t repeat_pos = message.find(": At Most 1 required"); repeat_pos != std::string::npos)
-        return message.substr(0, repeat_pos) + " was specified more than once";
+    if (const size_t repeat_pos = message.find(" 1 required but received "); repeat_pos != std::string::npos)
+        return message.substr(0, message.rfind(':', repeat_pos)) + " was specified more than once";
     if (const size_t excludes_pos = message.find(kExcludes); excludes_pos != std::string::npos)
         return message.replace(excludes_pos, kExcludes.size(), " and ") + " cannot be used together";
     const size_t no_value_pos = message.find(kNoValue);
@@ -150,8 +164,6 @@ Flag Flag::excludes(Flag other) const { return Flag(option_->excludes(other.opti
 
 Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("", program)) {
     help_.name = program;
-    app_->formatter(std::make_shared<HelpFormatter>());
-    app_->get_formatter()->column_width(kDescriptionColumn);
     app_->fallthrough();
     app_->require_subcommand(0, 1);
 }
@@ -317,16 +329,23 @@ const Command& Command::selected() const {
 std::string Command::path() const { return path_of(*app_); }
 
 std::string Command::help_text() const {
-    const std::string path = this->path();
-    std::string text = app_->help(path.substr(0, path.rfind(' ')));
+    std::string positionals, options, subcommands;
+    for (const CLI::Option* option : options_of(*app_)) {
+        std::string& rows = option->get_positional() ? positionals : options;
+        rows += format_option_row(*option);
+    }
+    for (const auto& subcommand : subcommands_)
+        subcommands += conf::format_help_row(subcommand->help_.name, kDescriptionColumn, subcommand->help_.summary);
 
-    while (text.ends_with('\n')) text.pop_back();  // the count differs between CLI11 versions
+    const std::string text = app_->get_description() + "\n" + format_usage(*app_) +
+                             format_section("Positionals", positionals) + format_section("Options", options) +
+                             format_section("Subcommands", subcommands);
     return wrap_help_text(text, kDescriptionColumn) + "\nGlobal flags: raftctl help all\n";
 }
 
 std::vector<Command::Parameter> Command::parameters() const {
     std::vector<Parameter> result;
-    for (const CLI::Option* option : std::as_const(*app_).get_options()) {
+    for (const CLI::Option* option : options_of(*app_)) {
         if (option == app_->get_version_ptr()) continue;  // acts as a command, not as a flag
         if (option->get_group().empty()) continue;        // hidden
         result.push_back({spellings_of(*option), option->get_items_expected_max() > 0, option->get_type_name(),

@@ -1,10 +1,10 @@
 set(generated ${RAFTD_GENERATED_DIR}/proto/control.pb)
-add_custom_command(OUTPUT ${generated}.cc ${generated}.h DEPENDS control.proto protobuf::protoc VERBATIM
-    COMMAND protobuf::protoc -I ${PROJECT_SOURCE_DIR}/lib --cpp_out ${RAFTD_GENERATED_DIR}
+add_custom_command(OUTPUT ${generated}.cc ${generated}.h DEPENDS control.proto ${RAFTD_PROTOC_PROGRAM} VERBATIM
+    COMMAND ${RAFTD_PROTOC_PROGRAM} -I ${PROJECT_SOURCE_DIR}/lib --cpp_out ${RAFTD_GENERATED_DIR}
             ${CMAKE_CURRENT_SOURCE_DIR}/control.proto)
 
 add_library(raftd_pb STATIC ${generated}.cc)
-target_link_libraries(raftd_pb PUBLIC protobuf::libprotobuf)
+target_link_libraries(raftd_pb PUBLIC PkgConfig::RAFTD_PROTOBUF)
 target_include_directories(raftd_pb SYSTEM PUBLIC ${RAFTD_GENERATED_DIR})
 target_compile_options(raftd_pb PRIVATE -w)
 # In development and fuzz builds, optimizing the generated code costs more time than it saves in the tests.

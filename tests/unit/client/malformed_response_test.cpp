@@ -30,7 +30,6 @@ void mangle_bytes(Random& random, std::vector<std::byte>& payload) {
 }
 
 TEST(ClientMalformedResponse, CausesNoCrashOrWrongRecord) {
-    google::protobuf::SetLogHandler(nullptr);  // silence the errors about invalid UTF-8
     uint64_t mangled = 0;
     for (uint64_t seed = 1; seed <= 300; ++seed) {
         FakeCluster cluster(3);
