@@ -11,10 +11,23 @@ namespace raftd::sim {
 namespace {
 
 constexpr size_t kFreedBlocksMax = 256;
+constexpr uint64_t kCachePageBytes = 4096;
 
 std::string_view strip_trailing_slashes(std::string_view dir) {
     while (!dir.empty() && dir.back() == '/') dir.remove_suffix(1);
     return dir;
+}
+
+bool has_bad_sector(const Inode& file, uint64_t from, uint64_t to) {
+    const auto bad = file.bad_sectors.lower_bound(from / kSectorBytes);
+    return bad != file.bad_sectors.end() && *bad * kSectorBytes < to;
+}
+
+/// Returns true if a write that begins or ends at `edge` fails, because the kernel must first read the rest of a page
+/// that has a bad sector.
+bool splits_bad_page(const Inode& file, uint64_t edge) {
+    const uint64_t page = edge / kCachePageBytes * kCachePageBytes;
+    return edge != page && has_bad_sector(file, page, page + kCachePageBytes);
 }
 
 void heal_sectors(Inode& file, uint64_t from, uint64_t to) {
@@ -149,8 +162,7 @@ int SimStorage::read(Inode& file, uint64_t offset, MutableBytes into, uint64_t& 
     DiskFault fault = begin_call({DiskOp::read, file.path, offset, into.size()});
     if (fault.error != 0) return fault.error;
 
-    const auto bad = file.bad_sectors.lower_bound(offset / kSectorBytes);
-    if (bad != file.bad_sectors.end() && *bad * kSectorBytes < offset + into.size()) return EIO;
+    if (has_bad_sector(file, offset, offset + into.size())) return EIO;
 
     bytes = file.visible.read(offset, into.first(std::min<uint64_t>(into.size(), fault.bytes_max)));
     bytes_read_ += bytes;
@@ -172,6 +184,7 @@ int SimStorage::write(Inode& file, uint64_t offset, ByteView content, uint64_t& 
         after = std::max(before, offset + content.size());
     }
     if (content.empty()) return 0;
+    if (splits_bad_page(file, offset) || splits_bad_page(file, offset + content.size())) return EIO;
 
     file.unsynced.push_back({offset, content.size(), after, {content.begin(), content.end()}});
     file.visible.write(offset, content);

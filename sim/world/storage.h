@@ -156,7 +156,8 @@ public:
     /// If DiskFault::kill took the disk down, brings it back with its page cache intact and returns true.
     /// Otherwise returns false.
     bool revive_after_kill();
-    /// Makes reads of the sectors in this range fail with EIO until the sectors are overwritten.
+    /// Makes reads of the sectors in this range fail with EIO until their pages of 4 KiB are overwritten. A write of
+    /// only a part of such a page also fails.
     void make_unreadable(std::string_view path, uint64_t offset, uint64_t bytes);
     /// Replaces the files in `directory` with those that `image` has there, as an operator would from a
     /// backup. Requires: !has_unsynced().

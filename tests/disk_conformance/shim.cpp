@@ -14,6 +14,7 @@
 //                       address, or `hang` to block lookups until it changes. Without a file, lookups fail.
 //                       Each lookup appends a line `PID NAME` to the file `lookups`.
 //   RAFTD_SHIM_SOCKETS  a file with a SocketFault, which makes one kind of socket call fail; may change at any time
+//   RAFTD_SHIM_BAD_PAGE a file with a BadPage, which makes one page of any file unreadable; may change at any time
 //   RAFTD_SHIM_NO_LINKS if set, hard links and the flags of renameat2() fail, as on exFAT through FUSE
 //   RAFTD_SHIM_OPENSSL  if set, the shim makes OpenSSL allocate memory before main() runs
 //
@@ -130,10 +131,10 @@ Content* map_shared(const char* variable, bool is_writable) {
     if (path == nullptr) return nullptr;
     const long file = syscall(SYS_openat, AT_FDCWD, path, (is_writable ? O_RDWR : O_RDONLY) | O_CLOEXEC, 0);
     const int protection = PROT_READ | (is_writable ? PROT_WRITE : 0);
-    void* mapped = mmap(nullptr, sizeof(Content), protection, MAP_SHARED, static_cast<int>(file), 0);
-    if (mapped == MAP_FAILED) std::abort();
+    const long mapped = syscall(SYS_mmap, nullptr, sizeof(Content), protection, MAP_SHARED, file, 0L);
+    if (mapped == -1) std::abort();
     syscall(SYS_close, file);
-    return static_cast<Content*>(mapped);
+    return reinterpret_cast<Content*>(mapped);
 }
 
 int64_t clock_offset_ns() {
@@ -154,6 +155,46 @@ long socket_call(const char* call, long number, Arguments... arguments) {
     if (error == 0) return syscall(number, arguments...);
     __atomic_fetch_add(&fault->count, 1, __ATOMIC_RELAXED);
     errno = error;
+    return -1;
+}
+
+constexpr int64_t kPageBytes = 4096;
+
+/// A page with a bad sector, as Linux presents it: a read stops before the page or fails with EIO, and so does a write
+/// of only a part of the page. A write of the whole page, or a truncation, heals it.
+struct BadPage {
+    uint64_t device, inode;  // the inode is 0 if no page is bad
+    int64_t offset;
+    int64_t count;  // the number of calls that have met the page
+};
+
+/// Returns the bad page if it overlaps `bytes` bytes at `offset` of the file. A negative offset stands for the file's
+/// position, and is replaced with it.
+BadPage* find_bad_page(int descriptor, int64_t& offset, uint64_t bytes) {
+    static BadPage* const page = map_shared<BadPage>("RAFTD_SHIM_BAD_PAGE", true);
+    struct stat info {};
+    if (page == nullptr || page->inode == 0 || fstat(descriptor, &info) != 0) return nullptr;
+    if (info.st_dev != page->device || info.st_ino != page->inode) return nullptr;
+    if (info.st_size <= page->offset) page->inode = 0;
+
+    if (offset < 0) offset = syscall(SYS_lseek, descriptor, 0, SEEK_CUR);
+    const bool overlaps = offset < std::min<int64_t>(page->offset + kPageBytes, info.st_size) &&
+                          offset + static_cast<int64_t>(bytes) > page->offset;
+    if (page->inode == 0 || !overlaps) return nullptr;
+    __atomic_fetch_add(&page->count, 1, __ATOMIC_RELAXED);
+    return page;
+}
+
+/// Returns how many of `bytes` a read or write may transfer despite the bad page, or -1 with errno set.
+int64_t apply_bad_page(Kind kind, int descriptor, int64_t offset, int64_t bytes) {
+    BadPage* page = find_bad_page(descriptor, offset, static_cast<uint64_t>(bytes));
+    if (page == nullptr) return bytes;
+    if (kind == write_ && offset <= page->offset && offset + bytes >= page->offset + kPageBytes) {
+        page->inode = 0;
+        return bytes;
+    }
+    if (offset < page->offset) return page->offset - offset;
+    errno = EIO;
     return -1;
 }
 
@@ -265,6 +306,9 @@ ssize_t intercept_write(int descriptor, const iovec* parts, int count, int64_t o
         allowed = apply_fault(write_, path, bytes);
         if (allowed < 0) return -1;
     }
+    allowed = apply_bad_page(write_, descriptor, offset, allowed);
+    if (allowed < 0) return -1;
+
     iovec short_parts[1024];
     int used = 0;
     for (int64_t left = allowed; used < count && used < 1024 && left > 0; ++used) {
@@ -288,6 +332,8 @@ ssize_t intercept_read(int descriptor, void* buffer, size_t bytes, int64_t offse
         allowed = apply_fault(read_, path, bytes);
         if (allowed < 0) return -1;
     }
+    allowed = apply_bad_page(read_, descriptor, offset, allowed);
+    if (allowed < 0) return -1;
     if (offset < 0) return syscall(SYS_read, descriptor, buffer, allowed);
     return syscall(SYS_pread64, descriptor, buffer, allowed, offset);
 }
@@ -456,6 +502,21 @@ ssize_t pread(int descriptor, void* buffer, size_t bytes, off_t offset) {
 }
 ssize_t pread64(int descriptor, void* buffer, size_t bytes, off_t offset) {
     return intercept_read(descriptor, buffer, bytes, offset);
+}
+void* mmap(void* address, size_t bytes, int protection, int flags, int descriptor, off_t offset) noexcept {
+    // ThreadSanitizer must see the call, or it takes the new memory for what was mapped there before.
+    static const auto real = reinterpret_cast<decltype(&mmap)>(dlsym(RTLD_NEXT, "mmap"));
+    void* mapped = real(address, bytes, protection, flags, descriptor, offset);
+    if (mapped == MAP_FAILED || descriptor < 0) return mapped;
+
+    // An access to a bad page raises SIGBUS, as does an access to a page that is far beyond the end of the file.
+    if (const BadPage* page = find_bad_page(descriptor, offset, bytes))
+        real(static_cast<char*>(mapped) + (page->offset - offset), kPageBytes, protection, flags | MAP_FIXED,
+             descriptor, off_t{1} << 40);
+    return mapped;
+}
+void* mmap64(void* address, size_t bytes, int protection, int flags, int descriptor, off_t offset) noexcept {
+    return mmap(address, bytes, protection, flags, descriptor, offset);
 }
 int fsync(int descriptor) { return intercept_sync(SYS_fsync, descriptor); }
 int fdatasync(int descriptor) { return intercept_sync(SYS_fdatasync, descriptor); }

@@ -57,6 +57,20 @@ TEST(BootsFile, OneReadableCopyIsEnough) {
         }
 }
 
+TEST(BootsFile, AWriteHealsAnUnreadableBlock) {
+    for (const uint64_t offset : {0, 8192, 16384, 32767}) {
+        sim::SimStorage storage;
+        sim::SimFiles files(storage);
+        ASSERT_EQ(files.create_dir("d").error, 0);
+        ASSERT_TRUE(write_boots(files, "d", boots_with_peers(3)));
+        storage.make_unreadable("d/boots", offset, 1);
+        EXPECT_TRUE(write_boots(files, "d", boots_with_peers(4))) << offset;
+        std::string content;
+        ASSERT_EQ(read_boots(files, "d/boots", content), 0);
+        EXPECT_EQ(parse_boots(as_bytes(content)).value().current_copies, 2u) << offset;
+    }
+}
+
 // A count or length must not cause a read outside the copy or an allocation larger than the copy.
 TEST(BootsFile, IgnoresInconsistentCopy) {
     EXPECT_EQ(parse_forged_boots(kBootsFormatAt, 1).value().current_copies, 2u);

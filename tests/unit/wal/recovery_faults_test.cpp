@@ -310,6 +310,64 @@ TEST(WalRecoveryFaults, ToleratesUnreadableFooterOrMarker) {
     EXPECT_EQ(pristine.read({ReadRequest::By::index, 3, 20'000, Index{1}}).code, ReadCode::past_end);
 }
 
+// H2: an unreadable block is harmless only if readable blocks prove that no group has reached it.
+TEST(WalRecoveryFaults, OverwritesUnreadableBlockOnlyIfItIsUnused) {
+    enum class End { marker, group, torn_group, corrupt_header };  // what the last group is
+    const struct {
+        End end;
+        int64_t block;  // 0 is the first block after the last group
+        bool is_unused;
+    } cases[] = {{End::marker, 1, true},          {End::marker, 5, true},      {End::marker, 0, false},
+                 {End::marker, -1, false},        {End::group, 1, true},       {End::group, 0, false},
+                 {End::group, -1, false},         {End::torn_group, 1, true},  {End::torn_group, 0, false},
+                 {End::corrupt_header, 0, false}, {End::torn_group, -1, false}};
+    for (const auto& [end, block, is_unused] : cases) {
+        SCOPED_TRACE(testing::Message() << "end " << static_cast<int>(end) << ", block " << block);
+        WalRig rig;
+        rig.init();
+        ASSERT_TRUE(rig.start()) << rig.failure_message();
+        const WriteId before = rig.model.acked;
+        ASSERT_TRUE(rig.run_until_durable(rig.write(0, 30, {Term{1}, NodeId{1}})));
+        if (end == End::marker) rig.run_until_idle();
+        rig.crash(sim::CrashPolicy::keep_all());
+
+        const std::string path = segment_path("d/wal", 1);
+        const uint64_t last = group_locations(rig.storage).back().offset;
+        uint64_t next = last + read_struct<GroupHeader>(rig.storage, 1, last).group_bytes;
+        if (end == End::marker) next += kBlockBytes;
+        if (end == End::torn_group) rig.storage.flip_bit(path, last + kGroupHeaderBytes + 5, 1);
+        if (end == End::torn_group) rig.model.acked = before;
+        if (end == End::corrupt_header) rig.storage.flip_bit(path, last + kGroupHeaderBytes - 1, 1);
+        rig.storage.make_unreadable(path, next + static_cast<uint64_t>(block) * kBlockBytes, 1);
+
+        sim::SimFiles files(rig.storage);
+        const std::vector<Corruption> found = dump_segment(files, path, DumpFormat::none).value().corruptions;
+        ASSERT_EQ(found.size(), 1u);
+        EXPECT_EQ(found[0].part != SegmentPart::group, is_unused);
+        ASSERT_EQ(rig.start(), is_unused) << rig.failure_message();
+        EXPECT_EQ(dump_segment(files, path, DumpFormat::none).value().corruption_count, is_unused ? 0u : 1u);
+    }
+}
+
+// H1: only the next file can tell whether an unreadable seal was written.
+TEST(WalRecoveryFaults, RewritesUnreadableSealOnlyIfNextFileIsKnown) {
+    const struct {
+        uint64_t id, removed;  // segment 2 is active, and segment 3 is the spare
+        bool is_known;
+    } cases[] = {{1, 0, true}, {2, 0, true}, {1, 2, false}, {2, 3, false}};
+    for (const auto& [id, removed, is_known] : cases) {
+        SCOPED_TRACE(testing::Message() << "seal " << id << ", removed " << removed);
+        WalRig rig;
+        prepare_truncated_log(rig);
+        rig.storage.remove(segment_path("d/wal", removed));
+        rig.storage.make_unreadable(segment_path("d/wal", id), kSealOffset, 1);
+        ASSERT_EQ(rig.start(), is_known) << rig.failure_message();
+        sim::SimFiles files(rig.storage);
+        EXPECT_EQ(dump_segment(files, segment_path("d/wal", id), DumpFormat::none).value().corruption_count,
+                  is_known ? 0u : 1u);
+    }
+}
+
 /// Writes five groups of four entries in term 2 and then a group of one entry in term 3. Returns their
 /// locations.
 std::vector<GroupLocation> prepare_small_groups(WalRig& rig) {
