@@ -32,6 +32,7 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         actors/log_operator.cpp
         actors/member_operator.cpp
         actors/membership_churn.cpp
+        actors/name_rivals.cpp
         actors/pattern_reader.cpp
         actors/rule_operator.cpp
         actors/schedule.cpp
@@ -47,6 +48,7 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         checks/invariant_checker.cpp
         checks/live_records.cpp
         checks/log_time_checker.cpp
+        checks/name_checker.cpp
         checks/read_index_checker.cpp
         checks/retention_checker.cpp
         checks/topic_checker.cpp

@@ -118,6 +118,7 @@ private:
     std::optional<AtomicReader> atomic_reader_;
     std::optional<CursorWorkers> cursor_workers_;
     std::optional<GreedyClient> greedy_client_;
+    std::optional<NameRivals> rivals_;
     std::unique_ptr<ProgressChecker> progress_;
     std::optional<GatewayWorkload> gateways_;
 };
@@ -189,6 +190,9 @@ void Simulation::set_up() {
     if (knobs_.gateways) {
         oracle_->foreign_prefix = kGatewayRecordPrefix;
         gateways_.emplace(context_, *cluster_, knobs_, skipped_checks_);
+    } else if (knobs_.rivals) {
+        oracle_->foreign_prefix = NameChecker::kRecordPrefix;
+        rivals_.emplace(context_, *cluster_, knobs_.cluster, *knobs_.rivals);
     }
 
     for (uint32_t i = 1; i <= cluster_->count(); ++i)
@@ -758,6 +762,7 @@ void Simulation::run() {
     if (erasure_waiter_) erasure_waiter_->stop();
     cursor_workers_.reset();
     greedy_client_.reset();
+    if (rivals_) rivals_->stop();
     for (auto& client : clients_) client->set_appending(false);
     cluster_->auto_restart = false;
     if (gateways_) gateways_->heal();
@@ -769,6 +774,9 @@ void Simulation::run() {
     if (may_lose_majority && faults_->is_majority_lost()) return coverage_.hit(CoveragePoint::majority_corrupt);
 
     converge(healed, "after healing a majority");
+    if (rivals_) rivals_->check_log();
+    if (profile_ == Profile::names) return;  // the other profiles cover the rest, which would double the cost
+
     if (gateways_) gateways_->check_progress("after healing a majority");
     if (gateways_) gateways_->check_outage();
     check_full_reads(healed);

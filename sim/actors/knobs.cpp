@@ -7,7 +7,7 @@ namespace {
 
 constexpr std::string_view kProfiles[] = {"swarm",     "quiet", "crash",   "disk",     "network", "speed",
                                           "damage",    "churn", "install", "restored", "bounded", "gateways",
-                                          "bootstrap", "kept",  "slow",    "atomic"};
+                                          "bootstrap", "kept",  "slow",    "atomic",   "names"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
     return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
@@ -85,6 +85,11 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             knobs.time = random.chance(0.3);
             knobs.client_faults = random.chance(0.3);
             knobs.churn = true;
+            break;
+        case Profile::names:
+            knobs.network = random.chance(0.2);
+            knobs.topology = random.chance(0.3);
+            knobs.process = random.chance(0.3);
             break;
         case Profile::bootstrap:
         case Profile::quiet:
@@ -395,6 +400,47 @@ void randomize_atomic_appends(Knobs& knobs, Profile profile, uint64_t seed) {
     atomic.large_share = profile == Profile::slow ? 0.5 : std::min(0.3, large_appends / (appends * atomic.share));
 }
 
+/// Adds two processes that share a producer name. Some runs start at the previous feature level, and most of those
+/// raise it.
+void add_rivals(Random& random, Knobs& knobs) {
+    RivalLoad& load = knobs.rivals.emplace();
+    load.resumes = random.chance(0.4);
+    load.timeout = random_time(random, milliseconds(200), milliseconds(1200));
+    // Very short sessions let more epochs end than the cluster remembers. They are too expensive for long runs.
+    const bool is_hasty = random.chance(0.15) && knobs.length < seconds(25);
+    load.lifetime = is_hasty ? milliseconds(200) : random_time(random, seconds(1), seconds(5));
+    load.condition_share = random_chance(random, load.resumes ? 0.2 : 0.6);
+    load.atomic_share = random_chance(random, 0.5);
+
+    if (random.chance(0.65)) return;
+    knobs.cluster.feature_level = kPreviousFeatureLevel;
+    if (random.chance(0.7)) load.raise_after = random_below(random, knobs.length);
+}
+
+/// A quarter of the eligible runs have rivals. They count as clients, so that the shrinker can remove them.
+void randomize_rivals(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0x21fa15);
+    const bool is_eligible = profile == Profile::swarm || profile == Profile::network || profile == Profile::restored;
+    if (is_eligible && knobs.clients > 1 && random.chance(0.25)) add_rivals(random, knobs);
+}
+
+/// Leaves the load to the rivals. With `few_producers`, the other clients compete for the only producer.
+void randomize_names_run(Random& random, Knobs& knobs) {
+    knobs.load = {.appends_per_second = 1, .reads_per_second = 0, .follow = false, .timeout = seconds(2)};
+    knobs.cluster.state.results_each_max = random.chance(0.3) ? random.between(1, 4) : 128;
+    knobs.cluster.use_tls = random.chance(0.5);
+
+    knobs.few_producers = random.chance(0.35);
+    if (knobs.few_producers) {
+        knobs.unique_names = knobs.clients;
+        knobs.load.appends_per_second = 0.5;
+        knobs.cluster.state.producers_max = 1;
+        knobs.cluster.state.producer_idle_ms = random.between(100, 600);
+        if (random.chance(0.3)) knobs.cluster.state.evicted_max = random.below(2);
+    }
+    add_rivals(random, knobs);
+}
+
 /// Leaves most of the load to the clients of the gateways, and keeps the run short.
 void randomize_gateways(Knobs& knobs, uint64_t seed) {
     Random random(seed ^ 0x6a7e);
@@ -462,6 +508,11 @@ void describe_clients(const Knobs& knobs, const auto& number) {
     number("atomic_share", knobs.load.atomic.share);
     number("one_name", knobs.shared_names);
     number("greedy_bursts", knobs.greedy_bursts);
+
+    if (!knobs.rivals) return;
+    number("[rivals] lifetime_s", static_cast<double>(knobs.rivals->lifetime.ns) / 1e9);
+    number("resumes", knobs.rivals->resumes);
+    number("level", knobs.cluster.feature_level);
 }
 
 /// Calls `number` with the name and value of each knob for topics, restore points, retention rules and gateways.
@@ -517,7 +568,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     // Always draw the count, so that overriding it does not affect the other random values.
     const uint32_t random_count = kCounts[random.below(std::size(kCounts))];
     knobs.cluster.members = members != 0 ? members : random_count;
-    if (profile == Profile::gateways && members == 0) knobs.cluster.members = 3;
+    if ((profile == Profile::gateways || profile == Profile::names) && members == 0) knobs.cluster.members = 3;
 
     if (profile == Profile::speed) {
         knobs.cluster.members = members != 0 ? members : 5;
@@ -545,6 +596,12 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     knobs.clients_every = random_time(random, seconds(2), seconds(30));
     knobs.corruption_every = random_time(random, seconds(1), seconds(6));
 
+    if (profile == Profile::names) {
+        knobs.length = length.value_or(seconds(20));
+        randomize_names_run(random, knobs);
+        return knobs;
+    }
+
     if (knobs.churn) randomize_churn(random, knobs);
     if (knobs.time) knobs.rate_spread = random_chance(random, 0.3);
     if (profile != Profile::quiet) randomize_sizes(random, knobs);
@@ -571,6 +628,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_cleaning(knobs, profile, seed);
     randomize_state_limits(knobs, profile, seed);
     randomize_atomic_appends(knobs, profile, seed);
+    randomize_rivals(knobs, profile, seed);
     return knobs;
 }
 

@@ -6,6 +6,7 @@
 
 #include "sim/actors/client.h"
 #include "sim/actors/cluster.h"
+#include "sim/actors/name_rivals.h"
 
 namespace raftd::sim {
 
@@ -56,6 +57,7 @@ struct Knobs {
     bool few_producers = false;
     uint32_t shared_names = 0, unique_names = 0;  // clients that share a producer name, or have their own
     ClientLoad load;
+    std::optional<RivalLoad> rivals{};   // if set, two more processes send equal bytes under one name
     Duration audit_every = seconds(10);  // mean time between recovery checks
     Duration length = seconds(60);       // duration of the fault phase
 

@@ -42,6 +42,7 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
 
 void Schedule::apply_to(Knobs& knobs) const {
     knobs.clients = std::min(knobs.clients, clients);
+    if (clients < 2) knobs.rivals.reset();
     knobs.length = end;
     if (disabled.contains("network") && knobs.network) {
         knobs.network = false;

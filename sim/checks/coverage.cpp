@@ -15,7 +15,8 @@ constexpr ProfileSet profile_set(std::initializer_list<Profile> profiles) {
 }
 constexpr ProfileSet kNoProfiles = 0;  // the point is counted, but is too rare to require
 constexpr ProfileSet kBootstrap = profile_set({Profile::bootstrap});
-constexpr ProfileSet kAllProfiles = ~kBootstrap;  // that profile has its own checks
+constexpr ProfileSet kNames = profile_set({Profile::names});
+constexpr ProfileSet kAllProfiles = ~(kBootstrap | kNames);  // those profiles have their own checks
 constexpr ProfileSet kSwarm = profile_set({Profile::swarm});
 constexpr ProfileSet kFaultProfiles =
     profile_set({Profile::swarm, Profile::crash, Profile::disk, Profile::network, Profile::damage});
@@ -212,6 +213,11 @@ constexpr PointInfo kPoints[] = {
     {"atomic_needs_feature", kAtomic},
     {"atomic_ended_read", kAtomic},
     {"atomic_accounts_balanced", kAtomic},
+    {"name_reopened", kNames | kSwarm},
+    {"name_taken_over", kNames | kSwarm},
+    {"name_append_unknown", kNames | kSwarm},
+    {"name_evicted", kNames},
+    {"name_level_raised", kNames},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

@@ -28,7 +28,8 @@ enum class Profile : uint8_t {
     bootstrap,  // containers that start from blank volumes (sim/containers.h)
     kept,       // like swarm, but always with topics and retention rules
     slow,       // no faults, but slow links or disks, and batches and chunks of the default sizes
-    atomic      // like swarm, but always with atomic appends, and with limits that cut the log often
+    atomic,     // like swarm, but always with atomic appends, and with limits that cut the log often
+    names       // short runs in which two processes share a producer name (sim/actors/name_rivals.h)
 };
 /// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);
@@ -212,6 +213,11 @@ enum class CoveragePoint : uint8_t {
     atomic_needs_feature,      // an atomic append was refused below its feature level
     atomic_ended_read,         // the last record of a read was in an append with several batches
     atomic_accounts_balanced,  // a read of all accounts was checked for its sum
+    name_reopened,             // a session with a shared producer name got another epoch
+    name_taken_over,           // such a session was fenced by its rival
+    name_append_unknown,
+    name_evicted,
+    name_level_raised,  // the feature level was raised while the sessions ran
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);
