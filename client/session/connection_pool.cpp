@@ -339,6 +339,9 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
             return mark_rejected(link, Errc::conflict,
                                  reject.message().empty() ? "did not report its cluster ID" : reject.message());
         case pb::HelloReject::CERTIFICATE_REVOKED:
+            mark_rejected(link, Errc::denied, reject.message());
+            link.reason = Reason::certificate_revoked;
+            return;
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
         case pb::HelloReject::USER_DENIED:
             mark_rejected(link, Errc::denied, reject.message());

@@ -10,13 +10,8 @@ constexpr Duration kHeartbeatWait = seconds(1), kRefusalRetryDelay = millisecond
 /// If the leader does not confirm the shutdown in this time, it notices the closed connection instead.
 constexpr Duration kLeaveTimeout = milliseconds(500);
 
-/// Returns true if a member has refused the gateway's key as revoked. Other denials have a reason, or precede the
-/// member's handshake.
 bool is_own_key_revoked(const client::ConnectionPool& pool) {
-    return std::ranges::any_of(pool.links(), [](const client::ConnectionPool::Link& link) {
-        return link.state == client::ConnectionPool::State::rejected && link.error == Errc::denied &&
-               link.reason == Reason::none;
-    });
+    return std::ranges::count(pool.links(), Reason::certificate_revoked, &client::ConnectionPool::Link::reason) != 0;
 }
 
 }  // namespace

@@ -70,6 +70,7 @@ enum class Reason : uint32_t {
     certificate_rejected = 86,        // the peer rejected this side's certificate
     certificate_expired = 87,         // the peer rejected this side's certificate because it has expired
     user_denied = 88,                 // the peer has no TLS, and does not serve this process's user
+    certificate_revoked = 89,         // the peer rejected this side's certificate because it was revoked
 
     // Files and processes
     permission_denied = 100,      // a system call failed with EACCES
