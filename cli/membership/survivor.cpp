@@ -122,10 +122,8 @@ std::string describe_effect_on_old_members(const RestoreSource& source, const Re
     if (std::ranges::none_of(source.config.infos, is_taken_over)) return cannot_stop("none of their peer addresses");
     if (gets_new_ca && cluster.member_files.empty())
         return cannot_stop("a new CA, and none of its local members gets the address and the key of an old one");
-    return fmt::format(
-        "the new cluster takes the original's addresses. Whenever it runs, it permanently stops the original's "
-        "members{}, even if they have newer records",
-        gets_new_ca ? " of version 0.5.0 or later" : "");
+    return "the new cluster takes the original's addresses. Whenever it runs, it permanently stops the original's "
+           "members, even if they have newer records";
 }
 
 /// Returns the members of `cluster` as far as this machine knows them better than a backup at `config_index`.
