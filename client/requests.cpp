@@ -477,7 +477,9 @@ Result<void> Client::get_checkpoint(std::string_view name, const Checkpoint& che
     return download(*this, checkpoint, checkpoint.size, write);
 }
 
-Result<void> Client::delete_checkpoint(const Checkpoint& checkpoint) {
+Result<void> Client::delete_checkpoint(const Checkpoint& checkpoint, std::string_view name) {
+    if (!name.empty() || !checkpoint.name.empty()) TRY_VOID(proto::check_checkpoint_name(name, checkpoint.name));
+
     pb::Request request;
     request.mutable_delete_checkpoint()->set_id(checkpoint.id);
     request.mutable_delete_checkpoint()->set_only_if_incomplete(!checkpoint.is_complete);

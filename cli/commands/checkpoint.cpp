@@ -302,12 +302,16 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
     if (selected.empty())
         return error(Errc::not_found, fmt::format("there is no checkpoint for LSN {}", upto),
                      "raftctl checkpoint list");
+    if (options.name.empty() && !selected.front().name.empty())
+        return error(Errc::bad_input, "the checkpoints belong to the application " + selected.front().name,
+                     "to delete a checkpoint of that application, pass its name with --name");
+
     const std::string subject = fmt::format(
         "the {} for LSN {}", newest_checkpoint(selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
     if (auto end = confirm(context, connection.cluster, options.confirm, "delete " + subject)) return *end;
 
     for (const Checkpoint& checkpoint : selected) {
-        const auto deleted = connection.client.delete_checkpoint(checkpoint);
+        const auto deleted = connection.client.delete_checkpoint(checkpoint, options.name);
         const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt
         if (is_gone) continue;
         // A failure after the first deletion must not claim that nothing was changed.
@@ -366,13 +370,14 @@ void add_checkpoint(Command& raftctl) {
                          .examples = "raftctl checkpoint list\nraftctl checkpoint list -o json"})
         .set_handler(checkpoint_list);
 
-    Command& remove = checkpoint.add_subcommand(
-        {.name = "delete",
-         .summary = "delete a checkpoint or an incomplete upload",
-         .examples = "raftctl checkpoint delete 1042 --dry-run\nraftctl checkpoint delete 1042 --yes"});
+    Command& remove = checkpoint.add_subcommand({.name = "delete",
+                                                 .summary = "delete a checkpoint or an incomplete upload",
+                                                 .examples = "raftctl checkpoint delete 1042 --name shop --dry-run\n"
+                                                             "raftctl checkpoint delete 1042 --name shop --yes"});
     CheckpointOptions& remove_options = remove.set_handler(checkpoint_delete);
     remove.add_string("LSN", remove_options.upto, "the checkpoint's LSN, as checkpoint list shows it").required();
-    remove.add_string("--name NAME", remove_options.name, kCheckpointNameHelp);
+    remove.add_string("--name NAME", remove_options.name,
+                      "the application's name; required if the checkpoints have one");
     remove.add_confirm_flags(remove_options.confirm);
 }
 

@@ -12,7 +12,11 @@ namespace {
 
 ObstacleText describe_checkpoint(const state::State& state, const state::Checkpoint& checkpoint) {
     const std::string upto = std::to_string(raw(checkpoint.upto));
-    const std::string deletion = "raftctl checkpoint delete " + upto;
+    std::vector<std::string> words{"raftctl", "checkpoint", "delete", upto};
+    if (const std::string& name = state.retention().checkpoints().name(); !name.empty())
+        words.insert(words.end(), {"--name", name});
+    const std::string deletion = shell_join(words);
+
     if (!checkpoint.is_complete())
         return {proto::kObstacleUpload, upto,
                 fmt::format("the incomplete upload for LSN {} keeps deleted records on disk", upto), deletion};

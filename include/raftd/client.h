@@ -574,7 +574,8 @@ public:
     /// reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false. The cursor of a
     /// topic or a pattern accepts a trimmed position, and reading from it then fails. If `next` is Location::first() or
     /// a time, the cursor of a pattern accepts the losses so far. A hold must not precede RetentionInfo::gapless_lsn,
-    /// which is what Location::first() means if CursorOptions::hold is true.
+    /// which is what Location::first() means if CursorOptions::hold is true. If a topic has a cursor called `name`,
+    /// creating one for the entire log fails with `conflict` unless CursorOptions::must_not_exist is true.
     [[nodiscard]] Result<void> set_cursor(std::string_view name, Location next, const CursorOptions& options = {});
     /// Creates the cursor `name` of `topic` or of the entire log, or moves it forward to locate(`next`). Never moves
     /// the cursor back and does not change its hold. Fails with `not_found` if `next` is beyond the end, or if it was
@@ -689,8 +690,9 @@ public:
                                               const std::function<Result<void>(ByteView)>& write);
     /// Removes a checkpoint or an incomplete upload that checkpoints() has returned, so that it no longer keeps deleted
     /// records on disk. Fails with `not_found` if the cluster does not have it, unless this call may have deleted it
-    /// with a request whose response was lost. Fails with `conflict` if the upload has been completed since.
-    [[nodiscard]] Result<void> delete_checkpoint(const Checkpoint& checkpoint);
+    /// with a request whose response was lost. Fails with `conflict` if the upload has been completed since. `name`
+    /// must be the name of the series, and can be omitted only if the series has none.
+    [[nodiscard]] Result<void> delete_checkpoint(const Checkpoint& checkpoint, std::string_view name = {});
 
     /// Returns a file descriptor for an external event loop, without blocking. The descriptor becomes readable when
     /// poll() or Tail::next() has work to do. While appends are pending or a tail is open, also call those functions
