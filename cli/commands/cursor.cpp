@@ -222,14 +222,6 @@ Error with_nearest_hint(Client& client, const CursorFlags& options, const Scope&
     return failure;
 }
 
-/// Warns if a topic has a cursor called `name`, which the user may have meant instead of a new cursor of the log.
-void warn_of_topic_cursor(const Context& context, Client& client, const std::string& name) {
-    if (const auto topic = client::find_topic_of_cursor(client, name); topic && !topic->empty())
-        print_warning(context, fmt::format("created cursor {} for the entire log; the cursor with that name in "
-                                           "topic {} has not moved, because that requires --topic",
-                                           escape_unprintable(name), *topic));
-}
-
 /// Warns if a time that has resolved to `position` may reach back to trimmed records, as a read from that time does.
 void warn_of_trimmed_time(const Context& context, Client& client, const Scope& scope, Position position) {
     // Nothing precedes the first position.
@@ -305,7 +297,6 @@ Result<Report> cursor_set(const Context& context, const CursorFlags& options) {
         return with_nearest_hint(client, options, scope, cursor, stored.error());
 
     if (skipped) print_note(context, fmt::format("cursor {} skipped {}", cursor.name, *skipped));
-    if (!previous && scope.is_log()) warn_of_topic_cursor(context, client, cursor.name);
     if (scope.is_pattern()) warn_of_loss(context, client, scope, cursor.name);
     if (releases_hold)
         print_note(context,

@@ -111,14 +111,17 @@ bool has_reached(const GroupOffsets& offsets, const GroupOffsets& targets) {
 /// Stores each of `targets`, or removes the cursor if the target has no offset.
 Result<void> change_offsets(Client& client, const std::string& name, const GroupOffsets& targets) {
     const std::string cursor = std::string(kGroupCursorPrefix) + name;
-    TRY_VOID(read_idle_offsets(client, name));  // the confirmation may have taken any length of time
+    TRY(existing, read_idle_offsets(client, name));  // the confirmation may have taken any length of time
 
     size_t done = 0;
     for (const auto& [partition, target] : targets) {
         const Position position = to_position(target.offset.value_or(0));
-        const Result<void> changed =
-            target.offset ? client.set_cursor(cursor, client::in_scope(position, target.scope), {.topic = target.scope})
-                          : client.delete_cursor(cursor, target.scope);
+        // The offset of the entire log shares its name with the group's other offsets, so its creation is explicit.
+        const CursorOptions options{.must_not_exist = target.scope.is_log() && !existing.contains(partition),
+                                    .topic = target.scope};
+        const Result<void> changed = target.offset
+                                         ? client.set_cursor(cursor, client::in_scope(position, target.scope), options)
+                                         : client.delete_cursor(cursor, target.scope);
         if (!changed) return done == 0 ? changed.error() : partial_change_error(changed.error(), done, targets.size());
         ++done;
     }

@@ -21,6 +21,10 @@ constexpr size_t kCommitBytesMax = kCommitMetadataBytesMax + 512;
 constexpr uint64_t kPageMetadataBytes = 256u << 10;
 /// A list that has examined this many cursors leaves other queries for the next turn.
 constexpr uint64_t kLongListCursors = 1000;
+/// A search for a name in more topics than this delays the next search by kSearchPausePerTopic for each topic, which
+/// limits the time that searches take on the event loop.
+constexpr size_t kLongSearchTopics = 10'000;
+constexpr Duration kSearchPausePerTopic = microseconds(1);
 
 CursorId id_of_cursor(const pb::CursorChange& change) { return {TopicId{change.topic()}, change.name()}; }
 
@@ -203,6 +207,31 @@ Result<void> CursorRequests::check_cursor_pattern(const pb::CursorChange& params
     return not_applied_error();
 }
 
+/// Fails if `params` would create a cursor of the entire log without saying so, while a topic has a cursor with the
+/// same name.
+Result<void> CursorRequests::check_log_cursor_name(const pb::CursorChange& params) {
+    const bool is_for_log = params.topic() == 0 && params.pattern().empty();
+    const bool may_create = params.op() != pb::CursorChange::REMOVE && !params.has_expected_lsn();
+    if (!is_for_log || !may_create || cursors().find(kNoTopic, params.name()) != nullptr) return {};
+
+    if (context_.now < next_name_search_at_) return busy_error();
+    if (const size_t topics = cursors().all().size(); topics > kLongSearchTopics)
+        next_name_search_at_ = context_.now + kSearchPausePerTopic * static_cast<int64_t>(topics);
+
+    for (const auto& [topic, named] : cursors().all()) {
+        if (!named.contains(params.name())) continue;
+        // An entry in flight may create the one cursor or remove the other.
+        if (!has_applied_all_changes(id_of_cursor(params)) || !has_applied_all_changes({topic, params.name()}))
+            return not_applied_error();
+        return error(
+            Errc::conflict,
+            fmt::format("cannot create cursor {} for the entire log: topic {} has a cursor with that name",
+                        params.name(), state_.topics().name_of(topic)),
+            "name the topic; to create a cursor for the entire log, expect LSN 0 (--expect-lsn 0 or expect_lsn=0)");
+    }
+    return {};
+}
+
 /// Checks the parts of a cursor change other than its position and preconditions.
 Result<void> CursorRequests::check_cursor_change(const pb::CursorChange& params) const {
     if (params.name().empty() || params.name().size() > state::kCursorNameBytesMax)
@@ -314,6 +343,9 @@ void CursorRequests::handle_change(const Requester& from, const pb::Request& req
     // all are applied. Behind a gateway, a caller can lack that permission even in a cluster without TLS.
     const bool may_change_holds = conn.caller->permissions.admin && from.permissions().admin;
     if (!may_change_holds && !has_applied_all_holds()) return send_error(clients_, from, not_applied_error());
+
+    if (const Result<void> meant = check_log_cursor_name(params); !meant)
+        return send_error(clients_, from, meant.error());
 
     const pb::Command command = with_cursor_writer(identified_command_of(request), state_, conn, *from.caller);
     if (!check_owner(from, command, id_of_cursor(params))) return;

@@ -36,7 +36,8 @@ public:
     /// the plain read permission gets Reason::cursor_owned if the cursor belongs to another client.
     ///
     /// If the request has an expected LSN and the cursor is elsewhere, responds with Reason::cursor_moved. The
-    /// leader compares before it proposes the change.
+    /// leader compares before it proposes the change. Without an expected LSN, refuses to create a cursor of the entire
+    /// log if a topic has a cursor with the same name, because the client has probably omitted the topic.
     void handle_change(const Requester& from, const pb::Request& request);
     /// Sets or removes the cursors of a Kafka consumer group. Responds with Reason::fenced if the coordinator has been
     /// replaced, with Reason::cursor_limit if the cursors do not fit, with Reason::too_large if their metadata does
@@ -52,6 +53,7 @@ private:
     void change_cursor_with_its_hold(const Requester& from, pb::Request request);
     Result<void> check_cursor_change(const pb::CursorChange& params) const;
     Result<void> check_cursor_pattern(const pb::CursorChange& params) const;
+    Result<void> check_log_cursor_name(const pb::CursorChange& params);
     bool check_expected_position(const Requester& from, const pb::Request& request);
     bool has_made_last_change(const pb::Request& request) const;
     void send_mismatch(const Requester& to, const pb::Request& request) const;
@@ -77,7 +79,8 @@ private:
     Clients& clients_;
     PendingRequests& pending_;
     CursorLag& lag_;
-    EntryId last_hold_;  // the last proposed entry that sets a hold
+    Instant next_name_search_at_ = kDistantPast;  // see check_log_cursor_name()
+    EntryId last_hold_;                           // the last proposed entry that sets a hold
     /// The last proposed entry of each cursor that has a change in flight. All entries are from the same term.
     std::map<CursorId, EntryId> changing_cursors_;
 };
