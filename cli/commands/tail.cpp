@@ -706,9 +706,9 @@ void add_tail(Command& raftctl) {
                                                .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
     TailFlags& options = command.set_handler(run_tail);
 
-    command.add_string(
-        "-n,--lines N", options.lines,
-        "number of records to show, or `all`; default 10. With --stale or --member and no --topic, gaps count too");
+    command.add_string("-n,--lines N", options.lines,
+                       "number of records to show, or `all` for --from first; default 10. With --stale or --member and "
+                       "no --topic, gaps count too");
     command.add_flag("-f,--follow", options.follow,
                      "print new records as they arrive; waits for a --topic that does not exist yet");
     Flag topic =

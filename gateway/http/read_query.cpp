@@ -96,9 +96,12 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (parsed.has("from") && parsed.has("last"))
         parse_error = bad_request("cannot combine `from` and `last`", "remove one of them");
     tail.from = From::last(parsed.has("last") ? parsed.number("last") : kDefaultRecordCount);
-    // Without a start, the result is the complete history or an error. A pattern cannot count back from its end.
+    // Without a start, a read that ends returns all that the log has, or the complete history of a topic or an error. A
+    // pattern cannot count back from its end.
     if (tail.scope.is_pattern()) tail.from = Lsn{1};
-    if (tail.scope.is_topic() && !tail.follow && !parsed.has("last")) tail.from = Position{1};
+    const bool reads_all = !tail.follow && !parsed.has("last");
+    if (reads_all && tail.scope.is_topic()) tail.from = Position{1};
+    if (reads_all && tail.scope.is_log()) tail.from = From::first();
     if (parsed.has("from")) tail.from = *view::parse_location(parsed.text("from"), now_ms);
 
     if (!parsed.has("to") || parsed.text("to") == "end") {
