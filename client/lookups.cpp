@@ -2,7 +2,6 @@
 
 #include "base/bare_name.h"
 #include "client/client_impl.h"
-#include "client/partitions.h"
 #include "client/session/locator.h"
 #include "proto/control.pb.h"
 
@@ -16,21 +15,9 @@ Result<Position> Client::locate(Location location, const Scope& topic) {
 }  // namespace raftd
 
 namespace raftd::client {
-namespace {
-
-/// Like Client::topic(), but asks for the partitions too, because a leader of version 0.5.0 does not report
-/// TopicInfo::has_partitions.
-Result<TopicInfo> find_first_partition(Client& client, const std::string& name) {
-    TRY_VOID(check_topic_name(name));
-    TRY(partitions, find_partitions(client, name));
-    partitions.front().has_partitions = partitions.size() > 1;
-    return partitions.front();
-}
-
-}  // namespace
 
 Result<TopicInfo> find_topic(Client& client, const Scope& scope) {
-    TRY(topic, is_bare_name(scope) ? find_first_partition(client, scope.name()) : client.topic(scope.text()));
+    TRY(topic, client.topic(scope.text()));
     if (scope.id() != kNoTopic && scope.id() != topic.id) return wrong_topic_id_error(scope.name(), scope.id());
     TRY_VOID(check_bare_name(scope, topic.has_partitions));
     return topic;
@@ -86,23 +73,18 @@ Result<FoundRecord> find_record(Client& client, const Scope& scope, Position pos
     return FoundRecord{Internals::of(tail).stream->nearest_position()};
 }
 
-Result<std::string> find_topic_of_cursor(Client& client, std::string_view name) {
-    TRY(cursors, client.cursors());
-    for (const Cursor& cursor : cursors)
-        if (cursor.name == name && !cursor.topic.empty()) return cursor.topic;
-    return std::string();
-}
-
 Result<Position> find_new_cursor_start(Client& client, const Scope& scope, const std::string& name, std::string hint) {
     if (scope.is_topic()) return Position{1};
     if (scope.is_pattern()) return client.locate(Lsn{1}, scope);
 
-    TRY(owner, find_topic_of_cursor(client, name));
-    if (owner.empty()) return client.locate(Location::first());
-    return error(
-        Errc::conflict,
-        "cannot create cursor " + name + " for the entire log: topic " + owner + " has a cursor with that name",
-        std::move(hint));
+    TRY(cursors, client.cursors());
+    for (const Cursor& cursor : cursors)
+        if (cursor.name == name && !cursor.topic.empty())
+            return error(Errc::conflict,
+                         "cannot create cursor " + name + " for the entire log: topic " + cursor.topic +
+                             " has a cursor with that name",
+                         std::move(hint));
+    return client.locate(Location::first());
 }
 
 }  // namespace raftd::client

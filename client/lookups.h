@@ -39,9 +39,6 @@ Result<FoundRecord> find_record(Client& client, const Scope& scope, Position pos
 /// valid arguments. Is implemented in tail.cpp.
 Tail open_consumer_tail(Client& client, const Location& from, const TailOptions& options);
 
-/// Returns the name of a topic that has a cursor called `name`, or an empty string if there is no such topic.
-Result<std::string> find_topic_of_cursor(Client& client, std::string_view name);
-
 /// Returns where a consumer starts if its cursor `name` does not exist: at position 1 of a topic or a pattern, even if
 /// that position was trimmed, or at the first untrimmed record of the entire log.
 ///

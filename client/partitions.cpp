@@ -10,21 +10,6 @@
 #include "proto/control.pb.h"
 
 namespace raftd::client {
-namespace {
-
-/// Returns the partitions of `name`. If partition 0 has been deleted, returns all that remain, regardless of gaps.
-Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name) {
-    TRY_VOID(check_partitioned_name(name));
-    const auto partitions = find_partitions(client, name);
-    if (partitions || partitions.error().reason != Reason::no_topic) return partitions;
-
-    TRY(remaining, client.topics(name + ":"));
-    std::erase_if(remaining, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
-    if (remaining.empty()) return partitions;
-    return remaining;
-}
-
-}  // namespace
 
 Result<void> check_partitioned_name(std::string_view name) {
     TRY_VOID(check_topic_name(name));
@@ -38,16 +23,29 @@ void add_partition_names(pb::Request& request, std::string_view topic, uint64_t 
         request.mutable_create_topics()->add_names(partition_name(topic, index));
 }
 
+Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name) {
+    const Result<TopicInfo> first = client.topic(name);
+    if (!first && first.error().reason != Reason::no_topic) return first.error();
+
+    TRY(partitions, client.topics(name + ":"));
+    std::erase_if(partitions, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
+    std::ranges::sort(partitions, {}, [](const TopicInfo& topic) { return partition_of(topic.name).second; });
+
+    if (first) partitions.insert(partitions.begin(), *first);
+    if (partitions.empty()) return first.error();
+    return partitions;
+}
+
 Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names) {
     std::vector<std::string> singles = names;
     std::erase_if(singles, [](const std::string& text) { return name_of_all_partitions(text).has_value(); });
     TRY(topics, find_topics_by_name(client, singles));
-    for (const std::string& text : singles)
-        if (is_bare_name(text)) TRY_VOID(find_topic(client, text));
+    for (size_t i = 0; i < singles.size(); ++i) TRY_VOID(check_bare_name(singles[i], topics[i].has_partitions));
 
     for (const std::string& text : names) {
         const std::optional<std::string> name = name_of_all_partitions(text);
         if (!name) continue;
+        TRY_VOID(check_partitioned_name(*name));
         TRY(partitions, find_remaining_partitions(client, *name));
         topics.insert(topics.end(), partitions.begin(), partitions.end());
     }

@@ -41,7 +41,11 @@ Result<std::vector<TopicInfo>> delete_topics(Client& client, std::vector<TopicIn
 /// Returns the topics `names` in the same order, using one request. Fails with the errors of Client::topic().
 Result<std::vector<TopicInfo>> find_topics_by_name(Client& client, const std::vector<std::string>& names);
 
-/// Returns each topic that `names` select once. `NAME@*` selects all partitions, even if partition 0 has been deleted.
+/// Returns all partitions of `name` in order, even those that follow a deleted one. Fails with the errors of
+/// Client::topic(), but with Reason::no_topic only if no partition exists.
+Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name);
+
+/// Returns each topic that `names` select once. `NAME@*` selects the result of find_remaining_partitions().
 /// Fails with the errors of Client::topic(), and for the bare name of a partitioned topic.
 Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names);
 

@@ -3,9 +3,9 @@
 #include <algorithm>
 
 #include "base/format.h"
-#include "base/kafka_numbers.h"
 #include "base/shell_quote.h"
 #include "client/erasure.h"
+#include "client/partitions.h"
 #include "proto/erasure.h"
 #include "proto/errors.h"
 #include "view/erasure.h"
@@ -114,16 +114,24 @@ Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection&
     return outcome;
 }
 
+void note_remnants(const Context& context, Report& report, const pb::Erasure& erasure) {
+    for (const pb::Erasure::Obstacle& remnant : erasure.remnants()) {
+        const std::string text = remnant.message() + "; " + add_cluster_flag(context, remnant.hint());
+        // A value in a topic that used to lose its values is the greatest surprise.
+        if (remnant.kind() == proto::kObstacleCompactionOff)
+            print_important_warning(text);
+        else
+            report.note(text, Formats::all);
+    }
+}
+
 Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names) {
     std::vector<std::string> found;
     for (const std::string& name : names) {
-        const auto topic = client.topic(name);
-        if (!topic && topic.error().reason != Reason::no_topic) return topic.error();
-        if (topic) found.push_back(name);
-
-        TRY(others, client.topics(name + ":"));
-        for (const TopicInfo& other : others)
-            if (partition_of(other.name).first == name) found.push_back(other.name);
+        const auto partitions = client::find_remaining_partitions(client, name);
+        if (!partitions && partitions.error().reason != Reason::no_topic) return partitions.error();
+        if (!partitions) continue;
+        for (const TopicInfo& partition : *partitions) found.push_back(partition.name);
     }
     return found;
 }

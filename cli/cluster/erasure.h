@@ -47,6 +47,8 @@ struct ErasureOutcome {
 /// Makes the members erase the records in `scope`, and waits as client::await_erasure() does. Fails only if a request
 /// fails.
 Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection& connection, const ErasureScope& scope);
+/// Adds to `report` what remains despite the finished `erasure`.
+void note_remnants(const Context& context, Report& report, const pb::Erasure& erasure);
 
 /// Returns the existing topics among `names` and their partitions, regardless of gaps between the partitions.
 Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names);

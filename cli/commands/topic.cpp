@@ -305,7 +305,8 @@ Result<Report> topic_create(const Context& context, const TopicOptions& options)
 }
 
 std::string format_topic_subject(const std::vector<TopicInfo>& topics) {
-    return topics.size() == 1 ? "topic " + topics[0].name : format_count(topics.size(), "topic");
+    if (topics.size() != 1) return format_count(topics.size(), "topic");
+    return (topics[0].has_partitions ? "partition 0 of topic " : "topic ") + topics[0].name;
 }
 
 /// Returns the visible cursors of patterns that have not read all records of `topics`.
@@ -368,15 +369,15 @@ Error with_erasure_hint(Error failure) {
 
 /// Deletes the `confirmed` topics, unless one of them has been deleted or replaced since, for example during a prompt.
 Result<std::vector<TopicInfo>> delete_confirmed(Client& client, const std::vector<TopicInfo>& confirmed) {
-    std::vector<TopicInfo> topics;
-    for (const TopicInfo& earlier : confirmed) {
-        TRY(topic, client.topic(earlier.name));
-        if (topic.id != earlier.id)
+    std::vector<std::string> names;
+    for (const TopicInfo& topic : confirmed) names.push_back(topic.name);
+    TRY(topics, client::find_topics_by_name(client, names));
+
+    for (size_t i = 0; i < topics.size(); ++i)
+        if (topics[i].id != confirmed[i].id)
             return error(Errc::conflict,
-                         fmt::format("topic {} was deleted and created again; nothing was done", topic.name),
-                         "raftctl topic describe " + topic.name);
-        topics.push_back(topic);
-    }
+                         fmt::format("topic {} was deleted and created again; nothing was done", names[i]),
+                         "raftctl topic describe " + names[i]);
     return client::delete_topics(client, std::move(topics));
 }
 
@@ -452,7 +453,9 @@ Result<Report> topic_delete(const Context& context, const TopicOptions& options)
     if (!erasure) return explain_failure(erasure.error(), deleted + ", but ");
     Report report = report_deletion(topics, *erasure);
     if (erasure->failure) return report.fail(explain_failure(*erasure->failure, deleted + ", but "), Formats::all);
-    return report.summary(deleted + "; all members have erased the records\n");
+    report.summary(deleted + "; all members have erased the records\n");
+    note_remnants(context, report, erasure->done);
+    return report;
 }
 
 }  // namespace

@@ -9,14 +9,12 @@
 #include "client/admin.h"
 #include "client/lookups.h"
 #include "conf/units.h"
-#include "proto/erasure.h"
 #include "view/erasure.h"
 
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kErasedSummary =
-    "all members have erased the records that were due; only compacted topics lose superseded values\n";
+constexpr const char* kErasedSummary = "all members have erased the records that were due\n";
 constexpr const char* kWholeFilesNote =
     "a trim may free less disk space than it removes, or none, because records stay on disk while they share a file "
     "with records that are kept";
@@ -42,18 +40,6 @@ Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     if (names && !names->empty())
         effect.loss += "; the trim applies to every topic that follows the default: " + format_short_list(*names);
     return effect;
-}
-
-/// Names what the topics' policies keep despite a finished erasure.
-void note_remnants(const Context& context, Report& report, const pb::Erasure& erasure) {
-    for (const pb::Erasure::Obstacle& remnant : erasure.remnants()) {
-        const std::string text = remnant.message() + "; " + add_cluster_flag(context, remnant.hint());
-        // A key is less of a surprise than a value.
-        if (remnant.kind() == proto::kObstacleCompactionOff)
-            print_important_warning(text);
-        else
-            report.note(text, Formats::all);
-    }
 }
 
 /// Explains that some trimmed records wait for a trim of the log before `lsn`.
@@ -136,8 +122,8 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.erase) TRY_VOID(check_may_erase(client));
     TRY(scope, find_scope(client, options.topic));
 
-    // find_scope() refuses a bare name only if partition 1 exists. An erasure must not leave records in any later
-    // partition either. Only a number belongs to one partition, whereas `end` and a time apply to all.
+    // find_scope() accepts a name that Kafka does not allow, but an erasure must not leave records in the partitions of
+    // such a name either. Only a number belongs to one partition, whereas `end` and a time apply to all.
     const bool may_mean_all_partitions = options.erase && scope.is_topic() && !given.number();
     if (may_mean_all_partitions) TRY_VOID(check_single_partition(client, options.topic));
     TRY(position, resolve_trim_point(context, client, scope, given, options.before));

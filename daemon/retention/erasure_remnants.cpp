@@ -13,8 +13,9 @@ namespace {
 /// Returns the kind of remnant in the topic with this floor and policy, or nullptr if it has none.
 const char* find_remnant_kind(const state::State& state, const state::TopicFloor& floor,
                               const state::TopicPolicy& policy) {
-    if (!floor.has_gaps || floor.lsn >= floor.end_lsn) return nullptr;
-    if (!policy.is_compacted()) return proto::kObstacleCompactionOff;
+    if (floor.topic == kNoTopic || floor.lsn >= floor.end_lsn) return nullptr;
+    if (!policy.is_compacted()) return floor.has_gaps ? proto::kObstacleCompactionOff : proto::kRemnantNotCompacted;
+    if (!floor.has_gaps || !state.has_plan()) return nullptr;
 
     const state::PlanRow* row = state.cleaning().plan()->find(floor.topic);
     if (row != nullptr && row->sweep_before >= floor.end_lsn) return nullptr;
@@ -46,7 +47,16 @@ void describe_remnant(const state::State& state, const state::NamedTopic& topic,
         remnant.set_message(fmt::format(
             "topic {} is no longer compacted, so it keeps its superseded values, even after a tombstone", topic.name));
         remnant.set_hint("to erase those values, compact the topic again and run raftctl trim --erase");
-    } else if (kind == proto::kRemnantTombstonesKept) {
+        return;
+    }
+    if (kind == proto::kRemnantNotCompacted) {
+        remnant.set_message(
+            fmt::format("topic {} is not compacted, so it keeps the values of any deleted keys", topic.name));
+        remnant.set_hint("to erase such values, give the topic a rule with --compact and erase again");
+        return;
+    }
+
+    if (kind == proto::kRemnantTombstonesKept) {
         remnant.set_message(fmt::format("any deleted keys remain in topic {}, which keeps its tombstones", topic.name));
         remnant.set_hint(format_tombstone_age_hint(state, topic));
     } else {
@@ -56,17 +66,13 @@ void describe_remnant(const state::State& state, const state::NamedTopic& topic,
             "after the tombstone age");
     }
 
-    if (kind != proto::kObstacleCompactionOff && state.feature_level() == state::kLastRecordLevel)
+    if (state.feature_level() == state::kLastRecordLevel)
         remnant.set_hint(
             "the topic's last record stays in any case until you run raftctl feature raise; apart from that, " +
             remnant.hint());
 }
 
-}  // namespace
-
-void add_remnants(const state::State& state, const pb::ErasureTicket& ticket, pb::Erasure& erasure) {
-    if (ticket.omits_superseded() || !state.has_plan()) return;
-
+void add_topic_remnants(const state::State& state, const pb::ErasureTicket& ticket, pb::Erasure& erasure) {
     std::map<std::string_view, std::vector<TopicId>> topics_by_kind;
     state.visit_floors([&](const state::TopicFloor& floor, const state::TopicPolicy& policy) {
         if (ticket.topic() != 0 && TopicId{ticket.topic()} != floor.topic) return;
@@ -74,13 +80,27 @@ void add_remnants(const state::State& state, const pb::ErasureTicket& ticket, pb
     });
 
     for (const auto& [kind, topics] : topics_by_kind) {
-        const size_t named = std::min<size_t>(topics.size(), kTopicObstaclesMax);
+        // Most topics are not compacted, so one stands for all of them.
+        const size_t named =
+            std::min<size_t>(topics.size(), kind == proto::kRemnantNotCompacted ? 1 : kTopicObstaclesMax);
         for (size_t i = 0; i < named; ++i)
             describe_remnant(state, *state.topics().describe(topics[i]), kind, *erasure.add_remnants());
         if (named < topics.size())
             *erasure.mutable_remnants()->rbegin()->mutable_message() +=
                 fmt::format("; the same applies to {} more", topics.size() - named);
     }
+}
+
+}  // namespace
+
+void add_remnants(const state::State& state, const pb::ErasureTicket& ticket, pb::Erasure& erasure) {
+    if (!ticket.omits_superseded()) add_topic_remnants(state, ticket, erasure);
+
+    pb::Erasure::Obstacle& backups = *erasure.add_remnants();
+    backups.set_kind(proto::kRemnantBackups);
+    backups.set_message(
+        "existing backups keep the erased records, and later backups may not restore any point before the erasure");
+    backups.set_hint("replace the existing backups once you need none of their restore points");
 }
 
 }  // namespace raftd::daemon

@@ -1,6 +1,6 @@
-// What a finished erasure leaves on the disks because the topics' policies keep it, although a user may expect it to be
-// gone: the keys in tombstones, and the old values in topics whose compaction has ended. The state does not count
-// tombstones, so a remnant says only that a topic may have such records. Performs no I/O.
+// What a finished erasure leaves although a user may expect it to be gone: the keys in tombstones, the values of
+// deleted keys in topics that are not compacted, and the copies in backups. The state counts neither tombstones nor
+// backups, so a remnant says only that such records may exist. Performs no I/O.
 //
 // Read next: daemon/retention/erasure_obstacles.h, which explains why an erasure does not finish.
 #pragma once
@@ -10,8 +10,8 @@
 
 namespace raftd::daemon {
 
-/// Adds to `erasure` the remnants in the topics that `ticket` covers. Names at most kTopicObstaclesMax topics of each
-/// kind, and counts the others. Visits each topic once.
+/// Adds to `erasure` the remnants in the topics that `ticket` covers, and then the one for backups. Names at most
+/// kTopicObstaclesMax topics of each kind, and counts the others. Visits each topic once.
 void add_remnants(const state::State& state, const pb::ErasureTicket& ticket, pb::Erasure& erasure);
 
 }  // namespace raftd::daemon

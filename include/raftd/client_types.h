@@ -75,13 +75,15 @@ struct TrimResult {
 
 /// The result of Client::erase().
 struct EraseResult {
-    /// What a topic's policy keeps despite the erasure, such as the deleted keys in its tombstones.
+    /// What remains despite the erasure, such as the deleted keys in a topic's tombstones.
     struct Remnant {
-        std::string kind;  // `tombstones_kept`, `tombstone_age`, `compaction_off` or a value of a later version
-        std::string topic;
+        /// `tombstones_kept`, `tombstone_age`, `compaction_off`, `not_compacted`, `backups`, or a later version's
+        /// value.
+        std::string kind;
+        std::string topic;          // empty for `backups`
         std::string message, hint;  // what remains and how to remove it, for people
     };
-    std::vector<Remnant> remnants = {};  // empty unless the call has waited for the superseded records
+    std::vector<Remnant> remnants = {};  // empty unless the call has waited
 };
 
 /// A named stream of records within the log. Its records have the positions 1, 2, 3 and so on.

@@ -23,6 +23,8 @@ inline constexpr char kObstacleMemberDiverged[] = "member_diverged";  // a membe
 // The kinds of pb::Erasure::remnants are these and kObstacleCompactionOff. The subject is a topic.
 inline constexpr char kRemnantTombstonesKept[] = "tombstones_kept";  // the policy keeps tombstones forever
 inline constexpr char kRemnantTombstoneAge[] = "tombstone_age";      // tombstones have yet to expire
+inline constexpr char kRemnantNotCompacted[] = "not_compacted";      // a tombstone removes no value
+inline constexpr char kRemnantBackups[] = "backups";                 // has no subject
 
 /// The value of pb::Erasure::wait_ms if only an operator can remove an obstacle.
 inline constexpr uint64_t kWaitForOperatorMs = UINT64_MAX;
