@@ -3,6 +3,31 @@
 #include "raft/state.h"
 
 namespace raftd::raft {
+namespace {
+
+/// Postpones the member's own campaign, which would only split the vote, after it has granted a pre-vote to
+/// `candidate`. Only timers and an unfinished pre-vote are affected, so safety does not depend on this function.
+void defer_to(Core::State& state, NodeId candidate, EntryId candidate_last) {
+    // A candidate that reaches no majority asks again and again, and must not hold back a member that can win.
+    if (std::ranges::count(state.deferred_to, candidate) != 0 || !is_voter(state.membership(), candidate)) return;
+
+    // Members that start within a one-way delay of each other receive each other's requests before any response. All
+    // give up but the one with the newest log and, among equal logs, the lowest ID. The grant implies that the
+    // candidate's log is not the older one.
+    const bool is_outranked = candidate_last != state.log.last_id() || candidate < state.self;
+    auto* follower = state.as<Follower>();
+    if (state.as<PreCandidate>() != nullptr && is_outranked)
+        state.become_follower(state.hard.term, NodeId{});
+    else if (follower != nullptr && follower->link_lost)
+        follower->election_at = state.now + state.random_election_timeout();
+    else if (follower != nullptr && state.is_fresh())
+        follower->election_at = follower->last_contact + follower->timeout;
+    else
+        return;
+    state.deferred_to.push_back(candidate);
+}
+
+}  // namespace
 
 Instant Core::State::early_election_time() {
     const auto window_ns = static_cast<uint64_t>((options.election_timeout / 10).ns);
@@ -60,6 +85,7 @@ void Core::State::become_follower(Term term, NodeId leader_id) {
         pending_ack = {};
         promised_match = Index{};
         term_leader = NodeId{};
+        deferred_to.clear();
     }
 
     fail_forwarded_reads();
@@ -69,6 +95,7 @@ void Core::State::become_follower(Term term, NodeId leader_id) {
 
 void Core::State::on_leader_contact(NodeId from) {
     term_leader = from;
+    deferred_to.clear();
     auto* follower = as<Follower>();
     if (follower == nullptr) {  // another candidate won the election
         become_follower(hard.term, from);
@@ -200,13 +227,7 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
                 from, msg::VoteResponse{
                           .term = hard.term, .granted = false, .pre_vote = true, .removed_at = removal_index_of(from)});
 
-        // Another member is campaigning, so an early election of this member would only split the vote.
-        if (auto* follower = as<Follower>(); granted && follower != nullptr) {
-            if (follower->link_lost)
-                follower->election_at = now + random_election_timeout();
-            else if (is_fresh())
-                follower->election_at = follower->last_contact + follower->timeout;
-        }
+        if (granted) defer_to(*this, from, vote.last);
         return;
     }
 

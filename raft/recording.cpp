@@ -130,9 +130,9 @@ void serialize(Archive& archive, Core::State& state) {
             state.hard_write, state.log, state.commit, state.durable, state.role, state.last_write, state.durable_write,
             state.pending_writes, state.written_upto, state.unchanged_upto, state.term_leader, state.promised_match,
             state.removed_at_index, state.is_vote_needed, state.ineligible_peers, state.contacted_peers,
-            state.readers_waiting, state.is_advancing, state.read_counter, state.fetch_counter, state.forwarded_reads,
-            state.outbox, state.pending_ack, state.reset, state.install, state.in_doubt_after, state.diverged,
-            state.transfer_result, state.reads_done, state.reads_failed, state.reported_role,
+            state.deferred_to, state.readers_waiting, state.is_advancing, state.read_counter, state.fetch_counter,
+            state.forwarded_reads, state.outbox, state.pending_ack, state.reset, state.install, state.in_doubt_after,
+            state.diverged, state.transfer_result, state.reads_done, state.reads_failed, state.reported_role,
             state.reported_config_version, state.checks_invariants);
 }
 

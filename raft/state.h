@@ -371,6 +371,7 @@ struct Core::State {
     Index removed_at_index{};     // index of a committed configuration that excludes this member
     bool is_vote_needed = false;  // a candidate with an older log needs this vote; see should_campaign()
     std::vector<NodeId> ineligible_peers, contacted_peers;
+    std::vector<NodeId> deferred_to;  // candidates that have had precedence since the term began or a leader was heard
     bool readers_waiting = false;
     bool is_advancing = false;  // see msg::AppendAck
     uint64_t read_counter = 0, fetch_counter = 0;

@@ -1,4 +1,4 @@
-# A bounded breadth-first model checker for three Raft cores.
+# A bounded breadth-first model checker for up to five Raft cores.
 raftd_add_library(raftd_raft_model EXCLUDE_FROM_ALL
     SOURCES
         explore.cpp

@@ -7,6 +7,7 @@
 #include "raft/recording.h"
 #include "raft/state.h"
 #include "raft/text.h"
+#include "sim/actors/untied_election.h"
 
 namespace raftd::raft::model {
 
@@ -122,7 +123,17 @@ Fingerprint fingerprint_of(const std::vector<Entry>& entries, const std::vector<
 
 // --- Machine
 
-Machine::Machine(NodeId id, const MachineConfig& config) : id_(id), config_(config) {}
+std::vector<Entry> first_entries(uint64_t count) {
+    std::vector<Entry> entries;
+    for (uint64_t index = 1; index <= count; ++index) entries.push_back({{Term{1}, Index{index}}, {}, 0, std::nullopt});
+    return entries;
+}
+
+Machine::Machine(NodeId id, const MachineConfig& config) : id_(id), config_(config) {
+    if (config.initial_entries.empty()) return;
+    durable_ = first_entries(config.initial_entries[raw(id) - 1]);
+    hard_.term = Term{1};
+}
 
 bool Machine::has_durable(const Entry& entry) const {
     const uint64_t at = raw(entry.id.index);
@@ -273,9 +284,11 @@ void Machine::sync(std::vector<SentMessage>& out) {
 }
 
 void Machine::normalize() {
+    if (id_ == config_.untied) sim::imitate_untied_election(*core_);
     auto state = std::make_unique<Core::State>(core_->state());
     Core::State& s = *state;
     s.now = kNow;
+    std::ranges::sort(s.deferred_to);
     s.random = Random(1);
     s.fetch_counter = s.read_counter = 0;
     s.term_leader = NodeId{};  // only ev::Receiving reads it, which acts like a heartbeat and is not explored

@@ -26,6 +26,9 @@ struct Entry {
     bool operator==(const Entry&) const = default;
 };
 
+/// Returns a log of `count` entries of term 1.
+std::vector<Entry> first_entries(uint64_t count);
+
 struct SentMessage {
     NodeId from, to;
     msg::Any message;
@@ -52,7 +55,9 @@ Fingerprint fingerprint_of(const std::vector<Entry>& entries, const std::vector<
 struct MachineConfig {
     Options options;
     Configuration genesis;
-    bool slow_disk = false;  // if true, writes stay volatile until a separate sync action
+    bool slow_disk = false;                 // if true, writes stay volatile until a separate sync action
+    std::vector<uint64_t> initial_entries;  // the length of each member's log at the start; empty if all logs are empty
+    NodeId untied{};                        // a member that does not break ties between pre-candidates, or 0
 };
 
 class Machine {

@@ -34,6 +34,20 @@ Bounds default_bounds(std::string_view name) {
     return bounds;
 }
 
+/// IDs break ties between pre-candidates, so a space with pre-votes has no symmetry.
+void use_pre_votes(Bounds& bounds) {
+    bounds.config.options.pre_vote = bounds.config.options.check_quorum = true;
+    bounds.symmetries.resize(1);
+}
+/// Two of five members compete for one term, and one of them may die. Only n2 has the newest entry.
+void elect_among_five(Bounds& bounds) {
+    use_pre_votes(bounds);
+    bounds.config.genesis = members_of({1, 2, 3, 4, 5});
+    bounds.config.initial_entries = {1, 2, 1, 1, 0};
+    bounds.members = 5, bounds.candidates = 2;
+    bounds.terms = 2, bounds.entries = 3, bounds.messages = 5, bounds.crashes = 1;
+}
+
 struct Profile {
     const char* name;
     void (*configure)(Bounds&);
@@ -52,9 +66,17 @@ const Profile kProfiles[] = {
      }},
     {"pre-vote",
      [](Bounds& b) {
-         b.config.options.pre_vote = b.config.options.check_quorum = true;
-         b.terms = 2, b.entries = 3, b.messages = 2;
+         use_pre_votes(b);
+         b.terms = 2, b.entries = 2, b.messages = 2;
      }},
+    // Three members with equal logs compete, of which n3 does not break ties.
+    {"tie",
+     [](Bounds& b) {
+         use_pre_votes(b);
+         b.config.untied = NodeId{3};
+         b.candidates = 3, b.terms = 2, b.entries = 1, b.messages = 3, b.crashes = 1;
+     }},
+    {"tie-five", elect_among_five},
     // Changes {1 2 3} to any two of these members, which may remove the leader.
     {"remove",
      [](Bounds& b) {

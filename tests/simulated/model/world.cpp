@@ -14,12 +14,12 @@ void throw_violation(std::string_view message) { throw Violation(std::string(mes
 }  // namespace
 
 uint64_t World::hash() const {
-    uint32_t words[kMembers + 2 + kMessagesMax];
+    uint32_t words[kMembersMax + 2 + kMessagesMax];
     std::copy(members.begin(), members.end(), words);
-    words[kMembers] = history;
-    words[kMembers + 1] = crashes | static_cast<uint32_t>(changes) << 8 | static_cast<uint32_t>(duplicates) << 16;
-    std::copy_n(messages.begin(), message_count, words + kMembers + 2);
-    return checksum(std::as_bytes(std::span(words, kMembers + 2 + message_count)));
+    words[kMembersMax] = history;
+    words[kMembersMax + 1] = crashes | static_cast<uint32_t>(changes) << 8 | static_cast<uint32_t>(duplicates) << 16;
+    std::copy_n(messages.begin(), message_count, words + kMembersMax + 2);
+    return checksum(std::as_bytes(std::span(words, kMembersMax + 2 + message_count)));
 }
 
 template <class T>
@@ -36,8 +36,14 @@ StateSpace::StateSpace(const Bounds& bounds) : bounds_(bounds) {}
 
 World StateSpace::initial_world() {
     World world;
-    intern(History{std::vector<uint64_t>(bounds_.terms + 1), {}, {}});
-    for (uint64_t id = 1; id <= World::kMembers; ++id) {
+    // The entries that a majority has from the start count as committed.
+    std::vector<uint64_t> lengths = bounds_.config.initial_entries;
+    std::ranges::sort(lengths);
+    const uint64_t committed = lengths.empty() ? 0 : lengths[lengths.size() / 2];
+    intern(History{std::vector<uint64_t>(bounds_.terms + 1), first_entries(committed),
+                   std::vector<uint64_t>(committed, 1)});
+
+    for (uint64_t id = 1; id <= bounds_.members; ++id) {
         Machine machine(NodeId{id}, bounds_.config);
         std::vector<SentMessage> out;
         machine.start(out);
@@ -51,9 +57,11 @@ World StateSpace::initial_world() {
 
 void StateSpace::enabled_actions(const World& world, std::vector<Action>& out) const {
     out.clear();
-    for (uint8_t at = 0; at < World::kMembers; ++at) {
+    for (uint8_t at = 0; at < bounds_.members; ++at) {
         const Machine& machine = machines_[world.members[at]];
-        if (!machine.is_up()) {
+        if (bounds_.candidates != 0) {
+            if (at >= bounds_.candidates || !machine.is_up() || machine.core().role() == Role::leader) continue;
+        } else if (!machine.is_up()) {
             out.push_back({Action::restart, at, 0});
             continue;
         }
@@ -110,6 +118,7 @@ StateSpace::Transition StateSpace::compute_transition(uint32_t machine, Action a
     result.log_changed = after.log() != before.log();
     result.commit_raised = after.is_up() && (!before.is_up() || after.core().commit() > before.core().commit());
     for (SentMessage& sent_out : out) {
+        if (bounds_.candidates != 0 && std::holds_alternative<msg::AppendEntries>(sent_out.message)) continue;
         const Fingerprint key = fingerprint_of(sent_out);
         result.messages.push_back(messages_.intern(key, std::move(sent_out)));
     }
@@ -263,7 +272,7 @@ void StateSpace::check_changes(const Machine& before, const Machine& machine, co
 }
 
 void StateSpace::check_matching(const World& world, const Machine& machine) const {
-    for (uint32_t number : world.members) {
+    for (uint32_t number : members_of(world)) {
         const Machine& other = machines_[number];
         bool has_matched = false;
         for (size_t at = std::min(machine.log().size(), other.log().size()); at-- > 0;) {
@@ -314,7 +323,7 @@ World StateSpace::canonical(const World& world) {
     World best = world;
     for (size_t symmetry = 1; symmetry < bounds_.symmetries.size(); ++symmetry) {
         World other = world;
-        for (size_t at = 0; at < World::kMembers; ++at)
+        for (size_t at = 0; at < bounds_.members; ++at)
             other.members[raw(bounds_.symmetries[symmetry][at + 1]) - 1] =
                 permuted_machine(world.members[at], symmetry);
         if (other.members > best.members) continue;
@@ -347,7 +356,7 @@ std::string StateSpace::text(const World& world, Action action) const {
 
 std::string StateSpace::text(const World& world) const {
     std::string out;
-    for (uint32_t number : world.members) {
+    for (uint32_t number : members_of(world)) {
         const Machine& machine = machines_[number];
         out += "    " + raft::to_text(machine.id()) + " ";
         out += machine.is_up() ? raft::to_text(machine.core().status()) : "down";

@@ -20,11 +20,15 @@ struct Bounds {
     /// The ID permutations under which the bounds are symmetric. The first is the identity.
     std::vector<Permutation> symmetries;
     uint64_t terms = 2, entries = 3, messages = 3, crashes = 0, duplicates = 0;
+    size_t members = 3;
+    /// If nonzero, only elections are explored: only the first `candidates` members time out or crash, a crash is
+    /// final, and the messages of a leader are lost.
+    size_t candidates = 0;
 };
 
 struct World {
-    static constexpr size_t kMembers = 3, kMessagesMax = 9;
-    std::array<uint32_t, kMembers> members{};
+    static constexpr size_t kMembersMax = 5, kMessagesMax = 9;
+    std::array<uint32_t, kMembersMax> members{};  // the first Bounds::members are used
     uint32_t history = 0;
     uint8_t crashes = 0, changes = 0, duplicates = 0, message_count = 0;
     std::array<uint32_t, kMessagesMax> messages{};  // sorted, without duplicates
@@ -80,6 +84,7 @@ private:
         uint32_t intern(const Fingerprint& key, T item);
     };
 
+    std::span<const uint32_t> members_of(const World& world) const { return {world.members.data(), bounds_.members}; }
     const Transition& cached_transition(uint32_t machine, Action action, uint32_t sent);
     Transition compute_transition(uint32_t machine, Action action, uint32_t sent);
     bool is_obsolete(uint32_t sent, const World& world) const;

@@ -1,5 +1,6 @@
 raftd_add_unit_tests(raft core
     SOURCES
+        distant_election_test.cpp
         follower_test.cpp
         fuzz_test.cpp
         leader_test.cpp
