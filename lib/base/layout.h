@@ -3,7 +3,7 @@
 //   CLUSTER/  cluster.toml  tls/  MEMBER/...
 //   MEMBER/   raftd.toml  raftd.log  raftd.pid  raftd.addresses  move.toml  superseded  tls/  DATA/
 //             gateway.toml  raftgate.log  raftgate.pid
-//   DATA/     identity.toml  boots  erased  replaced  admin.sock  wal/  state/  snapshot/CURRENT  snapshot/...
+//   DATA/     identity.toml  boots  erased  origin  replaced  admin.sock  wal/  state/  snapshot/CURRENT  snapshot/...
 //
 // This is the default nesting: cluster.toml may place MEMBER elsewhere, and raftd.toml may place DATA elsewhere. The
 // other files in snapshot/ are named in snapshot/file_names.h.
@@ -55,6 +55,8 @@ inline constexpr const char* kErasedFile = "erased";
 inline constexpr const char* kAdminSocket = "admin.sock";
 /// The file whose presence keeps a member from starting, because a recovery has replaced its cluster.
 inline constexpr const char* kReplacedFile = "replaced";
+/// Lists the IDs of the clusters whose log a restored member continues, one on each line.
+inline constexpr const char* kOriginFile = "origin";
 /// Exists while `raftctl doctor` measures the disk.
 inline constexpr const char* kDiskProbeFile = "doctor.tmp";
 /// Names the latest manifest. It is in snapshot/, and at the top of a backup.
@@ -64,8 +66,8 @@ inline constexpr const char* kSnapshotCurrentFile = "snapshot/CURRENT";
 
 inline constexpr const char* kDataSubdirs[] = {"wal", "snapshot", "state"};
 /// The files that a member can leave in its data directory, in the order in which `raftctl destroy` removes them.
-inline constexpr const char* kDataFiles[] = {kBootsFile,   "boots.tmp",   kErasedFile,  "erased.tmp",
-                                             kAdminSocket, kIdentityFile, kReplacedFile};
+inline constexpr const char* kDataFiles[] = {kBootsFile,   "boots.tmp", kErasedFile,   "erased.tmp",
+                                             kAdminSocket, kOriginFile, kIdentityFile, kReplacedFile};
 /// The files that an interrupted write can leave in a data directory.
 inline constexpr const char* kDataTempFiles[] = {"boots.tmp", "erased.tmp", "identity.toml.tmp", kDiskProbeFile};
 

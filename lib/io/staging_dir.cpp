@@ -1,6 +1,8 @@
 #include "io/staging_dir.h"
 
+#include <algorithm>
 #include <cerrno>
+#include <climits>
 #include <filesystem>
 
 #include "base/os_error.h"
@@ -12,7 +14,15 @@ Error file_error(const char* verb, const std::string& path, int err) {
     return os_error(Errc::io, std::string("cannot ") + verb + " " + path, err);
 }
 
-std::string staging_dir_path(const std::string& dir) { return dir + ".unfinished"; }
+std::string temporary_path(const std::string& path, const std::string& suffix) {
+    const size_t name_start = path.rfind('/') + 1;  // 0 without a slash
+    size_t end = std::min(path.size(), name_start + NAME_MAX - suffix.size());
+    // Some file systems reject a name with a part of a UTF-8 sequence.
+    while (end > name_start && (static_cast<unsigned char>(path[end]) & 0xc0) == 0x80) --end;
+    return path.substr(0, end) + suffix;
+}
+
+std::string staging_dir_path(const std::string& dir) { return temporary_path(dir, ".unfinished"); }
 
 std::string parent_dir(const std::string& path) {
     std::string parent = std::filesystem::path(path).parent_path().string();

@@ -11,6 +11,9 @@
 
 namespace raftd::io {
 
+/// Returns `path` followed by `suffix`, for a temporary file in the same directory. Shortens the last component of
+/// `path` if the name would otherwise be too long for a file system.
+std::string temporary_path(const std::string& path, const std::string& suffix);
 /// Returns the path of the staging directory for `dir`. A crash can leave that directory behind.
 std::string staging_dir_path(const std::string& dir);
 /// Creates the staging directory for `dir`. Among concurrent callers, only one succeeds, and only that caller
