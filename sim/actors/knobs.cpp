@@ -193,6 +193,17 @@ void randomize_producer_names(Knobs& knobs, uint64_t seed) {
 /// Chooses whether hosts present certificates. Valid certificates must not change the behavior of a run.
 void randomize_tls(Knobs& knobs, uint64_t seed) { knobs.cluster.use_tls = Random(seed ^ 0x715).chance(0.5); }
 
+/// Puts the hosts of some runs a round trip of up to 300 ms apart, and lets some members not break ties in elections.
+void randomize_distance(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0xd157a);
+    const bool is_general = profile == Profile::swarm || profile == Profile::crash || profile == Profile::churn ||
+                            profile == Profile::gateways;
+    if (!is_general || random.chance(0.8)) return;
+
+    knobs.net.delay_min = random_time(random, milliseconds(10), milliseconds(150));
+    if (random.chance(0.4)) knobs.cluster.untied_members = random.next();
+}
+
 /// A burst has about 1,000 frames and an average run has 20,000, so only a few runs have a greedy client.
 void randomize_greedy_client(Knobs& knobs, Profile profile, uint64_t seed) {
     if (profile != Profile::quiet && Random(seed ^ 0x62eed).chance(0.15)) knobs.greedy_bursts = 2;
@@ -620,6 +631,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_restore(knobs, profile, seed);
     randomize_producer_names(knobs, seed);
     randomize_tls(knobs, seed);
+    randomize_distance(knobs, profile, seed);
     randomize_greedy_client(knobs, profile, seed);
     randomize_segment_growth(knobs, seed);
     randomize_disks(knobs, profile, seed);
@@ -670,6 +682,8 @@ std::string Knobs::text() const {
     number("retention_bytes", static_cast<double>(retention_bytes));
     if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));
 
+    if (net.delay_min >= milliseconds(10)) number("round_trip_ms", 2 * net.delay_min.fractional_ms());
+    flag("untied", cluster.untied_members != 0);
     flag("[network]", network);
     if (network) describe_network(net, number);
     flag("[topology]", topology);
