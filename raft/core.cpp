@@ -418,7 +418,7 @@ Status Core::State::status() const {
         status.followers.push_back({progress.id, progress.mode, progress.match, progress.next,
                                     progress.inflights.bytes(), progress.last_contact, progress.regressed,
                                     is_responsive(progress, options.election_timeout) && is_caught_up(progress),
-                                    progress.round});
+                                    progress.round, progress.lag_meter.lag(now)});
         status.first_needed = std::min(status.first_needed, progress.match + 1);
     }
     return status;

@@ -12,11 +12,14 @@ bool Core::State::is_responsive(const Progress& progress, Duration within) const
     return progress.round != 0 && now - progress.last_contact < within;
 }
 
-/// Returns true if the follower is streaming and lags by at most half of the in-flight limit.
+/// Returns true if the follower is streaming and lags by less than the election timeout.
 bool Core::State::is_caught_up(const Progress& progress) const {
     if (progress.mode != FollowerMode::stream || progress.regressed || progress.has_chain_mismatch) return false;
     if (progress.match >= log.last()) return true;
-    // Only the sizes of recent entries are tracked. A follower that needs an older entry is too far behind.
+    if (progress.lag_meter.lag(now) >= options.election_timeout) return false;
+
+    // A new leader, a new follower and a burst all start without lag, so a large backlog does not get the benefit of
+    // the doubt. Only the sizes of recent entries are tracked.
     return log.sizes().contains(progress.match + 1) &&
            log.sizes().bytes(progress.match + 1, log.last()) <= options.in_flight_bytes_max / 2;
 }
@@ -241,6 +244,7 @@ void Core::State::add_follower(NodeId id) {
     progress.id = id;
     progress.next = log.last() + 1;
     progress.last_contact = now;
+    if (commit != Index{}) progress.lag_meter.on_commit(commit, now, Duration{});
     followers.push_back(std::move(progress));
     std::sort(followers.begin(), followers.end(), [](const Progress& a, const Progress& b) { return a.id < b.id; });
 }
@@ -317,7 +321,10 @@ void Core::State::maybe_transfer_by_priority() {
 
 void Core::State::on(const ev::TransferLeadership& event) {
     const auto* leader = as<Leader>();
-    if (leader == nullptr || leader->transfer || !is_eligible_successor(*leader, event.to)) {
+    // A target that has missed a transfer must first get that far, or repeated requests would keep appends blocked.
+    const Progress* target = find_progress(event.to);
+    const bool is_ready = target != nullptr && target->match >= target->missed_transfer_at;
+    if (!is_ready || leader->transfer || !is_eligible_successor(*leader, event.to)) {
         transfer_result =
             leader == nullptr ? Output::TransferResult::lost_leadership : Output::TransferResult::ineligible;
         return;
@@ -340,14 +347,11 @@ void Core::State::begin_transfer(NodeId to, bool is_requested, bool must_step_do
                                                                  .is_requested = is_requested};
 }
 
-// Both wait for a fixed index, so they still end. A transfer that nobody has requested must not block appends for long.
+// The check waits for a fixed index, so it still ends. A transfer gets no more time, because it blocks appends.
 void Core::State::extend_deadlines(const Progress& follower) {
     auto& leader = std::get<Leader>(role);
     if (leader.write_check && follower.match < leader.write_check_index)
         leader.write_check->deadline = now + options.election_timeout * 2;
-    const bool awaits_follower = leader.transfer && leader.transfer->to == follower.id;
-    if (awaits_follower && leader.transfer->is_requested && !leader.transfer->timeout_now_sent)
-        leader.transfer->deadline = now + options.election_timeout;
 }
 
 void Core::State::advance_transfer() {
@@ -373,6 +377,8 @@ void Core::State::end_transfer(Output::TransferResult result) {
     auto& leader = std::get<Leader>(role);
     const Leader::LeadershipTransfer transfer = *std::exchange(leader.transfer, std::nullopt);
     if (transfer.is_requested) transfer_result = result;
+    if (Progress* target = find_progress(transfer.to); target != nullptr && transfer.is_requested)
+        target->missed_transfer_at = log.last();
 
     // If the target is no longer eligible, try another successor before stepping down.
     if (transfer.must_step_down)

@@ -4,6 +4,8 @@
 //   snapshot: waits for the follower to install a snapshot, because the entries it needs were dropped
 #pragma once
 
+#include <vector>
+
 #include "raft/ring.h"
 #include "raftd/raft.h"
 
@@ -52,6 +54,38 @@ private:
     Ring<Message> messages_;
 };
 
+/// Measures the lag of a follower in time: how long ago the oldest committed entry that it lacks was committed. Neither
+/// entries nor bytes say how long a follower will take, because links and disks differ by orders of magnitude.
+class LagMeter {
+public:
+    /// Records that the follower lacks committed entries up to `commit`. Commits within `precision` share one time.
+    void on_commit(Index commit, Instant now, Duration precision);
+    /// Records that the follower has the entries up to `match`.
+    void on_match(Index match);
+    /// Returns the lag, or 0 if the follower has all committed entries. The result can be too high by the precision of
+    /// on_commit(), and by a sixteenth for a follower that has been behind for long.
+    Duration lag(Instant now) const { return commits_.empty() ? Duration{} : now - commits_.front().at; }
+
+    template <class Archive>
+    void serialize(Archive& archive) {
+        archive(commits_);
+    }
+
+private:
+    /// The entries after those of the previous element and up to `last` were committed at `at` or slightly later.
+    struct Commit {
+        Index last;
+        Instant at;
+        template <class Archive>
+        void serialize(Archive& archive) {
+            archive(last, at);
+        }
+    };
+    void merge_old_commits(Instant now);
+
+    std::vector<Commit> commits_;  // in log order
+};
+
 /// The leader's replication state for one follower. It is discarded when the leader steps down.
 struct Progress {
     /// Entries that were fetched for this follower but not sent yet.
@@ -69,6 +103,7 @@ struct Progress {
     Index match{};  // matchIndex: the follower's log is durable and matches up to here
     Index next{};   // nextIndex; invariant: match < next <= last + 1
     Inflights inflights;
+    LagMeter lag_meter;
     uint64_t window_bytes = UINT64_MAX;  // see ev::SendWindow
     Instant last_contact;                // time of the last response in this term
     Instant unacked_since;               // when the sent entries last made progress; valid only if has_unacked
@@ -79,10 +114,11 @@ struct Progress {
     uint64_t fetch_id = 0;               // ID of the fetch in progress, or 0
     FetchedRange fetched;                // empty if fetched.first is 0
     Index commit_sent{};
-    Index blocked_at{};        // the follower could not store this entry; probe until it does
-    bool has_unacked = false;  // some sent entries are not acknowledged yet
-    bool is_send_due = true;   // send a message even if there are no entries
-    bool probe_sent = false;   // a probe is in flight
+    Index blocked_at{};          // the follower could not store this entry; probe until it does
+    Index missed_transfer_at{};  // the end of the log when a requested transfer to this follower last timed out
+    bool has_unacked = false;    // some sent entries are not acknowledged yet
+    bool is_send_due = true;     // send a message even if there are no entries
+    bool probe_sent = false;     // a probe is in flight
     bool readers_waiting = false;
     bool regressed = false;           // reported a shorter log than it acknowledged in this term (H2)
     bool has_chain_mismatch = false;  // the follower's chain differs from the leader's (H15)
@@ -102,7 +138,7 @@ struct Progress {
     void serialize(Archive& archive) {
         archive(id, mode, match, next, inflights, window_bytes, last_contact, unacked_since, paused_until, remove_at,
                 round, match_round, fetch_id, fetched, commit_sent, blocked_at, has_unacked, is_send_due, probe_sent,
-                readers_waiting, regressed, has_chain_mismatch, caught_up_rounds);
+                readers_waiting, regressed, has_chain_mismatch, caught_up_rounds, lag_meter, missed_transfer_at);
     }
 };
 

@@ -316,9 +316,11 @@ void Core::State::advance_commit() {
     if (log.term_at(quorum_index) != hard.term) return;
     commit_to(quorum_index);
 
-    // Followers normally learn the commit index with the next message. Those with waiting readers are told now.
-    for (Progress& progress : std::get<Leader>(role).followers)
+    for (Progress& progress : std::get<Leader>(role).followers) {
+        if (progress.match < commit) progress.lag_meter.on_commit(commit, now, options.election_timeout / 16);
+        // Followers normally learn the commit index with the next message. Those with waiting readers are told now.
         if (progress.readers_waiting && progress.commit_sent < commit) progress.is_send_due = true;
+    }
     step_down_if_removed();
 }
 

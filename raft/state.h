@@ -322,7 +322,7 @@ struct Core::State {
     bool is_changing() const;
     std::optional<ChangeRefusal> check_new_voters(const std::vector<Member>& target) const;
     void advance_write_check();
-    /// Gives a requested transfer and a write check more time if they wait for `follower`, which has made progress.
+    /// Gives a write check more time if it waits for `follower`, which has made progress.
     void extend_deadlines(const Progress& follower);
     void begin_change(const std::vector<Member>& target);
     void maintain_membership();

@@ -17,6 +17,9 @@ namespace {
 
 using MembersById = std::map<uint64_t, MemberView>;
 
+/// The lag that degrades a cluster. It is far above what an import or a distant region causes.
+constexpr uint64_t kLagMsMax = 10'000;
+
 /// Returns the members of the newest configuration in `responses`. cluster.toml describes only the desired
 /// membership, so `spec` is used only if no member reports a configuration.
 MembersById configured_members(const std::vector<MemberResponse>& responses,
@@ -108,6 +111,7 @@ void apply_leader_status(ClusterView& view) {
         if (&member == view.leader) {
             member.is_connected = true;
             member.lag_records = 0;
+            member.lag_ms = 0;
             member.match_index = status.durable_index();
             continue;
         }
@@ -135,6 +139,7 @@ void apply_leader_status(ClusterView& view) {
             const uint64_t follower_lsn = follower_last_lsn(follower, member);
             member.match_index = follower.match_index();
             if (member.status) member.lag_records = leader_lsn - std::min(leader_lsn, follower_lsn);
+            if (member.is_connected && follower.has_lag_ms()) member.lag_ms = follower.lag_ms();
         }
 
         if (member.status && !member.is_connected && !member.is_silent)
@@ -178,10 +183,12 @@ bool lacks_entries(const MemberView& member) {
 
 /// Returns true if the member would acknowledge an entry now. A member that is low on space does so while entries fit.
 bool can_acknowledge(const MemberView& member) {
-    if (is_working(member)) return true;
     if (!member.is_connected || lacks_entries(member)) return false;
-    return find_write_alarm(member)->kind == AlarmKind::disk_full && !member.status->is_log_blocked();
+    const AlarmInfo* alarm = find_write_alarm(member);
+    return alarm == nullptr || (alarm->kind == AlarmKind::disk_full && !member.status->is_log_blocked());
 }
+
+bool is_lagging_voter(const MemberView& member) { return member.is_voter && is_lagging(member); }
 
 /// Returns why a connected voter cannot acknowledge entries: the name of its alarm, or else kSnapshotInstallCause.
 std::string find_stall_cause(const ClusterView& view) {
@@ -234,6 +241,10 @@ std::string compute_refusal(const ClusterView& view) {
     if (count_spare_voters(view, &MemberView::is_connected) < 0) return "no_majority";
     // The leader admits appends in this case, but they do not commit.
     if (count_spare_voters(view, can_acknowledge) < 0) return find_stall_cause(view);
+    const auto is_prompt = [&](const MemberView& member) {
+        return can_acknowledge(member) && !would_stall_appends(view, member);
+    };
+    if (count_spare_voters(view, is_prompt) < 0) return kFollowerBehindCause;
     return leader.has_committed_in_term() ? "" : "new_term";
 }
 
@@ -349,8 +360,20 @@ const AlarmInfo* find_write_alarm(const MemberView& member) {
     return find_member_alarm(member, [](const AlarmInfo& entry) { return entry.write_failure != nullptr; });
 }
 
+bool is_lagging(const MemberView& member) { return member.lag_ms >= kLagMsMax; }
+
+bool would_stall_appends(const ClusterView& view, const MemberView& member) {
+    if (member.lag_ms.value_or(0) == 0) return false;
+    return is_lagging(member) || member.lag_ms >= view.leader->status->election_timeout_ms();
+}
+
+std::string describe_lag(const MemberView& member) {
+    return fmt::format("{} is {} behind", member.name,
+                       format_duration(milliseconds(static_cast<int64_t>(*member.lag_ms))));
+}
+
 bool is_working(const MemberView& member) {
-    return member.is_connected && !lacks_entries(member) && find_write_alarm(member) == nullptr;
+    return member.is_connected && !lacks_entries(member) && find_write_alarm(member) == nullptr && !is_lagging(member);
 }
 
 std::optional<uint64_t> count_failures_tolerated(const ClusterView& view) {
@@ -414,9 +437,9 @@ void update_state(ClusterView& view) {
     view.state = compute_state(view);
     view.is_intact = view.state == ClusterState::healthy;
 
-    // A reached limit or a failed standalone gateway degrades the cluster but leaves it intact, so that a member can
-    // still be restarted safely.
-    if (view.is_intact && (!failed_gateways(view).empty() ||
+    // A reached limit, a failed standalone gateway or a lagging voter degrades the cluster but leaves it intact. A
+    // rolling restart ignores the first two, and waits for the last.
+    if (view.is_intact && (!failed_gateways(view).empty() || std::ranges::any_of(view.members, is_lagging_voter) ||
                            std::ranges::any_of(find_limit_problems(view), &LimitProblem::degrades_cluster)))
         view.state = ClusterState::degraded;
 }
@@ -453,6 +476,13 @@ std::string describe_refusal(const ClusterView& view) {
         default: break;
     }
 
+    if (view.refusal_name == kFollowerBehindCause) {
+        std::vector<std::string> lags;
+        for (const MemberView& member : view.members)
+            if (member.is_voter && would_stall_appends(view, member)) lags.push_back(describe_lag(member));
+        return fmt::format("the quorum needs a voter that is catching up ({})", fmt::join(lags, ", "));
+    }
+
     if (view.refusal_name == kSnapshotInstallCause) return "the quorum needs a voter that is fetching a snapshot";
     if (view.refusal_name == alarm_name(AlarmKind::corrupt)) return "the quorum needs a voter whose log is corrupt";
     const std::string members = describe_write_failures(view, view.refusal_name);
@@ -474,6 +504,8 @@ std::string format_summary_details(const ClusterView& view) {
         if (const AlarmInfo* alarm =
                 find_member_alarm(member, [](const AlarmInfo& entry) { return entry.degrades_cluster; }))
             problems += "; " + member.name + " " + alarm->description + describe_cause(member, *alarm);
+    for (const MemberView& member : view.members)
+        if (is_lagging_voter(member)) problems += "; " + describe_lag(member);
     for (const GatewayView* gateway : failed_gateways(view))
         problems += fmt::format("; {} is down", gateway->subject());
     if (view.kafka && std::ranges::any_of(view.kafka->problems, &KafkaProblem::degrades_cluster))
@@ -584,6 +616,7 @@ Json to_json(const ClusterView& view, const MemberView& member) {
         .add("commit_lsn", has_commit ? get(&pb::Status::commit_lsn) : std::nullopt)
         .add("match_index", member.match_index)
         .add("lag_records", member.lag_records)
+        .add("lag_ms", member.lag_ms)
         .add("connected_to", connected_peers_json(view, member));
 
     json.add("data_bytes", known_data_bytes(status))

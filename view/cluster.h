@@ -38,10 +38,12 @@ MemberResponse to_member_response(const std::string& endpoint, proto::Reply repl
 
 /// The cause of a finding or a refusal that is due to a member that is fetching a snapshot.
 inline constexpr const char* kSnapshotInstallCause = "snapshot_install";
+/// The cause of a finding or a refusal that is due to a voter's lag.
+inline constexpr const char* kFollowerBehindCause = "follower_behind";
 
 /// The overall health of a cluster.
 enum class ClusterState : uint8_t {
-    healthy,      // appends are accepted; all members are connected, writable and intact
+    healthy,      // appends are accepted; all members are connected, writable and intact; no voter lags
     degraded,     // there is a leader, but a process is impaired, a limit is reached or appends are refused
     unavailable,  // some members respond, but there is no leader
     unknown,      // no member responds, or the leader may be a member that this client cannot query
@@ -63,6 +65,9 @@ struct MemberView {
     Reason reason = Reason::none;      // why the member did not respond
     double rtt_ms = 0;
     std::optional<uint64_t> lag_records;  // number of records by which the member trails the leader
+    /// The time since the commit of the oldest committed entry that the member lacks, or 0 if it lacks none. Every
+    /// verdict on lag uses this value. Empty unless the member is connected to the leader.
+    std::optional<uint64_t> lag_ms;
     std::optional<uint64_t> match_index;  // as reported by the leader
 };
 
@@ -76,8 +81,8 @@ struct VoterCount {
 /// The state of a cluster at one point in time. Not copyable, because `leader` points into the member lists.
 struct ClusterView {
     ClusterState state = ClusterState::unknown;
-    /// True if the cluster is healthy, or is degraded only because a limit has been reached or a standalone gateway
-    /// has failed. A member can then be restarted safely.
+    /// True if the cluster is healthy, or is degraded only because a limit has been reached, a standalone gateway
+    /// has failed or a voter lags. A member can then be restarted safely, once the other voters have caught up.
     bool is_intact = false;
     std::string name;
     std::optional<ClusterId> id;
@@ -86,7 +91,8 @@ struct ClusterView {
     const MemberView* leader = nullptr;   // points into `members` or `non_members`; null if none responded
     std::string reported_leader;          // the leader according to its followers, if unreachable from here
     /// The reason why appends are refused: the reason that the leader reports, the alarm of a voter that the quorum
-    /// needs, kSnapshotInstallCause, "no_majority", "new_term", "no_leader" or "unknown". Empty if appends commit.
+    /// needs, kSnapshotInstallCause, kFollowerBehindCause, "no_majority", "new_term", "no_leader" or "unknown". Empty
+    /// if appends commit.
     std::string refusal_name = "no_leader";
     std::vector<EndpointAttempt> failed_endpoints;  // endpoints that did not return a status
     std::vector<GatewayView> gateways;              // empty until add_gateways() is called
@@ -145,8 +151,15 @@ bool is_stopped(const MemberView& member);
 /// Returns the first alarm that prevents the member from writing, or null if there is none or the member did
 /// not respond.
 const AlarmInfo* find_write_alarm(const MemberView& member);
+/// Returns true if the member lags by 10 s or more. A voter then degrades the cluster.
+bool is_lagging(const MemberView& member);
+/// Returns true if the member lags by the leader's election timeout or more, so that appends would stall if the quorum
+/// needed the member. The leader neither promotes such a member nor transfers leadership to it.
+bool would_stall_appends(const ClusterView& view, const MemberView& member);
+/// Returns a sentence such as "n3 is 12 s behind". `member` must have a `lag_ms`.
+std::string describe_lag(const MemberView& member);
 /// Returns true if the member is connected to the leader, and is not known to have a write alarm, to have a hole
-/// in its log, or to need a snapshot to catch up.
+/// in its log, to need a snapshot to catch up, or to be lagging.
 bool is_working(const MemberView& member);
 /// Returns how many more voters, whichever they are, can fail before appends stop, or std::nullopt without a leader.
 std::optional<uint64_t> count_failures_tolerated(const ClusterView& view);

@@ -578,20 +578,16 @@ private:
     }
 
     void check_lag() {
-        const pb::Status& leader = *view_.leader->status;
-        for (const auto& follower : leader.followers()) {
-            const MemberView* member = find_member(follower.id());
-            if (member == nullptr || !is_reachable(*member) || !follower.connected()) continue;
+        for (const MemberView& member : view_.members) {
+            const bool blocks =
+                view_.refusal_name == kFollowerBehindCause && member.is_voter && would_stall_appends(view_, member);
+            if (!blocks && !is_lagging(member)) continue;
 
-            // The match index is 0 until the follower first responds to the leader.
-            const uint64_t match_index =
-                follower.match_index() != 0 ? follower.match_index() : member->status->last_index();
-            const uint64_t missing = leader.last_index() - std::min(leader.last_index(), match_index);
-            if (missing < 1000) continue;
-            add({member->is_voter ? "follower_behind" : "learner_behind", member->name,
-                 fmt::format("{} is {} entries behind{}", member->name, missing,
-                             member->is_voter ? "" : "; it becomes a voter once it has caught up"),
-                 "raftctl wait caught-up " + member->name});
+            std::string message = describe_lag(member);
+            if (blocks) message += ", and appends wait until it has caught up";
+            if (!member.is_voter) message += "; it becomes a voter once it has caught up";
+            add({member.is_voter ? kFollowerBehindCause : "learner_behind", member.name, message,
+                 "raftctl wait caught-up " + member.name, blocks});
         }
     }
 

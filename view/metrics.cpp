@@ -441,6 +441,8 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
     metrics.select(member_name);
     metrics.add("raftd_lag_records", "Number of records by which the member trails the leader.",
                 [](const MemberView& m) { return m.lag_records ? Value(to_double(*m.lag_records)) : Value(); });
+    metrics.add("raftd_lag_seconds", "Time since the commit of the oldest committed entry that the member lacks.",
+                [](const MemberView& m) { return m.lag_ms ? Value(ms_to_seconds(to_double(*m.lag_ms))) : Value(); });
     metrics.add_build_info();
     metrics.add_alarms();
     for (const StatusGauge& gauge : kStatusGauges) metrics.add_from_status(gauge.name, gauge.help, gauge.value);

@@ -45,6 +45,7 @@ StatusRow member_status_row(const MemberView& member) {
         return {member.name, "-", {member_state_name(member), tone}, "-", "-", "-", "-", member.client, {notes, tone}};
 
     const pb::Status& status = *member.status;
+    if (view::is_lagging(member)) add("lagging");
     if (status.has_install()) add("snapshot: " + view::to_string(status.install()));
     for (const std::string& alarm : status.alarms()) add(alarm);
     return {member.name,

@@ -17,17 +17,28 @@ struct StopOptions {
     bool kill = false;
 };
 
-/// Warns if some voters are still running, but too few to commit appends.
-void warn_if_quorum_lost(Report& report, const LocatedCluster& cluster) {
+/// Warns if some voters are still running, but too few to commit appends. The lag is taken from the view `before`
+/// the stop, because a new leader has not measured it yet.
+void warn_if_quorum_lost(Report& report, const LocatedCluster& cluster, const ClusterView& before) {
+    forget_timeouts();
     const ClusterView view = observe(cluster, kStopQueryTimeout);
     const VoterCount up = view.count_voters_up();
     if (up.matching == 0) return;  // the whole cluster was stopped
 
-    // A quorum of running voters is enough only if they can also write.
+    // A quorum of running voters is enough only if they can also write, and have caught up.
     if (up.has_quorum()) {
+        const auto is_behind = [&](const MemberView& member) {
+            const MemberView* earlier = before.find(member.name);
+            return earlier != nullptr && would_stall_appends(before, *earlier);
+        };
         const auto can_write = [](const MemberView& member) { return member.status && !find_write_alarm(member); };
-        if (view.count_voters(can_write).has_quorum()) return;
-        report.warning("too few of the running voters can accept appends: " + describe_write_failures(view));
+        const auto is_prompt = [&](const MemberView& member) { return can_write(member) && !is_behind(member); };
+        if (view.count_voters(is_prompt).has_quorum()) return;
+
+        std::string problems = describe_write_failures(view);
+        for (const MemberView& member : before.members)
+            if (member.is_voter && is_behind(member)) problems += (problems.empty() ? "" : "; ") + describe_lag(member);
+        report.warning("too few of the running voters can accept appends: " + problems);
         report.hint("raftctl why");
         return;
     }
@@ -57,6 +68,12 @@ Result<Report> run_stop(const Context& context, const StopOptions& options) {
     const Survey before = survey_machine(cluster, SurveyScope::all_users);
     TRY(members, plan_stop(before, options.nodes));
 
+    // A member that hangs delays this query, so it is omitted if the stop must be immediate or leaves no member.
+    const bool has_remote =
+        std::ranges::any_of(cluster.spec->members, [](const auto& one) { return one.data.empty(); });
+    const bool may_leave_quorum = !options.kill && (has_remote || !options.nodes.empty());
+    const ClusterView view_before = may_leave_quorum ? observe(cluster, kStopQueryTimeout) : ClusterView();
+
     // The members that were found are stopped even if others cannot be.
     const Result<void> no_hidden_members = check_no_hidden_members(before, members, options.nodes);
     std::vector<std::string> stopped_gateways;
@@ -71,7 +88,7 @@ Result<Report> run_stop(const Context& context, const StopOptions& options) {
     for (const auto* names : {&stopped, &stopped_gateways})
         for (const std::string& name : *names) report.detail(name + " stopped");
     if (stopped.empty() && stopped_gateways.empty()) report.note("found no running members to stop");
-    if (!stopped.empty()) warn_if_quorum_lost(report, cluster);
+    if (!stopped.empty()) warn_if_quorum_lost(report, cluster, view_before);
     return report;
 }
 

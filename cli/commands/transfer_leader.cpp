@@ -19,6 +19,7 @@ Error transfer_failed_error(const ClusterView& view, uint64_t to) {
     std::string reason = "the member has not caught up, or its disk is full or slow";
     for (const MemberView& member : view.members) {
         if (member.id != to) continue;
+        if (would_stall_appends(view, member)) reason = describe_lag(member);
         if (const AlarmInfo* alarm = find_write_alarm(member)) reason = member.name + " " + alarm->description;
         if ((!member.status || !member.is_connected) && !member.failure.empty())
             reason = member.name + ": " + member.failure;
@@ -98,7 +99,7 @@ Result<Report> run_transfer_leader(const Context& context, const TransferOptions
     TRY_VOID(check_can_lead(cluster, view, to));
 
     Deadline deadline(context.timeout);
-    CatchUpMeter meter;  // The leader keeps the transfer open while the member catches up.
+    CatchUpMeter meter;  // The leader ignores the request, and keeps accepting appends, until the member has caught up.
     for (bool has_requested = false; view.leader == nullptr || view.leader->id != to; has_requested = true) {
         // Ask whoever leads now, because a transfer can time out, and a third member can win the election.
         if (!has_requested || view.leader != nullptr) {

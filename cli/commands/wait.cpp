@@ -19,11 +19,12 @@ struct WaitOptions {
 
 constexpr Duration kWaitQueryTimeout = seconds(2), kWaitPollInterval = milliseconds(50);
 
-/// Returns a follower with a vote that lacks the entry `index`, or nullptr. Stopping any other voter could then stall
-/// appends.
+/// Returns a follower with a vote that lags or lacks the entry `index`, or nullptr. Stopping any other voter could then
+/// stall appends.
 const MemberView* find_lagging_voter(const ClusterView& view, uint64_t index) {
     const auto found = std::ranges::find_if(view.members, [&](const MemberView& member) {
-        return member.is_voter && &member != view.leader && member.match_index.value_or(index) < index;
+        const bool is_behind = is_lagging(member) || member.match_index.value_or(index) < index;
+        return member.is_voter && &member != view.leader && is_behind;
     });
     return found != view.members.end() ? &*found : nullptr;
 }

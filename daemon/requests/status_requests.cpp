@@ -435,6 +435,7 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         to.set_heard_ago_ms(static_cast<uint64_t>((context_.now - follower.last_contact).ms()));
         to.set_connected(peers_.is_connected(follower.id));
         to.set_caught_up(follower.caught_up);
+        to.set_lag_ms(static_cast<uint64_t>(follower.lag.ms()));
         if (auto point = replica_.point_at(follower.match)) to.set_match_lsn(raw(point->lsn_next) - 1);
     }
 

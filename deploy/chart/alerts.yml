@@ -82,8 +82,8 @@ groups:
         expr: raftd_gateway_up unless on (namespace, job, instance) ignored:raftd_up
       - record: current:raftd_kafka_coordinator_up
         expr: raftd_kafka_coordinator_up unless on (namespace, job, instance) ignored:raftd_up
-      - record: current:raftd_lag_records
-        expr: raftd_lag_records unless on (namespace, job, instance) ignored:raftd_up
+      - record: current:raftd_lag_seconds
+        expr: raftd_lag_seconds unless on (namespace, job, instance) ignored:raftd_up
       - record: current:raftd_starts_total
         expr: raftd_starts_total unless on (namespace, job, instance) ignored:raftd_up
       - record: current:raftd_sync_p99_seconds
@@ -336,11 +336,11 @@ groups:
           description: "An earlier point is still restorable. Run `raftctl why`, and read the saver's log."
           runbook_url: runbook.md#the-backup-is-not-working
       - alert: RaftdMemberBehind
-        expr: max by (namespace, job, cluster, member) (current:raftd_lag_records) > 100000
+        expr: max by (namespace, job, cluster, member) (current:raftd_lag_seconds) >= 10
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.cluster }} is {{ $value }} records behind"
+          summary: "{{ $labels.member }} of {{ $labels.cluster }} is {{ $value | humanizeDuration }} behind"
           description: "Run `raftctl status` repeatedly to see whether the member is catching up."
           runbook_url: runbook.md#a-member-is-slow
       - alert: RaftdSlowDisk

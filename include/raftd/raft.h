@@ -30,6 +30,9 @@ struct Status {
         bool regressed;        // reported a shorter log than it acknowledged in this term: data was lost (H2)
         bool caught_up;        // responsive and close enough to the end of the log to become a voter
         uint64_t round = 0;    // the latest of the leader's rounds to which the follower has responded in this term
+        /// The time since the commit of the oldest committed entry that the follower lacks, or 0 if it lacks none. The
+        /// time before this leader began to replicate to the follower does not count.
+        Duration lag{};
     };
     Role role;
     Term term;

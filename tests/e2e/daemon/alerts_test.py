@@ -89,7 +89,7 @@ HEALTHY = {
     "raftd_voters": 3, "raftd_disk_size_bytes": 10 * GIB, "raftd_disk_available_bytes": 5 * GIB,
     "raftd_disk_full_seconds": 10**7, "raftd_kafka_coordinator_up": 1, "raftgate_lease_missing": 0,
     "raftd_commit_lsn": 5, "raftd_backup_timestamp_seconds": f"0+3600x{FOREVER}", "raftd_backup_lsn": 5,
-    "raftd_backup_failing": 0, "raftd_backup_lag_seconds": 3, "raftd_lag_records": 0, "raftd_starts_total": 1,
+    "raftd_backup_failing": 0, "raftd_backup_lag_seconds": 3, "raftd_lag_seconds": 0, "raftd_starts_total": 1,
     "raftd_sync_p99_seconds": 0.01, 'raftd_cursor_lag_seconds{cursor="c"}': 0,
     'raftd_cursor_lag_records{cursor="c"}': 0, 'raftd_cursor_trimmed{cursor="c"}': 0}
 ENDS = "1 1 stale"
@@ -159,7 +159,7 @@ INCIDENTS = [
     ("RaftdNoBackup", {"raftd_backup_timestamp_seconds": -27 * 3600}),
     ("RaftdBackupFailing", {"raftd_backup_failing": 1}),
     ("RaftdBackupFailing", {"raftd_backup_lag_seconds": 90}),
-    ("RaftdMemberBehind", {"raftd_lag_records": 200000}),
+    ("RaftdMemberBehind", {"raftd_lag_seconds": 20}),
     ("RaftdSlowDisk", {"raftd_sync_p99_seconds": 0.2}),
     ("RaftdConsumerLag", {'raftd_cursor_lag_seconds{cursor="c"}': 400}),
     ("RaftdConsumerLag", {'raftd_cursor_lag_records{cursor="c"}': 2000000}),

@@ -83,6 +83,7 @@ void normalize_leader(Leader& leader, const Options& options) {
         to.remove_at = to.remove_at == kNever ? kNever : kNow + options.election_timeout;
         to.round = std::min<uint64_t>(to.round, 1);
         to.match_round = 1;
+        to.lag_meter = {};
         to.caught_up_rounds = std::min(to.caught_up_rounds, 2u);
     }
 }
