@@ -31,11 +31,14 @@ bool Admin::connect_leader(Duration wait) {
             return link.id == pool.leader() && link.state == ConnectionPool::State::ready;
         });
     };
-    impl_->pump_until(wait, [&] { return is_leader_ready() || pool.leader() == NodeId{}; });
+    impl_->pump_until(allow_for_distance(wait, pool.round_trip()),
+                      [&] { return is_leader_ready() || pool.leader() == NodeId{}; });
 
     impl_->session.require_connection(false);
     return is_leader_ready();
 }
+
+Duration Admin::round_trip() const { return impl_->session.pool().round_trip(); }
 
 bool Admin::has_fatal_error() const {
     const auto scope = impl_->use_check.enter();
@@ -74,7 +77,7 @@ std::vector<Reply> Admin::call_each(const pb::Request& request) {
     std::vector<Reply> replies(options.endpoints.size());
     std::vector<PendingCall> pending;
     const auto deadline_of = [&](const PendingCall& entry) {
-        return std::max(entry.started_at, entry.call->progress_at()) + options.timeout;
+        return entry.call->timeout_at(entry.started_at, options.timeout);
     };
     // Keep a bounded number of connections open. The oldest pending call determines how long to wait.
     for (size_t next = 0; next < replies.size() || !pending.empty();) {
@@ -106,8 +109,9 @@ MemberCall& Admin::open_call(const std::string& endpoint) {
 
 Reply Admin::wait(MemberCall& call, Duration timeout) {
     const auto scope = impl_->use_check.enter();
+    const Instant started_at = now();
     impl_->pump_until_stalled(
-        timeout, [&] { return call.progress_at(); }, [&] { return call.has_reply(); });
+        Duration{}, [&] { return call.timeout_at(started_at, timeout); }, [&] { return call.has_reply(); });
     return call.take_reply();
 }
 

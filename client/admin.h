@@ -80,9 +80,11 @@ public:
     /// with `conflict` if the endpoints belong to another cluster, with `denied` if TLS authentication fails,
     /// or with `too_new` if the protocol versions are incompatible.
     Result<void> connect(Duration wait);
-    /// Blocks for at most `wait` until the client is connected to the presumed leader. Returns false if no
-    /// leader is known or the leader cannot be reached.
+    /// Blocks for at most `wait` and the round trips of a handshake until the client is connected to the presumed
+    /// leader. Returns false if no leader is known or the leader cannot be reached.
     bool connect_leader(Duration wait);
+    /// Returns the longest round trip of the client's connections, or 0 if none is known.
+    Duration round_trip() const;
     /// Returns true if retrying cannot help: every endpoint has rejected the handshake or, with
     /// SessionOptions::fail_fast, has repeatedly refused the connection.
     bool has_fatal_error() const;
@@ -96,7 +98,8 @@ public:
     /// if a change may have taken effect.
     Result<pb::Response> call_leader(const pb::Request& request);
     /// Sends `request` to all endpoints concurrently and returns one reply for each, in the order of
-    /// SessionOptions::endpoints. Each member gets the full timeout. Failures are reported in the replies.
+    /// SessionOptions::endpoints. Each member gets the full timeout, plus an allowance for its distance. Failures are
+    /// reported in the replies.
     std::vector<Reply> call_each(const pb::Request& request);
     /// Opens a dedicated connection to the member at `endpoint`, for a series of requests. Does not block.
     /// The result is valid until the client is destroyed.

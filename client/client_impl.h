@@ -93,8 +93,12 @@ struct Client::Impl {
     template <class Done>
     void wait_for_leader(Done done) {
         const client::ConnectionPool& pool = session.pool();
-        pump_until_stalled(
-            timeout(), [&] { return pool.leader_progress_at(); }, [&] { return done() || pool.fatal_error(); });
+        const Instant started_at = now();
+        // The pool's timeout grows once it has measured the round trip.
+        const auto progress_at = [&] {
+            return std::max(started_at, pool.leader_progress_at()) + (pool.timeout() - timeout());
+        };
+        pump_until_stalled(timeout(), progress_at, [&] { return done() || pool.fatal_error(); });
     }
 
     // The following functions enter `use_check`.

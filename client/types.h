@@ -42,6 +42,9 @@ struct SessionOptions {
     std::shared_ptr<ClusterPin> pin = {};
     /// How long an operation may make no progress before it fails. An append then ends as refused or unknown.
     Duration timeout = seconds(10);
+    /// If true, a call to the leader gets the round trips for finding it in addition to `timeout`. Set this unless the
+    /// user has chosen the timeout.
+    bool allows_for_distance = false;
     uint64_t window_bytes = 16u << 20;          // maximum total size of queued and in-flight batches
     uint32_t window_batches = 4096;             // maximum number of pending batches
     Duration dial_stagger = milliseconds(100);  // delay before also trying to connect to the next member

@@ -4,6 +4,7 @@
 #include <map>
 
 #include "base/format.h"
+#include "base/transfer.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
@@ -25,7 +26,7 @@ constexpr Duration kFirstConnectTimeout = seconds(1), kHungExpiry = seconds(10);
 std::optional<Error> last_denial;    // the most recent `denied` error in this process
 std::optional<Error> status_denial;  // the most recent one in response to a status request
 /// An endpoint whose request timed out. Later requests use kHungTimeout, so that a command with many requests
-/// waits for the full timeout only once. The entry expires because a distant member may need longer than
+/// waits for the full timeout only once. The entry expires because a busy member may need longer than
 /// kHungTimeout.
 struct HungEndpoint {
     explicit HungEndpoint(Error cause) : failure(std::move(cause)) {}
@@ -37,12 +38,13 @@ std::map<std::string, HungEndpoint> hung_endpoints;  // by endpoint
 client::Admin open_admin(const std::vector<std::string>& endpoints, std::optional<ClusterId> cluster_id,
                          Duration timeout, std::function<bool()> should_cancel = is_interrupted) {
     // The runner's timeout is longer so that the client's timeout expires first.
-    auto runner = client::make_asio_runner(current_credentials(), timeout * 2);
+    auto runner = client::make_asio_runner(current_credentials(), timeout * 2 + kRoundTripMax);
 
     client::SessionOptions options;
     options.endpoints = endpoints;
     options.cluster = cluster_id;
     options.timeout = timeout;
+    options.allows_for_distance = true;
     options.seed = static_cast<uint64_t>(runner->clock().now().ns);
     options.should_cancel = std::move(should_cancel);
     return client::Admin(client::make_client(std::move(runner), std::move(options)));
@@ -125,14 +127,18 @@ void forget_timeouts() { hung_endpoints.clear(); }
 Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, const pb::Request& request,
                                     Duration timeout, std::optional<ClusterId> cluster_id,
                                     const std::function<bool()>& should_give_up) {
-    const Deadline check_after(kLeaderWaitBeforeCheck);
+    const Deadline clock(seconds(3600));  // only measures the elapsed time
+    std::optional<client::Admin> admin;
     std::optional<bool> gave_up;
     const auto should_cancel = [&] {
-        if (!gave_up && check_after.has_expired()) gave_up = should_give_up();
+        // The check stalls the call, so it leaves time to reach a distant leader through another member.
+        const Duration wait = allow_for_distance(kLeaderWaitBeforeCheck, admin->round_trip(), 3 * kHandshakeRoundTrips);
+        if (!gave_up && clock.elapsed() >= wait) gave_up = should_give_up();
         return is_interrupted() || gave_up.value_or(false);
     };
 
-    auto response = open_admin(endpoints, cluster_id, timeout, should_cancel).call_leader(request);
+    admin = open_admin(endpoints, cluster_id, timeout, should_cancel);
+    auto response = admin->call_leader(request);
     if (response) remember_denial(*response);
     return response;
 }

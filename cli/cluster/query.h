@@ -1,5 +1,6 @@
 // Blocking requests to all members in parallel, to one member or to the leader, built on client::Admin.
-// Commands such as `status` and `wait` need each member's own response or failure.
+// Commands such as `status` and `wait` need each member's own response or failure. Every timeout here is the time that
+// a member has to respond. The client adds the round trips to that member (lib/base/transfer.h).
 #pragma once
 
 #include <functional>

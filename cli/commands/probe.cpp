@@ -99,8 +99,9 @@ Result<void> check_own_gateway(const LocalMember& member, const Deadline& deadli
 
     // poll() returns nothing while the probe is in progress, and an empty string after a success.
     std::optional<std::string> failure = probe.poll();
-    for (const Deadline timeout(std::max(deadline.remaining(), kLeaderProbeTimeout));
-         !failure && timeout.wait_to_poll(milliseconds(1));)
+    const Duration timeout = std::max(deadline.remaining(), kLeaderProbeTimeout);
+    for (const Deadline clock(seconds(3600));  // only measures the elapsed time
+         !failure && clock.elapsed() < probe.patience(timeout) && clock.wait_to_poll(milliseconds(1));)
         failure = probe.poll();
 
     if (failure != "") return probe_failure("the gateway is not serving: " + failure.value_or("no response"));

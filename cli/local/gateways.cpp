@@ -278,7 +278,8 @@ void probe_gateways(std::vector<GatewayView>& gateways, const std::function<Dura
         for (auto entry = probes.begin(); entry != probes.end();) {
             const Duration timeout = timeout_of(*entry->first);
             std::optional<std::string> result = entry->second.poll();
-            if (!result && clock.elapsed() >= timeout) result = "no response within " + format_duration(timeout);
+            if (!result && clock.elapsed() >= entry->second.patience(timeout))
+                result = "no response within " + format_duration(timeout);
             if (result) entry->first->set_result(read_health(entry->second, *result));
             entry = result ? probes.erase(entry) : std::next(entry);
         }

@@ -129,6 +129,7 @@ void ConnectionPool::connect(Link& link, Instant now) {
     link.conn = network_.connect(io::ConnClass::client, link.address);
     link.state = State::dialing;
     link.deadline = now + options_.dial_timeout;
+    link.round_trip.reset();
     link.watch_requested = link.watched = link.pinged = false;
     link.requested_timeout = kNoTimeout;
 }
@@ -158,7 +159,10 @@ void ConnectionPool::mark_rejected(Link& link, Errc code, std::string descriptio
     link.last_attempt = std::move(description);
 }
 
-void ConnectionPool::send_hello(Link& link) {
+void ConnectionPool::send_hello(Link& link, Instant now) {
+    link.round_trip = network_.round_trip(link.conn);
+    link.last_active_at = now;
+
     pb::Hello hello;
     hello.set_magic(kMagic);
     hello.set_version_min(proto::kProtocolVersion);
@@ -388,7 +392,7 @@ bool ConnectionPool::handle(io::Event& event) {
     } else if (auto* receiving = std::get_if<io::Receiving>(&event.payload)) {
         if (Link* link = find(receiving->conn)) on_progress(*link, event.now);
     } else if (auto* opened = std::get_if<io::Opened>(&event.payload)) {
-        if (Link* link = find(opened->conn)) send_hello(*link);
+        if (Link* link = find(opened->conn)) send_hello(*link, event.now);
     } else if (auto* closed = std::get_if<io::Closed>(&event.payload)) {
         if (Link* link = find(closed->conn)) {
             link->conn = io::kNoConn;
@@ -413,10 +417,24 @@ bool ConnectionPool::handle(io::Event& event) {
     return should_forward;
 }
 
+Duration ConnectionPool::round_trip() const {
+    Duration longest{};
+    for (const Link& link : links_)
+        if (link.conn != io::kNoConn && link.round_trip) longest = std::max(longest, *link.round_trip);
+    return longest;
+}
+
+Duration ConnectionPool::timeout() const {
+    // The client connects to a member and then to the leader, which needs a round trip of its own for the request.
+    constexpr int64_t kLeaderCallRoundTrips = 2 * kHandshakeRoundTrips + 2;
+    if (!options_.allows_for_distance) return options_.timeout;
+    return allow_for_distance(options_.timeout, round_trip(), kLeaderCallRoundTrips);
+}
+
 Duration ConnectionPool::silence_timeout() const {
-    Duration upper_bound = options_.timeout / 4;
-    return election_timeout_.ns == 0 ? upper_bound
-                                     : std::min(upper_bound, std::max(election_timeout_ * 2, kSilenceTimeoutMin));
+    Duration timeout = options_.timeout / 4;
+    if (election_timeout_.ns != 0) timeout = std::min(timeout, std::max(election_timeout_ * 2, kSilenceTimeoutMin));
+    return std::max(timeout, allow_for_distance(Duration{}, round_trip()));
 }
 
 /// Counts acknowledged bytes as activity while they hold up the ping. The ping and later bytes prove nothing, because
@@ -429,6 +447,10 @@ void ConnectionPool::record_transfer_progress(Link& link, Instant now) {
 }
 
 void ConnectionPool::expire(Instant now) {
+    // No event reports the start of the TLS handshake, which the timers must already allow for.
+    for (Link& link : links_)
+        if (link.state == State::dialing && !link.round_trip) link.round_trip = network_.round_trip(link.conn);
+
     // next_idle() has just passed the link that a client with the cluster's ID would have dialed.
     if (Link* kept = finish_comparison(links_, next_idle_index_ - 1, *pin_, network_, options_, now))
         on_hello_accept(*kept, now, as_bytes(std::exchange(kept->held_accept, {})));

@@ -14,6 +14,7 @@
 
 #include "base/backoff.h"
 #include "base/random.h"
+#include "base/transfer.h"
 #include "client/session/cluster_pin.h"
 #include "client/types.h"
 #include "io/world.h"
@@ -65,7 +66,8 @@ public:
         State state = State::idle;
         io::ConnId conn = io::kNoConn;
         Instant deadline = kDistantPast;
-        Instant last_active_at{};  // when the member last sent or acknowledged bytes
+        Instant last_active_at{};            // when the member last sent or acknowledged bytes
+        std::optional<Duration> round_trip;  // of the latest attempt, once the member's host has accepted it
         /// When a long frame was last seen arriving, or the member last reported that a slow operation advances.
         Instant progress_at = kDistantPast;
         uint64_t unacked_bytes = 0;     // while silent, the unacknowledged bytes after the last turn
@@ -102,7 +104,7 @@ public:
     void expire(Instant now);
     /// Returns how long to wait for a silent member before retrying elsewhere, for requests that are safe to
     /// retry. This is two election timeouts (at least 250 ms), but at most a quarter of
-    /// SessionOptions::timeout.
+    /// SessionOptions::timeout. It is never too short for the round trip.
     Duration silence_timeout() const;
     /// Monitors `link` while the caller awaits frames on it. Call in every turn of the wait. A silent
     /// connection is pinged, and is closed after `timeout` (at most SessionOptions::timeout). A connection
@@ -110,7 +112,7 @@ public:
     /// take longer than the timeout.
     void watch(Link& link, Duration timeout) {
         link.watch_requested = true;
-        link.requested_timeout = std::min(link.requested_timeout, std::min(timeout, options_.timeout));
+        link.requested_timeout = std::min(link.requested_timeout, std::min(timeout, this->timeout()));
     }
     /// Monitors `link` with silence_timeout(), which suits every request that can be repeated on another member.
     void watch(Link& link) { watch(link, silence_timeout()); }
@@ -145,7 +147,10 @@ public:
     NodeId leader() const { return leader_; }
     /// Returns the latest Link::progress_at of a member that was the presumed leader at that time.
     Instant leader_progress_at() const { return leader_progress_at_; }
-    Duration timeout() const { return options_.timeout; }
+    /// Returns SessionOptions::timeout, and the time that SessionOptions::allows_for_distance adds.
+    Duration timeout() const;
+    /// Returns the longest round trip of the current connections, or 0 if none is known.
+    Duration round_trip() const;
     /// Returns the latest term for which a member has reported a leader, or 0 if there is none.
     uint64_t leader_term() const { return leader_term_; }
     /// Returns true if the leader is known and its link is not ready yet but may become ready.
@@ -185,7 +190,7 @@ private:
     Link* next_idle(Instant now);
     void find_more_endpoints(Instant now);
     void connect(Link& link, Instant now);
-    void send_hello(Link& link);
+    void send_hello(Link& link, Instant now);
     void on_hello_accept(Link& link, Instant now, ByteView payload);
     void on_pong(Link& link, Instant now, ByteView payload);
     void on_hello_reject(Link& link, Instant now, ByteView payload);

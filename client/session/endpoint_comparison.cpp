@@ -6,7 +6,7 @@
 namespace raftd::client {
 namespace {
 
-constexpr Duration kComparisonWaitMax = seconds(1);
+constexpr Duration kComparisonWait = seconds(1);
 
 /// Returns the cluster of the `links` that have responded, or their disagreement.
 ClusterPin compare_responses(std::span<const ConnectionPool::Link> links) {
@@ -41,21 +41,22 @@ bool needs_comparison(const SessionOptions& options, const ClusterPin& pin) {
     return !pin.id && options.endpoints.size() > 1;
 }
 
-Duration comparison_wait(const SessionOptions& options) {
-    return std::min(kComparisonWaitMax, options.timeout / 2);  // leaves time for the operation that is waiting
+Duration comparison_wait(const SessionOptions& options, std::optional<Duration> round_trip) {
+    // The limit leaves time for the operation that is waiting.
+    return std::min(allow_for_distance(kComparisonWait, round_trip), options.timeout / 2);
 }
 
 Instant comparison_deadline(std::span<const ConnectionPool::Link> links, const SessionOptions& options) {
     using State = ConnectionPool::State;
     Instant first_response_at = kNever;
-    bool has_silent = false;
+    Duration wait{};
     for (const ConnectionPool::Link& link : links) {
         if (link.reported_cluster)
             first_response_at = std::min(first_response_at, link.last_active_at);
-        else
-            has_silent |= link.state == State::dialing || link.state == State::handshaking;
+        else if (link.state == State::dialing || link.state == State::handshaking)
+            wait = std::max(wait, comparison_wait(options, link.round_trip));
     }
-    return has_silent && first_response_at != kNever ? first_response_at + comparison_wait(options) : first_response_at;
+    return first_response_at == kNever ? kNever : first_response_at + wait;
 }
 
 ConnectionPool::Link* finish_comparison(std::span<ConnectionPool::Link> links, size_t first, ClusterPin& pin,

@@ -14,8 +14,8 @@ namespace raftd::client {
 
 /// Returns true if the endpoints must be compared before one of them is used.
 bool needs_comparison(const SessionOptions& options, const ClusterPin& pin);
-/// Returns how long a comparison waits for silent endpoints after the first response.
-Duration comparison_wait(const SessionOptions& options);
+/// Returns how long a comparison waits for a silent endpoint at `round_trip` after the first response.
+Duration comparison_wait(const SessionOptions& options, std::optional<Duration> round_trip);
 /// Returns when the comparison of `links` ends, or kNever if no link has a response to compare.
 Instant comparison_deadline(std::span<const ConnectionPool::Link> links, const SessionOptions& options);
 

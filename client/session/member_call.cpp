@@ -8,8 +8,9 @@ namespace {
 
 SessionOptions single_endpoint_options(SessionOptions options, const std::string& endpoint) {
     options.endpoints = {endpoint};
-    options.pin = nullptr;                       // a single endpoint must not decide for the session
-    options.dial_timeout = options.timeout * 2;  // so that the caller's timeout expires first
+    options.pin = nullptr;  // a single endpoint must not decide for the session
+    options.dial_timeout =
+        allow_for_distance(options.timeout * 2, kRoundTripMax);  // so that the caller's timeout expires first
     return options;
 }
 

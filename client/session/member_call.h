@@ -28,9 +28,11 @@ public:
     /// Returns true if the connection failed or was rejected, so that no more responses will arrive.
     bool has_ended() const;
     const std::string& endpoint() const { return options_.endpoints.front(); }
-    /// Returns when the member last sent a frame or a part of one. A wait for a response measures its timeout from
-    /// then.
-    Instant progress_at() const { return link().last_active_at; }
+    /// Returns when a wait that began at `since` times out, if the member has `timeout` to respond. The time restarts
+    /// with each sign of life, and allows for the distance of the member.
+    Instant timeout_at(Instant since, Duration timeout) const {
+        return std::max(since, link().last_active_at) + allow_for_distance(timeout, link().round_trip);
+    }
 
     void handle(io::Event& event);
     /// Connects and sends queued requests. Call once per turn. Returns the time at which the next turn is

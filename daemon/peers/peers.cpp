@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/transfer.h"
 #include "base/uuid.h"
 #include "conf/units.h"
 #include "proto/frame.h"
@@ -495,7 +496,8 @@ void Peers::on_hello_accept(Conn& conn, const io::Frame& frame) {
 /// connection.
 bool Peers::is_dial_promising(io::ConnId dialed) const {
     const Conn& conn = conns_.at(dialed);
-    return conn.boots_needed != 0 || context_.now + kHandshakeTimeout < conn.handshake_deadline + kDialGracePeriod;
+    const Duration grace = allow_for_distance(kDialGracePeriod, context_.world.network.round_trip(dialed));
+    return conn.boots_needed != 0 || context_.now + kHandshakeTimeout < conn.handshake_deadline + grace;
 }
 
 /// Completes the handshake of a bulk connection. The peer must already have a Raft link, whose handshake

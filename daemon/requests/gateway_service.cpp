@@ -4,6 +4,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "base/transfer.h"
 #include "conf/tls.h"
 #include "conf/tokens.h"
 #include "daemon/peers/handshake.h"
@@ -111,6 +112,7 @@ struct GatewayService::Lease {
     Instant expires_at;
     GatewayInfo::State state_after_expiry = GatewayInfo::SILENT;
     io::ConnId conn = io::kNoConn;  // of the latest heartbeat, while that connection is open; IDs increase over time
+    std::optional<Duration> round_trip = {};  // of that connection
     std::vector<std::string> alarms = {};
     std::optional<pb::GatewayReport> report = {};
     std::optional<Waiter> waiter = {};
@@ -291,6 +293,7 @@ void GatewayService::handle_heartbeat(const Requester& from, const pb::Request& 
         Lease{.row = *row,
               .expires_at = context_.now + lease_period(),
               .conn = from.conn,
+              .round_trip = context_.world.network.round_trip(from.conn),
               .alarms = {params.gateway().alarms().begin(), params.gateway().alarms().end()},
               .waiter = Waiter{from, params.table_version(), params.tokens_version(), context_.now, wait},
               .proposed = lease ? lease->proposed : Index{},
@@ -316,7 +319,8 @@ void GatewayService::on_client_closed(const ClientConn& conn) {
     for (const auto& [id, lease] : leases_) {
         if (lease->conn != conn.id) continue;
         *lease = {.row = std::move(lease->row),
-                  .expires_at = context_.now + kReconnectTime,
+                  .expires_at =
+                      context_.now + allow_for_distance(kReconnectTime, lease->round_trip, kHandshakeRoundTrips + 1),
                   .state_after_expiry = GatewayInfo::DISCONNECTED,
                   .proposed = lease->proposed};
         deadline_ = context_.now;

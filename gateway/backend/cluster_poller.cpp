@@ -58,7 +58,7 @@ Instant ClusterPoller::next_poll_at(Instant now) const {
 }
 
 Instant ClusterPoller::timeout_at(const Member& member) {
-    return std::max(member.sent_at, member.call->progress_at()) + kResponseTimeout;
+    return member.call->timeout_at(member.sent_at, kResponseTimeout);
 }
 
 Instant ClusterPoller::deadline() const {

@@ -91,7 +91,7 @@ TokenFreshness Registration::token_freshness(Instant now) const {
 void Registration::leave(Instant now) {
     const bool is_live = state_ == State::live;
     state_ = is_live ? State::leaving : State::stopped;
-    expires_at_ = is_live ? now + kLeaveTimeout : kNever;
+    expires_at_ = is_live ? now + allow_for_distance(kLeaveTimeout, session_.pool().round_trip()) : kNever;
     self_.set_state(pb::GatewayInfo::STOPPED);
     if (is_live)
         send_heartbeat(now);

@@ -24,6 +24,20 @@ constexpr Duration slowest_transfer_time(uint64_t bytes) {
     return milliseconds(static_cast<int64_t>(bytes * 1000 / kTransferRateMin));
 }
 
+/// The longest round trip for which timers make room. A host that has been silent for less may only be far away.
+inline constexpr Duration kRoundTripMax = milliseconds(600);
+/// The round trips until a new connection can carry a request: TCP, TLS 1.3 and the handshake of the protocol.
+inline constexpr int64_t kHandshakeRoundTrips = 3;
+
+/// Returns how long to wait for a peer that has `timeout` to react, if the exchange takes `round_trips` on a connection
+/// with the measured `round_trip` (io::Network::round_trip()). Every fixed timer for a response goes through this
+/// function. A process that hangs nearby costs no extra time, because its kernel still completes the TCP handshake.
+constexpr Duration allow_for_distance(Duration timeout, std::optional<Duration> round_trip,
+                                      int64_t round_trips = kHandshakeRoundTrips) {
+    if (!round_trip) return std::max(timeout, kRoundTripMax);
+    return timeout + std::min(*round_trip, kRoundTripMax) * round_trips;
+}
+
 /// Decides when the bytes of an incomplete message count as progress.
 class ArrivalMeter {
 public:

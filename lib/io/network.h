@@ -3,11 +3,13 @@
 // valid frames.
 #pragma once
 
+#include <optional>
 #include <span>
 #include <string_view>
 
 #include "base/bytes.h"
 #include "base/shares.h"
+#include "raftd/instant.h"
 #include "raftd/reason.h"
 
 namespace raftd::io {
@@ -91,6 +93,9 @@ public:
     /// Returns the number of queued or sent bytes that the peer has not acknowledged, or 0 if that is
     /// unknown. A falling value shows that the peer is alive during a long transfer. May make a system call.
     virtual uint64_t unacknowledged_bytes(ConnId conn) = 0;
+    /// Returns the round trip to the host of `conn`, or std::nullopt if that host has not accepted the connection. The
+    /// result is known before the TLS handshake, and does not depend on the peer's process. May make a system call.
+    virtual std::optional<Duration> round_trip(ConnId /*conn*/) { return Duration{}; }
     /// Pauses or resumes reading from `conn`, to apply backpressure to the sender.
     virtual void pause_reading(ConnId conn, bool paused) = 0;
     /// Closes `conn` after a best-effort attempt to send its queued data. No further events are delivered for

@@ -79,6 +79,13 @@ uint64_t SimNetwork::Endpoint::unacknowledged_bytes(ConnId id) {
     return bytes;
 }
 
+std::optional<Duration> SimNetwork::Endpoint::round_trip(ConnId id) {
+    size_t end = 0;
+    const Conn* conn = find_conn(id, end);
+    if (conn == nullptr || !conn->ends[end].is_open) return std::nullopt;
+    return conn->round_trip;
+}
+
 void SimNetwork::Endpoint::pause_reading(ConnId id, bool paused) {
     size_t end = 0;
     Conn* conn = find_conn(id, end);

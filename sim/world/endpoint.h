@@ -16,6 +16,7 @@ public:
     void send(io::ConnId conn, std::span<const Slice> parts) override;
     uint64_t queued_bytes(io::ConnId conn) override;
     uint64_t unacknowledged_bytes(io::ConnId conn) override;
+    std::optional<Duration> round_trip(io::ConnId conn) override;
     void pause_reading(io::ConnId conn, bool paused) override;
     void close(io::ConnId conn) override;
     void abort(io::ConnId conn) override;

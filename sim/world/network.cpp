@@ -99,7 +99,8 @@ void SimNetwork::connect_resolved(Conn& conn) {
         ++stats.unresolved;
         return close_end(conn, 0, CloseReason::unresolved);
     }
-    kernel_.schedule_in(random_delay(conn.ends[0].host, conn.ends[1].host), actor_, syn, id_of(conn, 0));
+    conn.round_trip = random_delay(conn.ends[0].host, conn.ends[1].host);  // on_syn() adds the way back
+    kernel_.schedule_in(conn.round_trip, actor_, syn, id_of(conn, 0));
 }
 
 std::optional<Principal> SimNetwork::principal_of(uint32_t host) const {
@@ -115,6 +116,7 @@ void SimNetwork::on_syn(Conn& conn) {
 
     auto listener = listeners_.find(listener_key(conn.address, to));
     Duration return_delay = random_delay(to, from);
+    conn.round_trip = conn.round_trip + return_delay;
     if (listener != listeners_.end()) {
         Socket& end = conn.ends[1];
         end.endpoint = listener->second;

@@ -144,7 +144,8 @@ private:
         uint32_t slot = 0;
         bool in_use = false, dialing = false, is_resolving = false;
         std::string address;
-        Socket ends[2];  // 0 is the dialing end, 1 the accepting end
+        Duration round_trip{};  // of the handshake
+        Socket ends[2];         // 0 is the dialing end, 1 the accepting end
     };
     enum Kind : uint32_t {
         arrive,

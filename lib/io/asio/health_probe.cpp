@@ -8,6 +8,7 @@
 #include <cerrno>
 #include <system_error>
 
+#include "base/transfer.h"
 #include "io/asio/resolver.h"
 
 namespace raftd::io::asio {
@@ -104,6 +105,10 @@ HealthProbe::HealthProbe(const std::string& address, bool uses_tls) : request_(s
 }
 
 HealthProbe::~HealthProbe() = default;
+
+Duration HealthProbe::patience(Duration timeout) const {
+    return allow_for_distance(timeout, request_->socket < 0 ? std::nullopt : socket_round_trip(request_->socket));
+}
 
 // The sender is not authenticated, so a value ends at the first character that is not printable ASCII.
 std::vector<std::string> HealthProbe::headers(const std::string& name) const {

@@ -8,6 +8,8 @@
 #include <string>
 #include <vector>
 
+#include "raftd/instant.h"
+
 namespace raftd::io::asio {
 
 /// One health check of a gateway, driven by calls to poll().
@@ -23,6 +25,9 @@ public:
     /// the gateway is healthy, and otherwise the reason for the failure. The caller enforces the timeout and
     /// must not call poll() again after it has returned a result.
     std::optional<std::string> poll();
+    /// Returns how long to wait for a result if the gateway itself has `timeout` to respond. The time depends on the
+    /// round trip, so call this after each poll().
+    Duration patience(Duration timeout) const;
     /// Returns the values of the header `name` in the response of a healthy gateway. Call this after poll() has
     /// returned a result.
     std::vector<std::string> headers(const std::string& name) const;

@@ -88,6 +88,12 @@ uint64_t RealNetwork::unacknowledged_bytes(ConnId id) {
     return queued_bytes(id) + static_cast<uint64_t>(in_kernel);
 }
 
+std::optional<Duration> RealNetwork::round_trip(ConnId id) {
+    Connection* conn = find(id);
+    if (conn == nullptr || !conn->socket.is_open()) return std::nullopt;
+    return socket_round_trip(conn->socket.native_handle());
+}
+
 void RealNetwork::pause_reading(ConnId id, bool paused) {
     Connection* conn = find(id);
     if (conn == nullptr || conn->state != Connection::State::open || conn->paused == paused) return;

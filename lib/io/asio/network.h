@@ -42,6 +42,7 @@ public:
     uint64_t queued_bytes(ConnId conn) override;
     uint64_t send_capacity(ConnId conn) override;
     uint64_t unacknowledged_bytes(ConnId conn) override;
+    std::optional<Duration> round_trip(ConnId conn) override;
     void pause_reading(ConnId conn, bool paused) override;
     void close(ConnId conn) override;
     void abort(ConnId conn) override;

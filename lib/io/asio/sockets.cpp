@@ -367,6 +367,14 @@ bool replace_bbr_if_overrunning(int socket) {
     return false;
 }
 
+std::optional<Duration> socket_round_trip(int socket) {
+    tcp_info info{};
+    socklen_t bytes = sizeof info;
+    if (::getsockopt(socket, IPPROTO_TCP, TCP_INFO, &info, &bytes) != 0) return Duration{};
+    if (info.tcpi_state == TCP_SYN_SENT) return std::nullopt;
+    return microseconds(info.tcpi_rtt);
+}
+
 uint32_t socket_memory_bytes(int socket, size_t counter) {
     std::array<uint32_t, SK_MEMINFO_VARS> counters{};
     socklen_t size = sizeof counters;

@@ -6,6 +6,7 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -78,6 +79,9 @@ void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout);
 /// Replaces the congestion control BBR on a socket that is overrunning a slow link. Returns false if the socket does
 /// not use BBR afterward, so that further calls are pointless.
 bool replace_bbr_if_overrunning(int socket);
+/// Returns the kernel's estimate of the round trip of `socket`, which is 0 for a Unix socket, or std::nullopt while the
+/// socket is connecting.
+std::optional<Duration> socket_round_trip(int socket);
 /// Returns one of the kernel's SK_MEMINFO_* counters for `socket`, or 0 on an error.
 uint32_t socket_memory_bytes(int socket, size_t counter);
 
