@@ -33,7 +33,7 @@ Reason reason_of_refusal(client::Refusal refusal) {
 
 AppendResult make_append_result(const AppendReceipt& source) {
     AppendResult result{Ticket{source.ticket}, source.outcome, source.count};
-    if (source.sequence != 0) result.id = BatchId{source.producer, source.sequence, source.offset};
+    if (source.sequence != 0) result.id = BatchId{source.producer, source.sequence, source.offset, source.epoch};
     if (source.outcome == Outcome::committed) {
         result.first_lsn = unless_zero(source.first_lsn);
         result.first_position = unless_zero(source.first_position);

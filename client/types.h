@@ -128,6 +128,7 @@ struct AppendReceipt {
     bool is_duplicate = false;           // an earlier attempt had already committed the batch
     uint64_t producer = 0;               // ID of the producer that sent the batch; 0 if none
     uint64_t sequence = 0;               // the batch's sequence number within the producer
+    uint32_t epoch = 0;                  // the only epoch that can commit the batch; 0 unless the producer is named
     Refusal refusal = Refusal::other;    // the reason why the batch was not committed
     uint64_t observed = 0;               // the epoch after Refusal::fenced, or the last sequence after out_of_order
     Position next_position{};            // the next position in the condition's scope, after Refusal::condition
@@ -175,6 +176,7 @@ struct UnresolvedAppends {
     uint64_t records = 0;
     uint64_t producer = 0;  // 0 if the appends were sent without a producer
     uint64_t first_sequence = 0, last_sequence = 0;
+    uint32_t epoch = 0;  // of the last batch; those of earlier epochs are committed, so it resolves them too
 };
 
 /// Returns `location` in the form that Client accepts for `scope`: a position in the entire log becomes an LSN.

@@ -20,8 +20,6 @@ uint64_t hash_name(std::string_view name) { return checksum(as_bytes(name)); }
 
 void EvictedProducers::add(uint64_t owner, std::string_view name, uint64_t last_sequence, uint64_t records,
                            const BatchResultRecord* newest) {
-    if (records == 0) return;
-
     // Replace any entry with the same hash, because the hash is all that identifies a name.
     remove(name);
     const uint64_t hash = hash_name(name);
@@ -52,6 +50,11 @@ void EvictedProducers::enforce_limit() {
         if (incomplete_owners_.size() < kIncompleteOwnersMax) incomplete_owners_.insert(*owner);
         incomplete_ |= !incomplete_owners_.contains(*owner);
     }
+}
+
+void EvictedProducers::cut_off(Index last) {
+    for (auto& [key, name] : names_)
+        if (name.last_result.index == 0 || Index{name.last_result.index} > last) name = {name.name_hash, 0, 0, {}};
 }
 
 void EvictedProducers::forget_all() {

@@ -23,6 +23,9 @@ constexpr uint64_t kProducerBatchWork = 2, kProxiedUseWork = 10, kProducerWork =
 /// Returns the number of entries between calls of prune_results().
 uint64_t prune_interval(const ProducerLimits& limits) { return std::max<uint64_t>(limits.results_total_max / 8, 1); }
 
+/// Returns the number of results that leaves room for those that are added before the next call of prune_results().
+uint64_t pruned_results_max(const ProducerLimits& limits) { return limits.results_total_max - prune_interval(limits); }
+
 /// Returns the limit on the total capacity for the results of ordinary producers.
 uint64_t result_slots_max(const ProducerLimits& limits) {
     return BatchResults::capacity_for(limits.results_total_max + limits.producers_max);
@@ -68,6 +71,23 @@ bool are_consistent(const std::vector<BatchResult>& results, const Producer& pro
         previous_index = result.index;
     }
     return previous_index <= raw(applied);
+}
+
+/// Returns true if `epochs` can be the history of `producer`.
+bool is_consistent(const EpochHistory& epochs, const Producer& producer) {
+    if (producer.is_proxied || producer.name.empty() || epochs.ends.size() >= producer.epoch) return false;
+    return std::ranges::is_sorted(epochs.ends) && (epochs.ends.empty() || epochs.ends.back() <= producer.last_sequence);
+}
+
+/// Notes that `holder` has just opened the producer's current epoch. A `holder` of 0 is a new client.
+void record_epoch(Producer& producer, uint32_t holder) {
+    producer.epochs.holder = holder != 0 ? holder : producer.epoch;
+    if (producer.epoch == 1) return;
+
+    std::vector<uint64_t>& ends = producer.epochs.ends;
+    if (ends.size() == kEpochEndsMax) ends.erase(ends.begin());
+    ends.reserve(ends.size() + 1);  // Doubling could exceed memory_bytes_max().
+    ends.push_back(producer.last_sequence);
 }
 
 }  // namespace
@@ -116,14 +136,16 @@ uint64_t ProducerRegistry::apply_batch(const EntryHeader& header, ProducerResult
     return kProducerBatchWork + (is_proxied ? kProxiedUseWork : 0);
 }
 
-ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const pb::Command& command) {
+ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const pb::Command& command,
+                                               uint32_t feature_level) {
     // The leader has chosen the producers to evict. They go first, so that the new producer has room.
     std::vector<uint64_t> evicted_ids;
     for (uint64_t id : command.evict())
         if (remove(id)) evicted_ids.push_back(id);
 
     const pb::Request& request = command.request();
-    ProducerResult result = request.has_open_producer() ? open(header, command) : close(request.close_producer());
+    ProducerResult result =
+        request.has_open_producer() ? open(header, command, feature_level) : close(request.close_producer());
     result.evicted = std::move(evicted_ids);
 
     // Limit the remembered names only now, because the command may have reopened one of them.
@@ -132,7 +154,7 @@ ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const 
 }
 
 /// Applies an OpenProducer command. A new producer's ID is the index of the entry.
-ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Command& command) {
+ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Command& command, uint32_t feature_level) {
     const pb::OpenProducer& params = command.request().open_producer();
     const bool is_proxied = params.is_proxied();
 
@@ -164,6 +186,12 @@ ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Comma
         ++producer->epoch;
     }
 
+    if (feature_level >= kEpochEndsLevel && !producer->is_proxied && !producer->name.empty()) {
+        epoch_end_slots_ -= producer->epochs.ends.capacity();
+        record_epoch(*producer, params.holder());
+        epoch_end_slots_ += producer->epochs.ends.capacity();
+    }
+
     // The gateway may set where the client's numbering of records starts, but only before the first batch.
     if (producer->is_proxied && producer->last_sequence == 0 && params.has_initial_records())
         producer->records = params.initial_records();
@@ -177,6 +205,7 @@ ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Comma
 void ProducerRegistry::restore_history(Producer& added) {
     if (const EvictedProducer* evicted = evicted_.find(added.name); evicted != nullptr) {
         added.records = evicted->records;
+        added.history_unknown = evicted->is_uncertain();
         // Restore the last result, which lets the client verify that it is resuming the same input.
         if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
             add_result(added, {evicted->last_result});
@@ -195,12 +224,13 @@ ProducerResult ProducerRegistry::close(const pb::CloseProducer& params) {
     return {ProducerChange::closed, params.id()};
 }
 
-uint64_t ProducerRegistry::finish_entry(Index index, uint64_t results_before) {
+uint64_t ProducerRegistry::finish_entry(Index index, uint64_t results_before, uint32_t feature_level) {
     uint64_t work = 0;
 
     // Pruning visits every producer, so it runs only at intervals. They depend on the index, so all members prune at
-    // the same entries.
-    if (raw(index) % prune_interval(limits_) == 0) {
+    // the same entries. It is unnecessary while there is room for the results of the next interval.
+    const bool has_room = feature_level >= kEpochEndsLevel && result_count_ <= pruned_results_max(limits_);
+    if (!has_room && raw(index) % prune_interval(limits_) == 0) {
         prune_results(index);
         work += count() * kProducerWork;
     }
@@ -211,8 +241,8 @@ uint64_t ProducerRegistry::finish_entry(Index index, uint64_t results_before) {
 /// Drops old results. Each result belongs to a different entry, so limiting their age also limits their
 /// count.
 void ProducerRegistry::prune_results(Index applied) {
-    // The limit leaves room for the results that are added before the next call. Each producer keeps its latest result.
-    const uint64_t age_max = limits_.results_total_max - prune_interval(limits_);
+    // Each producer keeps its latest result.
+    const uint64_t age_max = pruned_results_max(limits_);
     for (auto& [id, producer] : producers_[false])
         while (producer.results.size() > 1 && producer.results[0].index + age_max <= raw(applied)) {
             producer.results.pop_front();
@@ -285,6 +315,7 @@ void ProducerRegistry::add(Producer&& producer) {
     if (!stored.name.empty()) by_name_[stored.is_proxied].emplace(stored.name, &stored);
     if (stored.is_proxied) proxied_by_use_[second_of(stored.last_used_ms)].insert(id);
     name_bytes_ += stored.name.size();
+    epoch_end_slots_ += stored.epochs.ends.capacity();
     tallies_[stored.is_proxied].add(stored.owner);
     last_found_ = &stored;
 }
@@ -302,13 +333,11 @@ bool ProducerRegistry::remove(uint64_t id) {
         result_slots_ -= producer.results.capacity();
     }
 
-    // Remember the name, so that its producer can resume when it is opened again.
-    if (!producer.is_proxied && !producer.name.empty())
-        evicted_.add(producer.owner, producer.name, producer.last_sequence, producer.records,
-                     producer.result_of(producer.last_sequence));
+    if (!producer.is_proxied) remember_name(producer);
 
     // Erase the producer last, because `producer` refers to it.
     name_bytes_ -= producer.name.size();
+    epoch_end_slots_ -= producer.epochs.ends.capacity();
     tallies_[producer.is_proxied].subtract(producer.owner);
     by_id_.erase(id);
     last_found_ = nullptr;
@@ -316,10 +345,23 @@ bool ProducerRegistry::remove(uint64_t id) {
     return true;
 }
 
-void ProducerRegistry::forget_all() {
-    // If any name is forgotten, an unknown name is no longer necessarily new.
-    const bool had_names = !by_name_[false].empty() || evicted_.size() != 0;
-    if (had_names) evicted_.forget_all();
+/// Keeps the history of a producer that is being removed, so that it can resume when its name is opened again.
+void ProducerRegistry::remember_name(const Producer& producer) {
+    // Without records, the producer is like a new one, unless it is uncertain and a new one would not be.
+    const bool has_own_mark = producer.history_unknown && !evicted_.is_incomplete(producer.owner);
+    if (producer.name.empty() || (producer.records == 0 && !has_own_mark)) return;
+    evicted_.add(producer.owner, producer.name, producer.last_sequence, producer.records,
+                 producer.result_of(producer.last_sequence));
+}
+
+void ProducerRegistry::cut_off(Index last, uint32_t feature_level) {
+    if (feature_level >= kEpochEndsLevel) {
+        for (const auto& [id, producer] : all()) remember_name(producer);
+        evicted_.cut_off(last);
+        evicted_.enforce_limit();
+    } else if (!by_name_[false].empty() || evicted_.size() != 0) {
+        evicted_.forget_all();
+    }
 
     last_found_ = nullptr;
     by_id_.clear();
@@ -327,7 +369,7 @@ void ProducerRegistry::forget_all() {
     proxied_by_use_.clear();
     producers_ = {};
     tallies_ = {};
-    result_count_ = result_slots_ = name_bytes_ = 0;
+    result_count_ = result_slots_ = name_bytes_ = epoch_end_slots_ = 0;
 }
 
 const Producer* ProducerRegistry::find(uint64_t id) const {
@@ -419,20 +461,21 @@ bool ProducerRegistry::check_invariants() const {
     CHECK(proxied_by_use_.empty() == (count(true) == 0));
     CHECK(result_count_ <= result_slots_);
     CHECK(count() != 0 || result_slots_ == 0);
+    CHECK_LE(epoch_end_slots_, by_name_[false].size() * kEpochEndsMax);
     return true;
 }
 
 uint64_t ProducerRegistry::memory_bytes() const {
     return result_slots_ * sizeof(BatchResult) + count() * (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes) +
            name_bytes_ + count(true) * kProxiedBytes + proxied_by_use_.size() * kUseSecondBytes +
-           by_id_.bucket_count() * sizeof(void*) + evicted_.memory_bytes();
+           epoch_end_slots_ * sizeof(uint64_t) + by_id_.bucket_count() * sizeof(void*) + evicted_.memory_bytes();
 }
 
 uint64_t ProducerRegistry::memory_bytes_max(const ProducerLimits& limits) {
     constexpr uint64_t kBuckets = 2 * sizeof(uint64_t);  // a hash table has up to two buckets per element
     return result_slots_max(limits) * sizeof(BatchResult) +
            limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kAllocationBytes + kProducerNameBytesMax +
-                                   kOwnerPrefixBytes + 16 + kBuckets) +
+                                   kOwnerPrefixBytes + 16 + kBuckets + kEpochEndsMax * sizeof(uint64_t)) +
            limits.proxied_max * (kProxiedBytes + kUseSecondBytes + kProducerNameBytesMax + 16 + kBuckets) +
            EvictedProducers::memory_bytes_max(limits.evicted_max);
 }
@@ -450,6 +493,10 @@ ProducerRegistry::EncodedProducer ProducerRegistry::encode_next(StoreBatch& cont
     encode_results(producer, content);
 
     EncodedProducer encoded{5 * kKeyWork + producer.results.size() * sizeof(BatchResult) / kEncodedBytesPerWork};
+    if (producer.epochs.holder != 0) {
+        content.keys[state_key(kEpochHistoryKeys, producer.id)] = encode_epoch_history(producer.epochs);
+        encoded.work += kKeyWork + producer.epochs.ends.size() * sizeof(uint64_t) / kEncodedBytesPerWork;
+    }
     if (const auto next = std::next(found); next != producers_[is_proxied].end()) encoded.next_id = next->first;
     return encoded;
 }
@@ -463,6 +510,12 @@ bool ProducerRegistry::load(StoredProducers stored, const StateHeader& header, I
         if (results.size() > (producer.is_proxied ? proto::kProxiedResultsMax : limits_.results_each_max)) return false;
         if (!are_consistent(results, producer, applied)) return false;
         for (const BatchResult& result : results) add_result(producer, result);
+    }
+
+    for (auto& [id, epochs] : stored.epochs) {
+        const auto found = stored.producers.find(id);
+        if (found == stored.producers.end() || !is_consistent(epochs, found->second)) return false;
+        found->second.epochs = std::move(epochs);
     }
 
     for (auto& [id, producer] : stored.producers) {

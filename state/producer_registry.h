@@ -39,6 +39,17 @@ struct ProducerLimits {
 /// when they are idle.
 inline constexpr uint64_t kProducerQuotaMin = 16;
 
+/// From this feature level on, a named producer has an EpochHistory, results expire only if there are many, and a
+/// restore to an earlier point keeps the names.
+inline constexpr uint32_t kEpochEndsLevel = 6;
+inline constexpr size_t kEpochEndsMax = 64;
+
+/// The facts with which the clients of a named producer tell their own batches and epochs from those of others.
+struct EpochHistory {
+    uint32_t holder = 0;           // the first epoch of the client that has opened the current one; 0 if unknown
+    std::vector<uint64_t> ends{};  // the final last_sequence of the latest ended epochs, oldest first
+};
+
 /// The result of a producer's batch or atomic append. `body_checksum` holds the AppendSummary::fingerprint.
 struct BatchResult : BatchResultRecord {
     Position position{};  // the first record's position; 0 if unknown or if the batch has no topic
@@ -84,6 +95,13 @@ struct Producer {
     bool is_proxied = false;
     BatchResults results{};  // ending with that of last_sequence
     uint64_t owner = 0;      // see state/owners.h; no other limited client may use the producer
+    EpochHistory epochs{};   // empty unless the producer is named and not proxied
+    /// Returns the last sequence number that was committed in `ended` or before it, or std::nullopt if that epoch has
+    /// not ended or is no longer remembered.
+    std::optional<uint64_t> end_of(uint32_t ended) const {
+        if (ended >= epoch || epoch - ended > epochs.ends.size()) return std::nullopt;
+        return epochs.ends[epochs.ends.size() - (epoch - ended)];
+    }
     /// Returns the result of batch `sequence`, or nullptr if the batch has not been applied or its result is
     /// no longer retained. The pointer is valid until the next entry is applied.
     const BatchResult* result_of(uint64_t sequence) const {
@@ -120,6 +138,7 @@ struct ProducerResult {
 struct StoredProducers {
     std::map<uint64_t, Producer> producers;                // by ID, without their results
     std::map<uint64_t, std::vector<BatchResult>> results;  // by the ID of their producer
+    std::map<uint64_t, EpochHistory> epochs;               // by the ID of their producer
     std::map<EvictedProducers::Key, EvictedProducer> evicted;
     std::set<uint64_t> incomplete_owners;  // see EvictedProducers::is_incomplete()
 };
@@ -140,12 +159,13 @@ public:
     /// Records one result for the append that ends with `header`, a batch that has a producer. Returns the cost.
     uint64_t apply_batch(const EntryHeader& header, ProducerResult& result);
     /// Evicts the producers that `command` lists, and then opens or closes a producer. Requires such a command.
-    ProducerResult apply_command(const EntryHeader& header, const pb::Command& command);
+    ProducerResult apply_command(const EntryHeader& header, const pb::Command& command, uint32_t feature_level);
     /// Keeps the batch results within their limits, and returns the cost. Call this at the end of every entry, with the
     /// result_count() from before that entry.
-    uint64_t finish_entry(Index index, uint64_t results_before);
-    /// Removes all producers and the history of their names.
-    void forget_all();
+    uint64_t finish_entry(Index index, uint64_t results_before, uint32_t feature_level);
+    /// Removes all producers, for a restore that keeps the log up to `last`. A name keeps its history if that ends at
+    /// or before `last`, and otherwise becomes uncertain.
+    void cut_off(Index last, uint32_t feature_level);
 
     /// Returns the producer with this ID, or nullptr if there is none.
     const Producer* find(uint64_t id) const;
@@ -193,12 +213,13 @@ public:
     bool load(StoredProducers stored, const StateHeader& header, Index applied);
 
 private:
-    ProducerResult open(const EntryHeader& header, const pb::Command& command);
+    ProducerResult open(const EntryHeader& header, const pb::Command& command, uint32_t feature_level);
     void restore_history(Producer& added);
     ProducerResult close(const pb::CloseProducer& params);
     Producer* find_mutable(uint64_t id);
     void add(Producer&& producer);
     bool remove(uint64_t id);
+    void remember_name(const Producer& producer);
     void add_result(Producer& producer, const BatchResult& result);
     void mark_used(Producer& producer, LogTime time);
     void forget_use(const Producer& producer);
@@ -212,6 +233,7 @@ private:
     std::map<uint64_t, std::set<uint64_t>> proxied_by_use_;  // IDs by the second of their last use; none is empty
     uint64_t result_count_ = 0, name_bytes_ = 0;             // results of ordinary producers; all names
     uint64_t result_slots_ = 0;                              // the total capacity for the results of ordinary producers
+    uint64_t epoch_end_slots_ = 0;                           // the total capacity of all EpochHistory::ends
     std::array<Tally, 2> tallies_;                           // by Producer::is_proxied
     EvictedProducers evicted_;
     AppendTracker appends_;           // never stored, because a state is stored only at the end of an append

@@ -70,7 +70,7 @@ ApplyResult State::apply(const EntryHeader& header, ByteView body) {
         apply_command(header, pb::Command::default_instance(), effects);
 
     point_ = point_after(header);
-    effects.work += producers_.finish_entry(point_.index, results_before);
+    effects.work += producers_.finish_entry(point_.index, results_before, feature_level_);
     effects.work += (cursors_before - std::min(cursors_before, retention_.cursors().count())) * kCursorWork;
 
     // Add the entry to the open archive. A trim cannot remove an archive that is still open, so if all its records are
@@ -129,7 +129,7 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
     if (!command.owner_name().empty()) describe_owner(command, effects);
 
     if ((request.has_open_producer() || request.has_close_producer()) && is_within_bounds(command)) {
-        effects.producer = producers_.apply_command(header, command);
+        effects.producer = producers_.apply_command(header, command, feature_level_);
         effects.work += effects.producer.evicted.size() * kCommandWork;
     }
 

@@ -120,6 +120,19 @@ std::optional<NamedProducer> decode_producer_record(std::string_view value) {
     return NamedProducer{record, as_text(reader.remaining()), owner};
 }
 
+std::string encode_epoch_history(const EpochHistory& epochs) {
+    return encode_struct(epochs.holder).append(as_text(std::as_bytes(std::span(epochs.ends))));
+}
+
+std::optional<EpochHistory> decode_epoch_history(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    EpochHistory epochs{reader.get<uint32_t>()};
+    epochs.ends.resize(std::min(reader.remaining().size() / sizeof(uint64_t), kEpochEndsMax));
+    for (uint64_t& end : epochs.ends) end = reader.get<uint64_t>();
+    if (!reader.is_at_end() || epochs.holder == 0) return std::nullopt;
+    return epochs;
+}
+
 std::string encode_evicted_producer(const EvictedProducerRecord& record, uint64_t owner) {
     return encode_struct(record).append(encode_owner(owner));
 }
@@ -128,7 +141,7 @@ std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view va
     ByteReader reader(as_bytes(value));
     auto record = reader.get<EvictedProducerRecord>();
     if (evicted_owner_of(value) != 0) reader.get<uint64_t>();
-    if (!reader.is_at_end() || record.records == 0) return std::nullopt;
+    if (!reader.is_at_end()) return std::nullopt;
     return record;
 }
 

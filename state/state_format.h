@@ -4,6 +4,7 @@
 // for malformed input. See docs/internals/formats.md for the byte layouts.
 //   f            feature level, limits and size of the open archive: StateHeader
 //   p/<id>       producer: ProducerRecord, its owner as a u64 if it has one, and its name
+//   h/<id>       EpochHistory of a named producer, unless it is empty: the holder as a u32, and the ends as u64s
 //   g/<number>   named producer that was evicted: EvictedProducerRecord, and its owner as a u64 if it has one
 //   a/<id><n>    results of a producer's recent batches, starting at sequence number
 //                n * kResultsPerBlock: BatchResultRecords
@@ -43,7 +44,7 @@
 #include "base/bytes.h"
 #include "base/topic.h"
 #include "state/command.h"
-#include "state/evicted_producers.h"
+#include "state/producer_registry.h"
 
 namespace raftd::state {
 
@@ -52,7 +53,7 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
                       kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g', kPositionKeys = 'b',
                       kTopicKeys = 'o', kTopicCursorKeys = 'q', kTopicDetailKeys = 'r', kPlanRowKeys = 'y',
                       kSettingTextKeys = 's', kOwnerKeys = 'd', kTopicOwnerKeys = 'e', kForgottenNameKeys = 'i',
-                      kPositionMarkKeys = 'j';
+                      kPositionMarkKeys = 'j', kEpochHistoryKeys = 'h';
 inline constexpr std::string_view kRetentionKey = "t", kRulesKey = "v", kCursorPatternPrefix = "x/";
 inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "z/";
 inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l", kCheckpointNameKey = "k";
@@ -157,6 +158,8 @@ struct NamedProducer {
     uint64_t owner = 0;
 };
 std::optional<NamedProducer> decode_producer_record(std::string_view value);
+std::string encode_epoch_history(const EpochHistory& epochs);
+std::optional<EpochHistory> decode_epoch_history(std::string_view value);
 std::string encode_evicted_producer(const EvictedProducerRecord& record, uint64_t owner = 0);
 std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view value);
 /// Returns the owner that follows the EvictedProducerRecord in `value`, or 0 if there is none.

@@ -107,6 +107,10 @@ private:
         if (key == kGatewaysKey) return gateways_.decode(value);
 
         if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
+        if (auto id = parse_state_key(key, kEpochHistoryKeys)) {
+            auto epochs = decode_epoch_history(value);
+            return epochs && producers_.epochs.emplace(*id, std::move(*epochs)).second;
+        }
         if (auto id = parse_results_key(key)) return decode_result_block(*id, key, value);
         if (auto id = parse_results_key(key, kPositionKeys)) return decode_positions(*id, key, value);
 

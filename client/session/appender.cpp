@@ -179,6 +179,7 @@ UnresolvedAppends Appender::unresolved() const {
         summary.producer = pending.result.producer;
         if (summary.first_sequence == 0) summary.first_sequence = pending.sequence();
         summary.last_sequence = pending.sequence();
+        summary.epoch = pending.result.epoch;
     }
     return summary;
 }
@@ -847,6 +848,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
             if (options_.automatic_batching) combine_waiting();
             pending.result.sequence = producer_.assign_sequence();
             pending.result.producer = producer_.id();
+            pending.result.epoch = producer_.is_named() ? producer_.epoch() : 0;
         }
 
         capacity -= std::min<uint64_t>(capacity, pending.batch.frame.size());

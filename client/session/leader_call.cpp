@@ -14,6 +14,23 @@ BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
             batch.timestamp_ms(),   batch.body_checksum(), Position{batch.position()}};
 }
 
+ResolutionStatus decide_outcome(const LeaderResponse& response, uint64_t sequence, uint32_t epoch) {
+    using enum ResolutionStatus;
+    const ProducerInfo& producer = response.producer;
+    const bool is_used = sequence <= producer.last_sequence;
+
+    // A query by name may still find the totals of an evicted producer, which cannot commit any more batches.
+    if (producer.id == 0 && producer.records == 0) return forgotten;
+    if (producer.id == 0) return is_used ? committed : aborted;
+
+    if (epoch == 0 || epoch == producer.epoch) return is_used ? committed : pending;
+    if (!is_used) return aborted;
+
+    // A later epoch may have given the number to another batch.
+    if (!response.epoch_end) return forgotten;
+    return sequence <= *response.epoch_end ? committed : aborted;
+}
+
 /// Returns true if only the leader sends a response of this kind.
 bool is_from_leader(const pb::Response& response) {
     return response.has_producer() || response.has_retained() || response.has_topics() ||
@@ -40,11 +57,12 @@ void set_expected_position(pb::Request& request, Position expected) {
     request.mutable_change_cursor()->set_expected_lsn(raw(expected));
 }
 
-std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch) {
+std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch, uint32_t holder) {
     pb::Request request;
     request.mutable_open_producer()->set_name(std::string(name));
     request.mutable_open_producer()->set_id(id);
     request.mutable_open_producer()->set_epoch(epoch);
+    request.mutable_open_producer()->set_holder(holder);
     return request.SerializeAsString();
 }
 
@@ -55,12 +73,14 @@ std::string close_producer_request(uint64_t id, uint32_t epoch) {
     return request.SerializeAsString();
 }
 
-std::string query_producer_request(std::string_view name, uint64_t id, uint64_t sequence, uint32_t before) {
+std::string query_producer_request(std::string_view name, uint64_t id, uint64_t sequence, uint32_t before,
+                                   uint32_t epoch) {
     pb::Request request;
     request.mutable_query_producer()->set_name(std::string(name));
     request.mutable_query_producer()->set_id(id);
     request.mutable_query_producer()->set_sequence(sequence);
     request.mutable_query_producer()->set_before(before);
+    request.mutable_query_producer()->set_epoch(epoch);
     return request.SerializeAsString();
 }
 
@@ -68,24 +88,15 @@ Slice make_request_frame(uint32_t stream, std::string_view request) {
     return proto::make_message_frame(proto::FrameType::request, stream, as_bytes(request));
 }
 
-// The cluster may remember the totals of an expired named producer, which cannot commit any more batches.
-SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence) {
-    const bool exists = response.producer.id != 0, remembered = response.producer.records != 0;
+SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence, uint32_t epoch) {
     SequenceStatus resolution;
     resolution.producer = response.producer;
+    resolution.status = decide_outcome(response, sequence, epoch);
+    if (resolution.status != ResolutionStatus::committed || !response.batch) return resolution;
 
-    if (!exists && !remembered) {
-        resolution.status = ResolutionStatus::forgotten;
-    } else if (!exists && sequence > response.producer.last_sequence) {
-        resolution.status = ResolutionStatus::aborted;
-    } else if (sequence <= response.producer.last_sequence) {
-        resolution.status = ResolutionStatus::committed;
-        if (response.batch) {
-            resolution.first_lsn = unless_zero(response.batch->first_lsn);
-            resolution.count = response.batch->count;
-            resolution.first_position = unless_zero(response.batch->first_position);
-        }
-    }
+    resolution.first_lsn = unless_zero(response.batch->first_lsn);
+    resolution.count = response.batch->count;
+    resolution.first_position = unless_zero(response.batch->first_position);
     return resolution;
 }
 
@@ -233,6 +244,8 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     response_->producer = {producer.id(),      producer.epoch(), producer.last_sequence(),
                            producer.records(), producer.name(),  producer.uncertain()};
     response_->fenced = producer.fenced();
+    response_->holder = producer.holder();
+    if (producer.has_epoch_end()) response_->epoch_end = producer.epoch_end();
     if (producer.has_sequence()) response_->batch = decode_batch_info(producer.sequence());
     for (const pb::SequenceInfo& before : producer.before())
         response_->earlier_batches.push_back(decode_batch_info(before));

@@ -35,21 +35,26 @@ struct LeaderResponse {
     std::shared_ptr<const pb::RetentionInfo> retention;  // for retention, cursor and checkpoint requests
     std::shared_ptr<const pb::Response> message;         // the complete response
     NodeId responder{};                                  // the member that responded
+    uint32_t holder = 0;                                 // to pass to the next reopening of the producer
+    std::optional<uint64_t> epoch_end;                   // the last sequence number of the request's ended epoch
 };
 
-/// Returns the status of the batch with `sequence`, given the response to a producer query.
-SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence);
+/// Returns the status of the batch that was sent with `sequence` in `epoch`, given the response to a query or a
+/// reopening that stated this epoch. Without an epoch, describes whichever batch has the number. No other function
+/// decides such an outcome (docs/reference/protocol.md#outcomes).
+SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence, uint32_t epoch = 0);
 
 /// Turns the cursor change in `request` into a compare-and-set. An `expected` LSN of 0 means that the cursor must
 /// not exist.
 void set_expected_position(pb::Request& request, Position expected);
 /// Returns a serialized request that opens the producer called `name`, or reopens producer `id` at `epoch`.
-std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch);
+std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch, uint32_t holder = 0);
 /// Returns a serialized request that closes producer `id` at `epoch`.
 std::string close_producer_request(uint64_t id, uint32_t epoch);
 /// Returns a serialized request for the state of a producer, its batch `sequence` and up to `before` earlier
-/// batches.
-std::string query_producer_request(std::string_view name, uint64_t id, uint64_t sequence, uint32_t before = 0);
+/// batches. With an `epoch`, which requires an ID, it also asks where that epoch has ended.
+std::string query_producer_request(std::string_view name, uint64_t id, uint64_t sequence, uint32_t before = 0,
+                                   uint32_t epoch = 0);
 /// Wraps a serialized request in a frame for `stream`.
 Slice make_request_frame(uint32_t stream, std::string_view request);
 

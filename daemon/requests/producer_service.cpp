@@ -140,6 +140,9 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
 
     if (params.id() == 0 && params.epoch() != 0)
         return refuse(from, Errc::bad_input, "an epoch requires a producer ID");
+    // A greater number could become the holder of a later client.
+    if (params.holder() > params.epoch())
+        return refuse(from, Errc::bad_input, "the holder must be the one that was returned with the epoch");
 
     // A request with an outdated epoch changes nothing. This leader may have been deposed, so only a linearizable read
     // can establish that the client is fenced.
@@ -331,11 +334,16 @@ void ProducerService::handle_close(const Requester& from, const pb::Request& req
 }
 
 std::optional<EntryHeader> ProducerService::propose(const Requester& from, const pb::Command& command) {
-    return pending_.propose(
-        from, command, [this](const Requester& to, const state::ApplyResult& effects) { send_result(to, effects); });
+    const uint32_t epoch = command.request().open_producer().epoch();
+    return pending_.propose(from, command, [this, epoch](const Requester& to, const state::ApplyResult& effects) {
+        send_result(to, effects, epoch);
+    });
 }
 
 void ProducerService::handle_query(const Requester& from, const pb::Request& request) {
+    // The epochs of a name start at 1 again after an eviction.
+    if (request.query_producer().id() == 0 && request.query_producer().epoch() != 0)
+        return refuse(from, Errc::bad_input, "an epoch requires a producer ID");
     pending_.read(from,
                   [this, query = request.query_producer()](const Requester& to, Index) { send_sequence(to, query); });
 }
@@ -365,7 +373,7 @@ void ProducerService::on_leadership_lost(Index) {
     if (replica_.core().role() != raft::Role::leader) term_ = Term{};
 }
 
-void ProducerService::send_result(const Requester& to, const state::ApplyResult& effects) const {
+void ProducerService::send_result(const Requester& to, const state::ApplyResult& effects, uint32_t asked_epoch) const {
     if (effects.producer.change == state::ProducerChange::full)
         return refuse(to, Errc::unavailable, "all producer slots are in use");
     if (effects.producer.change == state::ProducerChange::unknown)
@@ -374,7 +382,7 @@ void ProducerService::send_result(const Requester& to, const state::ApplyResult&
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
     if (effects.producer.change == state::ProducerChange::opened)
-        fill(info, *state_.producers().find(effects.producer.id));
+        fill(info, *state_.producers().find(effects.producer.id), asked_epoch);
     send_response(clients_, to, response);
 }
 
@@ -389,9 +397,12 @@ void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& p
     if (producer->epoch == params.epoch())
         return refuse(to, Errc::unavailable, "the producer is being opened by another client");
 
+    // If an earlier attempt of this request has opened the current epoch, the client gets that attempt's response.
+    const bool is_repeated =
+        params.holder() != 0 && params.holder() == producer->epochs.holder && params.epoch() == producer->epoch - 1;
     pb::Response response;
-    fill(*response.mutable_producer(), *producer);
-    response.mutable_producer()->set_fenced(true);
+    fill(*response.mutable_producer(), *producer, params.epoch());
+    response.mutable_producer()->set_fenced(!is_repeated);
     send_response(clients_, to, response);
 }
 
@@ -407,7 +418,7 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
     if (producer != nullptr) {
-        fill(info, *producer);
+        fill(info, *producer, query.epoch());
     } else if (query.id() == 0) {
         fill_evicted(info, owner_of(*to.caller), name);
         info.set_name(query.name());
@@ -436,13 +447,14 @@ void ProducerService::fill(pb::SequenceInfo& out, const state::BatchResult& resu
 
 void ProducerService::fill_evicted(pb::ProducerResponse& out, uint64_t owner, const std::string& name) const {
     const state::EvictedProducer* evicted = state_.producers().evicted().find(name);
-    out.set_uncertain(evicted == nullptr && state_.producers().evicted().is_incomplete(owner));
+    out.set_uncertain(evicted != nullptr ? evicted->is_uncertain() : state_.producers().evicted().is_incomplete(owner));
     if (evicted == nullptr) return;
     out.set_last_sequence(evicted->last_sequence);
     out.set_records(evicted->records);
 }
 
-void ProducerService::fill(pb::ProducerResponse& out, const state::Producer& producer) const {
+/// `asked_epoch` is the epoch that the request has stated, or 0.
+void ProducerService::fill(pb::ProducerResponse& out, const state::Producer& producer, uint32_t asked_epoch) const {
     out.set_id(producer.id);
     out.set_epoch(producer.epoch);
     out.set_last_sequence(producer.last_sequence);
@@ -450,6 +462,8 @@ void ProducerService::fill(pb::ProducerResponse& out, const state::Producer& pro
     const bool has_prefix = producer.owner != 0 && !producer.is_proxied;
     out.set_name(producer.name.substr(has_prefix ? std::min(state::kOwnerPrefixBytes, producer.name.size()) : 0));
     out.set_uncertain(producer.history_unknown && producer.records == 0);
+    out.set_holder(producer.epochs.holder);
+    if (const std::optional<uint64_t> end = producer.end_of(asked_epoch)) out.set_epoch_end(*end);
 }
 
 void ProducerService::refuse(const Requester& to, Errc code, const std::string& message) const {

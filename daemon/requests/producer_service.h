@@ -52,7 +52,8 @@ public:
 
     /// Registers or reopens a producer and responds with its id, epoch and last sequence number. If the
     /// producer limit is reached, evicts idle or over-quota producers, or responds with Errc::unavailable if
-    /// there are none. A request with an outdated epoch changes nothing and gets a response marked `fenced`.
+    /// there are none. A request with an outdated epoch changes nothing. Its response is marked `fenced`, unless the
+    /// request's holder has opened the current epoch.
     void handle_open(const Requester& from, const pb::Request& request);
     /// Closes the producer with the requested id and epoch, and responds once the entry is applied. Responds
     /// with Errc::not_found if no producer has that id and epoch.
@@ -80,13 +81,13 @@ private:
     uint64_t pick_own_victim(const std::string& client, const state::IdleLimit& idle) const;
     uint64_t pick_over_quota_victim(const std::string& client) const;
     std::optional<EntryHeader> propose(const Requester& from, const pb::Command& command);
-    void send_result(const Requester& to, const state::ApplyResult& effects) const;
+    void send_result(const Requester& to, const state::ApplyResult& effects, uint32_t asked_epoch) const;
     void send_fenced(const Requester& to, const pb::OpenProducer& params) const;
     void send_sequence(const Requester& to, const pb::QueryProducer& query) const;
     void refuse(const Requester& to, Errc code, const std::string& message) const;
     void forget_owner(uint64_t id);
     static void fill(pb::SequenceInfo& out, const state::BatchResult& result);
-    void fill(pb::ProducerResponse& out, const state::Producer& producer) const;
+    void fill(pb::ProducerResponse& out, const state::Producer& producer, uint32_t asked_epoch) const;
     void fill_evicted(pb::ProducerResponse& out, uint64_t owner, const std::string& name) const;
 
     static constexpr size_t kIdleScanCount = 256;

@@ -70,19 +70,27 @@ const ObjectSchema kGapSchema{
     "Gap", {{"gap", kObject, "", "LSNs whose records were deleted from their topics.", kAlways, &kGapRangeSchema}}};
 
 /// Returns the fields that describe a producer, followed by `extra`.
-std::vector<FieldSchema> producer_fields(const FieldSchema& extra) {
-    return {{"id", kInteger, "7", "The producer's ID."},
-            {"name", kString, R"("job")", "The producer's name; null for an anonymous producer.", kNullable},
-            {"epoch", kInteger, "1", "Increases each time the producer is opened."},
-            {"last_sequence", kInteger, "0", "The sequence number of the last committed batch, or 0."},
-            {"records", kInteger, "0", "The number of records that the producer has committed."},
-            {"uncertain", kBoolean, "false", "True if the cluster no longer knows the number of records."},
-            extra};
+std::vector<FieldSchema> producer_fields(std::initializer_list<FieldSchema> extra) {
+    std::vector<FieldSchema> fields{
+        {"id", kInteger, "7", "The producer's ID."},
+        {"name", kString, R"("job")", "The producer's name; null for an anonymous producer.", kNullable},
+        {"epoch", kInteger, "1", "Increases each time the producer is opened."},
+        {"last_sequence", kInteger, "0", "The sequence number of the last committed batch, or 0."},
+        {"records", kInteger, "0", "The number of records that the producer has committed."},
+        {"uncertain", kBoolean, "false", "True if the cluster no longer knows the number of records."}};
+    fields.insert(fields.end(), extra);
+    return fields;
 }
+
+const FieldSchema kEpochEndField{"epoch_end", kInteger, "", "The last sequence number of the request's ended `epoch`.",
+                                 kOptional};
 
 const ObjectSchema kOpenedProducerSchema{
     "OpenedProducer",
-    producer_fields({"key", kString, R"("c5c627ee-08ff9b11adef80797348e677")", "Pass this with each append."})};
+    producer_fields(
+        {{"key", kString, R"("c5c627ee-08ff9b11adef80797348e677")", "Pass this with each append."},
+         {"holder", kInteger, "", "Pass this when reopening a named producer. Needs feature level 6.", kOptional},
+         kEpochEndField})};
 
 const ObjectSchema kBatchSchema{"Batch",
                                 {{"sequence", kInteger, "1", "The batch's sequence number."},
@@ -91,7 +99,7 @@ const ObjectSchema kBatchSchema{"Batch",
 
 const ObjectSchema kProducerSchema{
     "Producer",
-    producer_fields({"batches", kObjects, "", "The latest batches, if requested.", kOptional, &kBatchSchema})};
+    producer_fields({{"batches", kObjects, "", "The latest batches, if requested.", kOptional, &kBatchSchema}})};
 
 const ObjectSchema kBatchOutcomeSchema{
     "BatchOutcome",
@@ -100,7 +108,8 @@ const ObjectSchema kBatchOutcomeSchema{
      {"outcome", kString, R"("committed")", "`committed`, `aborted`, `pending` or `forgotten`."},
      {"first_lsn", kInteger, "1", "The first record's LSN, if it is known.", kNullable},
      {"count", kInteger, "1", "The number of records, if it is known.", kNullable},
-     {"first_position", kInteger, "", "The first record's position in its topic, if it is known.", kOptional}}};
+     {"first_position", kInteger, "", "The first record's position in its topic, if it is known.", kOptional},
+     kEpochEndField}};
 
 const ObjectSchema kReceiptOutcomeSchema{
     "ReceiptOutcome",
@@ -499,6 +508,7 @@ const ObjectSchema kErrorDetailsSchema{
      {"accepted_loss", kInteger, "", "The value with which the read of a pattern can continue.", kOptional},
      {"epoch", kInteger, "", "The producer's current epoch.", kOptional},
      {"last_sequence", kInteger, "", "The producer's last committed sequence number.", kOptional},
+     kEpochEndField,
      {"producer", kInteger, "", "The producer of the batch whose outcome is unknown.", kOptional},
      {"sequence", kInteger, "", "The sequence number of the batch whose outcome is unknown.", kOptional},
      {"record", kInteger, "", "The position of the invalid record in the body.", kOptional},

@@ -164,7 +164,8 @@ const std::vector<Route> kRoutes{
       {"id", ParamType::number,
        "with `key` and `epoch`, reopens a producer; responds with 409 `fenced` if it has a newer epoch"},
       kKey,
-      kEpoch},
+      kEpoch,
+      {"holder", ParamType::number, "the `holder` that was returned with `epoch`, if any; makes retries safe"}},
      "-X POST 'URL/v1/producers?name=job'"},
     {"GET",
      "/v1/producers/ID",
@@ -174,6 +175,7 @@ const std::vector<Route> kRoutes{
      {{"sequence", ParamType::number,
        "return this batch's `outcome`: `committed`, `aborted`, `pending` or `forgotten`; a new epoch reuses the "
        "numbers of uncommitted batches"},
+      {"epoch", ParamType::number, "with `sequence` and an ID, the epoch in which a named producer sent the batch"},
       {"batches", ParamType::number, "also list up to this many of the latest batches, oldest first"},
       {"receipt", ParamType::opaque,
        "resolve an append that returned status 424; fences its batches that are still in flight"}},

@@ -20,9 +20,9 @@ view::Json to_json(const ProducerInfo& info) {
         .add("uncertain", info.is_uncertain);
 }
 
-/// Returns the `epoch` parameter. Saturates, because an epoch truncated to 32 bits could be the current one.
-uint32_t parse_epoch(const ParsedRequest& parsed) {
-    return static_cast<uint32_t>(std::min<uint64_t>(parsed.number("epoch"), UINT32_MAX));
+/// Returns the parameter `name`. Saturates, because an epoch truncated to 32 bits could be the current one.
+uint32_t parse_epoch(const ParsedRequest& parsed, std::string_view name = "epoch") {
+    return static_cast<uint32_t>(std::min<uint64_t>(parsed.number(name), UINT32_MAX));
 }
 
 /// Opens, describes and closes producers, and resolves receipts.
@@ -45,32 +45,37 @@ private:
         const int reopen_params = request_.has("id") + request_.has("key") + request_.has("epoch");
         const bool is_valid =
             request_.has("name") ? reopen_params == 0 : reopen_params % 3 == 0 && !request_.has("precondition");
-        if (!is_valid)
+        if (!is_valid || (request_.has("holder") && reopen_params == 0))
             return bad_request("invalid combination of parameters",
-                               "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
-                               "or no parameters");
+                               "pass `name` with an optional `precondition`; or `id`, `key` and `epoch` with an "
+                               "optional `holder`; or no parameters");
         if (request_.text("name").starts_with(kKafkaProducerPrefix))
             return bad_request("this producer name is reserved for Kafka clients");
         if (reopen_params != 0)
             if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key"))) return http_error;
 
         pb::Request request;
-        request.ParseFromString(
-            client::open_producer_request(request_.text("name"), request_.number("id"), parse_epoch(request_)));
+        request.ParseFromString(client::open_producer_request(request_.text("name"), request_.number("id"),
+                                                              parse_epoch(request_), parse_epoch(request_, "holder")));
         return start_change(std::move(request));
     }
 
     std::optional<HttpError> start_query() {
-        if (request_.params.size() > 1) return bad_request("pass only one of `sequence`, `batches` and `receipt`");
+        if (request_.params.size() - request_.has("epoch") > 1)
+            return bad_request("pass only one of `sequence`, `batches` and `receipt`");
 
         const uint64_t id = parse_id(request_.path_param);
+        if (request_.has("epoch") && (id == 0 || !request_.has("sequence")))
+            return bad_request("`epoch` requires `sequence`, and the producer's ID instead of its name");
+
         if (request_.has("receipt")) {
             if (auto http_error = signer_->decode(id, request_.text("receipt"), receipt_.emplace())) return http_error;
             // Reopening fences the batches that are still in flight, which makes the result final. The producer is the
             // gateway's own, and the signature shows that the gateway no longer uses it for new batches.
             leader_call_.start(client::open_producer_request({}, id, 0));
         } else {
-            send(client::query_producer_request(id == 0 ? request_.path_param : "", id, request_.number("sequence")));
+            send(client::query_producer_request(id == 0 ? request_.path_param : "", id, request_.number("sequence"), 0,
+                                                parse_epoch(request_)));
         }
         return std::nullopt;
     }
@@ -85,10 +90,14 @@ private:
     }
 
     bool respond_success(LeaderResponse response, Instant /*now*/) override {
-        if (response.fenced) return respond_fenced(response.producer);
+        if (response.fenced) return respond_fenced(response);
         if (request_.route->operation == Operation::get_producer) return respond_producer(response);
         if (request_.route->operation == Operation::close_producer) return respond_no_content();
-        return respond_json(to_json(response.producer).add("key", signer_->make_key(response.producer.id)));
+
+        view::Json json = to_json(response.producer).add("key", signer_->make_key(response.producer.id));
+        if (response.holder != 0) json.add("holder", response.holder);
+        if (response.epoch_end) json.add("epoch_end", *response.epoch_end);
+        return respond_json(json);
     }
 
     /// Counts the receipt's committed records after the producer was reopened, then looks up their last LSN.
@@ -129,11 +138,13 @@ private:
     }
 
     /// Reports that the producer was fenced.
-    bool respond_fenced(const ProducerInfo& info) {
+    bool respond_fenced(const LeaderResponse& response) {
+        const ProducerInfo& info = response.producer;
         HttpError http_error = to_http_error(
             error(Errc::conflict, fmt::format("producer {} was reopened and now has epoch {}", info.id, info.epoch)));
         http_error.error.reason = Reason::fenced;
         http_error.number_fields = {{"epoch", info.epoch}, {"last_sequence", info.last_sequence}};
+        if (response.epoch_end) http_error.number_fields.emplace_back("epoch_end", *response.epoch_end);
         return respond_error(http_error);
     }
 
@@ -165,8 +176,9 @@ private:
     bool respond_producer(const LeaderResponse& response) {
         const uint64_t sequence = request_.number("sequence");
         const ProducerInfo& info = response.producer;
-        // An all-digit path is tried as an ID first, and then as a name.
-        if (info.id == 0 && parse_id(request_.path_param) != 0 && !has_tried_name_) {
+        // An all-digit path is tried as an ID first, and then as a name, unless an epoch shows that it is an ID.
+        const bool may_be_name = !has_tried_name_ && !request_.has("epoch");
+        if (info.id == 0 && parse_id(request_.path_param) != 0 && may_be_name) {
             has_tried_name_ = true;
             send(client::query_producer_request(request_.path_param, 0, 0));
             return false;
@@ -187,7 +199,7 @@ private:
                 Errc::not_found, fmt::format("producer {} does not exist", escape_invalid_utf8(request_.path_param)),
                 "POST /v1/producers?name=NAME opens a producer"));
 
-        const client::SequenceStatus resolution = client::resolve_sequence(response, sequence);
+        const client::SequenceStatus resolution = client::resolve_sequence(response, sequence, parse_epoch(request_));
         view::Json json = view::Json::object()
                               .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)
                               .add("sequence", sequence)
@@ -195,6 +207,7 @@ private:
                               .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn.value_or(Lsn{}))))
                               .add("count", view::null_if_empty(resolution.count));
         if (resolution.first_position) json.add("first_position", *resolution.first_position);
+        if (response.epoch_end) json.add("epoch_end", *response.epoch_end);
         return respond_json(json);
     }
 

@@ -199,12 +199,13 @@ struct AppendOptions {
 /// Identifies a batch among those of one Client. Later batches have higher tickets.
 enum class Ticket : uint64_t {};
 
-/// Identifies a batch in the cluster. `raftctl append --resolve PRODUCER:SEQUENCE` accepts the first two numbers.
+/// Identifies a batch in the cluster, also for `raftctl append --resolve PRODUCER:SEQUENCE[/EPOCH]`.
 /// Appends that were combined (ClientOptions::automatic_batching) differ only in `offset`.
 struct BatchId {
     uint64_t producer = 0;  // see ProducerInfo::id
     uint64_t sequence = 0;  // the number of the batch within the producer
     uint32_t offset = 0;    // the number of records of other appends that come first in the batch
+    uint32_t epoch = 0;     // set for a named producer, whose next epoch reuses the numbers of uncommitted batches
 };
 
 /// The result of appending one batch.
@@ -510,8 +511,8 @@ public:
     /// Returns the number of submitted batches whose outcome poll() has not reported yet. Does not block.
     [[nodiscard]] uint64_t pending_appends() const;
     /// Determines whether an append of this client with Outcome::unknown was committed. An uncommitted batch of a
-    /// named producer stays `pending` until the next append or open_producer(). Fails with `bad_input` if the outcome
-    /// of `unknown` is committed or refused.
+    /// named producer stays `pending` until the next append or open_producer(), and the result may be `forgotten` after
+    /// 64 more epochs. Fails with `bad_input` if the outcome of `unknown` is committed or refused.
     [[nodiscard]] Result<Resolution> resolve(const AppendResult& unknown);
     /// Opens the producer now instead of with the first append, and returns its state. ProducerInfo::records tells a
     /// named producer where to resume its input. Fences any other client with the same ClientOptions::producer.

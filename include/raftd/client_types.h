@@ -44,8 +44,8 @@ struct ProducerInfo {
     uint64_t last_sequence = 0;  // sequence number of the last committed batch
     uint64_t records = 0;        // total committed records; the offset at which to resume an input
     std::string name;            // empty for an anonymous producer
-    /// True if the cluster has no history for this name but has discarded the history of some names.
-    /// `records` may then be 0 even though the producer has appended before.
+    /// True if the cluster may have discarded the history of this name, for example in a restore to an earlier point.
+    /// `records` is then 0 even though the producer may have appended before.
     bool is_uncertain = false;
 };
 

@@ -264,8 +264,9 @@ To make retries safe through any gateway, open an idempotent producer and number
 2. `POST /v1/records?producer=ID&key=KEY&epoch=E&sequence=N` appends the next batch, where N starts at
    `last_sequence` + 1. If you get no response or a 504, repeat the request. `"repeated":true` means that an earlier
    request committed the batch. If you sent no earlier request, another process is using your producer.
-3. To find out what was committed, reopen the producer with `id`, `key` and `epoch`. No earlier batch can be committed
-   after that. If another client has taken the name, the response is 409 `fenced` and that client keeps the name.
+3. To find out what was committed, reopen the producer with `id`, `key`, `epoch` and any `holder`. No earlier batch can
+   be committed after that. If another client has taken the name, the response is 409 `fenced`: stop appending. Its
+   `epoch_end` is your [last committed batch](protocol.md#outcomes).
 
 After a restore from a backup, requests with an old `key` fail with 409 `wrong_cluster`. With TLS, keys and receipts are
 valid only as long as the gateways keep their [signing secret](../guides/gateway.md#the-signing-secret).

@@ -86,7 +86,6 @@ TEST(StateValues, RejectsZeroInOneBasedFields) {
     expect_rejects_zero(&state::CursorRecord::lsn, state::decode_cursor_record);
     expect_rejects_zero(&state::CheckpointRecord::upto, state::decode_checkpoint_record);
     expect_rejects_zero(&state::ProducerRecord::epoch, state::decode_producer_record);
-    expect_rejects_zero(&state::EvictedProducerRecord::records, state::decode_evicted_producer);
     expect_rejects_zero(&state::BatchResultRecord::index, state::decode_results);
 }
 
