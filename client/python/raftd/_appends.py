@@ -9,8 +9,9 @@ import copy
 from ._arguments import condition_query
 from ._atomic import collect_uses, encode_conditions, has_own_topic, single_topic_query
 from ._calls import ALONE, Call, attempt, is_progress, make_timeout_error
-from ._http import PAUSE_MIN_S, TEMPORARY_CODES
+from ._http import PAUSE_MIN_S
 from ._producer import encode_records, select_records, to_bytes
+from ._responses import TEMPORARY_CODES
 from ._topics import name_of
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 

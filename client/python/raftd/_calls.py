@@ -8,7 +8,7 @@ import concurrent.futures
 from collections.abc import Sequence
 from typing import Any
 
-from ._http import TEMPORARY_CODES
+from ._responses import TEMPORARY_CODES
 from ._types import Error, Refused
 
 ALONE = object()  # the key of the calls that run after all earlier calls, and before all later ones

@@ -6,8 +6,8 @@ from typing import Any
 
 from ._arguments import check_number, check_text
 from ._deadline import Deadline
-from ._http import read_bytes, settle
 from ._producer import to_bytes
+from ._responses import read_bytes, settle
 from ._types import Checkpoint, CheckpointData, Data, Error, Refused
 
 

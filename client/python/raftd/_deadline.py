@@ -1,8 +1,9 @@
 """Timeouts that measure the time without progress instead of the duration of a transfer.
 
 A call has a Deadline, and each of its requests has an Attempt. Transferred bytes extend the Attempt, and the Deadline
-by the same amount. Only the thread that makes the request changes them. _http.py reports the bytes."""
+by the same amount. Only the thread that makes the request changes them. _transfer.py reports the bytes."""
 
+import math
 import time
 
 _BYTES_PER_S_MIN = 8 << 10  # A slower transfer counts as stopped, so that a trickle cannot defeat a timeout.
@@ -23,8 +24,9 @@ class Clock:
 class Deadline:
     """The time `end` on `clock` at which a call gives up. Calls that wait for each other's transfers share a clock."""
 
-    def __init__(self, timeout, clock=None):
+    def __init__(self, timeout, clock=None, ends_on_close=False):
         self.timeout, self.clock = timeout, clock or Clock()
+        self.ends_on_close = ends_on_close  # Log.close() interrupts the call even if that is a change.
         self.restart()
 
     def restart(self):
@@ -40,16 +42,18 @@ class Deadline:
 
 
 class Attempt:
-    """Expires after `timeout` seconds without progress or with `deadline`, but lasts for at least `duration_min`."""
+    """Expires after `timeout` seconds without progress or with `deadline`, but lasts for at least `duration_min`.
+    Whoever waits for it also gives up once is_stopped() returns True."""
 
-    def __init__(self, timeout, deadline=None, duration_min=0.001):
-        self._timeout, self._deadline, self._duration_min = timeout, deadline or Deadline(timeout), duration_min
+    def __init__(self, timeout, deadline=None, duration_min=0.001, is_stopped=lambda: False):
+        self.timeout, self.deadline = max(timeout, duration_min), deadline or Deadline(math.inf)
+        self.is_stopped, self._duration_min = is_stopped, duration_min
         self._commit_bytes_left = _COMMIT_BYTES_MAX
         self.restart()
 
     def restart(self):
         """Starts the timeout again after a sign of life that is not progress, and so does not extend the deadline."""
-        self._left_max = max(min(self._timeout, self._deadline.get_left()), self._duration_min)
+        self._left_max = max(min(self.timeout, self.deadline.get_left()), self._duration_min)
         self._end = time.monotonic() + self._left_max
 
     def get_left(self):
@@ -61,7 +65,7 @@ class Attempt:
         seconds."""
         seconds = min(byte_count / _BYTES_PER_S_MIN, self._left_max - self.get_left())
         self._end += seconds
-        self._deadline.clock.transfer_s += seconds
+        self.deadline.clock.transfer_s += seconds
         return seconds
 
     def extend_for_commit(self):

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+from ._transfer import LinkError, LinkTimeout
 from ._types import Refused
 
 CLUSTER_HEADER = "Raftd-Cluster"
@@ -25,7 +26,7 @@ class Answer(NamedTuple):
     cluster: str | None
 
 
-class OtherCluster(OSError):
+class OtherCluster(LinkError):
     """A gateway serves another cluster, so the request must be sent to the next one."""
 
 
@@ -90,7 +91,7 @@ class Identity:
         answers = {index: result for index, result in sorted(results.items()) if isinstance(result, Answer)}
         if not answers:
             failure = results.get(preferred)
-            raise failure if isinstance(failure, Exception) else TimeoutError("timed out")
+            raise failure if isinstance(failure, Exception) else LinkTimeout()
 
         clusters = {index: answer.cluster for index, answer in answers.items() if answer.cluster}
         if len(set(clusters.values())) > 1:

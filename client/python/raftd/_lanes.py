@@ -14,6 +14,7 @@ import time
 from ._appends import COMBINED_BYTES_MAX, Append, BatchSender
 from ._calls import ALONE, Action, attempt, is_progress
 from ._deadline import Clock, Deadline
+from ._threads import is_held
 
 LANES_MAX = 16
 # No batch starts while this much is in flight, so that a slow link is not divided into transfers that count as stopped.
@@ -241,7 +242,10 @@ class BlockingCallQueue(CallQueue):
         self._callers = set()  # the IDs of the threads that are in run()
 
     def has_current_thread(self):
-        return threading.get_ident() in self._callers or any(each.lock._is_owned() for each in self.producers)
+        if (thread := threading.get_ident()) in self._callers:
+            return True
+        # Signal handlers run only in the main thread.
+        return thread == threading.main_thread().ident and any(is_held(each.lock) for each in self.producers)
 
     def run(self, append):
         """Returns the result of `append` or raises its error."""

@@ -23,12 +23,15 @@ from ._calls import make_timeout_error
 from ._checkpoints import CheckpointMethods
 from ._consumer import Consumer
 from ._deadline import Deadline
-from ._http import (PAUSE_MAX_S, PAUSE_MIN_S, TEMPORARY_CODES, Gateways, TlsContext, parse_record, parse_url,
-                    read_bytes, refusal_from, settle, stream)
+from ._dial import Path, TlsContext, parse_url
+from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways
 from ._identity import shorten_id
 from ._lanes import BlockingCallQueue
 from ._producer import Producer, close_producers, keep_unknown
+from ._responses import TEMPORARY_CODES, read_bytes, refusal_from, settle
 from ._retention import RetentionMethods
+from ._stream import parse_record, stream
+from ._threads import is_held
 from ._topics import (Pattern, TopicIds, check_bare_name, is_name, is_pattern, key_of, name_of, position_of, topic_path,
                       topic_query, unit_of)
 from ._types import Committed, Cursor, Data, Error, Headers, NewRecord, ReadTimeout, Record, Refused, Topic, Unknown
@@ -36,7 +39,6 @@ from ._types import Committed, Cursor, Data, Error, Headers, NewRecord, ReadTime
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
 _RESUME_HINT = "for several topics, give each NewRecord its topic, or skip as many records as take_over() returns"
 
-_Path = str | os.PathLike[str]
 _DataT = TypeVar("_DataT", bound=Data | Record | NewRecord)
 
 
@@ -105,8 +107,8 @@ class Log(CheckpointMethods, RetentionMethods):
     """
 
     def __init__(self, *urls: str, producer: str | None = None, timeout: float = 10,
-                 headers: dict[str, str] | None = None, token: str | None = None, ca: _Path | None = None,
-                 certificate: tuple[_Path, _Path] | None = None, cluster: str | None = None) -> None:
+                 headers: dict[str, str] | None = None, token: str | None = None, ca: Path | None = None,
+                 certificate: tuple[Path, Path] | None = None, cluster: str | None = None) -> None:
         if not urls:
             raise ValueError("expected the URL of a gateway, like http://127.0.0.1:7301")
         for url in urls:
@@ -196,7 +198,7 @@ class Log(CheckpointMethods, RetentionMethods):
             raise RuntimeError(f"producer {self._name} belongs to the parent process; create a Log with another name")
 
         queue = self._queues.get(os.getpid())
-        if queue.has_current_thread() if queue else producer.lock._is_owned():
+        if queue.has_current_thread() if queue else is_held(producer.lock):
             raise RuntimeError("the Log was called while this thread was appending, for example by a signal handler")
         return producer
 

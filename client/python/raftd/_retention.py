@@ -7,7 +7,7 @@ from typing import Any
 
 from ._arguments import check_location, check_number, check_text
 from ._deadline import Deadline
-from ._http import settle
+from ._responses import settle
 from ._topics import is_pattern, parse_rule, topic_query
 from ._types import Erased, Error, Refused, Remnant, Retention, Topic, Trimmed
 

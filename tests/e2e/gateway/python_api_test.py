@@ -209,7 +209,7 @@ class Api(OneMember):
                          [raftd.CheckpointData(lsn, data)] * 2)
         self.assert_refused("conflict", lambda: log.put_checkpoint(lsn - 1, "older", name="app"))
         with unittest.mock.patch.object(raftd._checkpoints, "read_bytes",
-                                        lambda got: {**raftd._http.read_bytes(got), "data": b"x"}):
+                                        lambda got: {**raftd._responses.read_bytes(got), "data": b"x"}):
             self.assertRaisesRegex(raftd.Error, "corrupt", log.get_checkpoint, name="app")
         log.delete_checkpoint(lsn, name="app")
         self.assertEqual(log.checkpoints(), [])

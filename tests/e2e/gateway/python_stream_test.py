@@ -65,9 +65,6 @@ class Connection(io.RawIOBase):
             self.parts.insert(0, part[size:])
         return size
 
-    def settimeout(self, seconds):
-        pass
-
 
 class Streams(unittest.TestCase):
     def setUp(self):

@@ -84,7 +84,7 @@ class SlowLinks(unittest.TestCase):
             status = threads.submit(send)
             request, check = (self.enterContext(self.listener.accept()[0]) for _ in range(2))
             request.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
-            until(lambda: all(map(raftd._http._is_ready, self.gateways._reading.copy())), "the response has arrived")
+            until(lambda: all(map(raftd._transfer.is_ready, self.gateways._reading.copy())), "the response arrives")
             check.close()
             self.assertEqual(status.result(), 204)
 
@@ -152,7 +152,8 @@ class Failover(unittest.TestCase):
         with Cluster(3, start=False) as cluster, concurrent.futures.ThreadPoolExecutor() as threads:
             urls = start_with_gateways(cluster)
             tail_log, consumer, reader, writer = (raftd.Log(*urls, timeout=1000) for _ in range(4))
-            self.enterContext(unittest.mock.patch.multiple(raftd._http, _ATTEMPT_S=1000, _STREAM_IDLE_S=1000))
+            self.enterContext(unittest.mock.patch.object(raftd._http, "_ATTEMPT_S", 1000))
+            self.enterContext(unittest.mock.patch.object(raftd._stream, "_STREAM_IDLE_S", 1000))
             writer.append("one")
             records, consumed = tail_log.tail(follow=True), []
             self.assertEqual([next(records).data, reader.get(1).data], [b"one", b"one"])
@@ -185,7 +186,7 @@ class Failover(unittest.TestCase):
             cluster.kill("n1")
             until(is_isolated, "the gateway reports that it is cut off")
             gateways._check_alive(0, None, TIMEOUT, is_stream=False, change=None)
-            with self.assertRaisesRegex(ConnectionError, "cut off"):
+            with self.assertRaisesRegex(raftd._transfer.LinkError, "cut off"):
                 gateways._check_alive(0, None, TIMEOUT, is_stream=True, change=None)
 
     @long_tier
@@ -413,7 +414,7 @@ class Outcomes(OneMember):
             next(log.tail("nowhere"))
 
     def test_a_tail_from_a_future_time_skips_earlier_records(self):
-        log, real, seen = self.log(), raftd._http.stream, []
+        log, real, seen = self.log(), raftd._stream.stream, []
 
         def stream_until_first_event(*arguments):
             log.append("too early")
@@ -588,7 +589,7 @@ class Restores(unittest.TestCase):
             listing.cursors()
             self.assertEqual(list(waiting.tail("end", follow=False)), [])
             streaming = self.enterContext(raftd.Log(cluster.url()))
-            self.assertIsNone(next(raftd._http.stream(streaming._get_producer().gateways, 4, None))[1])
+            self.assertIsNone(next(raftd._stream.stream(streaming._get_producer().gateways, 4, None))[1])
             backup, restored = cluster.work / "backup.tar", cluster.work / "restored"
             cluster.run("snapshot", "save", backup)
             cluster.run("stop")

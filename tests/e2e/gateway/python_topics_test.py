@@ -134,7 +134,7 @@ class Topics(OneMember):
 
     def test_a_reconnecting_tail_stays_with_its_topic(self):
         """The first connection fails before it delivers an event ID, so only `topic_id` identifies the topic."""
-        log, real, attempts = self.log(), raftd._http.stream, []
+        log, real, attempts = self.log(), raftd._stream.stream, []
         log.append("old", topic="reconnect")
 
         def stream_after_one_failure(*arguments):
@@ -298,7 +298,7 @@ class Topics(OneMember):
     @contextlib.contextmanager
     def observe_streams(self):
         """Yields a queue that receives an item whenever a reader opens a stream."""
-        opened, real = queue.SimpleQueue(), raftd._http.stream
+        opened, real = queue.SimpleQueue(), raftd._stream.stream
         with unittest.mock.patch.object(raftd._log, "stream", lambda *arguments: opened.put(1) or real(*arguments)):
             yield opened
 
