@@ -478,7 +478,7 @@ io::FileResult BucketReader::read(io::FileId file, uint64_t offset, MutableBytes
         const Result<const std::string*> content = fetch(std::span(parts_).subspan(i));
         if (!content) {
             failure_ = content.error();
-            return {EIO};
+            return {ECOMM};  // EIO would mean that the file is corrupt
         }
 
         CHECK_EQ((*content)->size(), parts_[i]->info.bytes);

@@ -46,7 +46,8 @@ Error ArchiveReader::corruption_error(uint64_t offset, std::string_view reason) 
 Result<ArchiveReader> ArchiveReader::open_file(io::Files& files, const std::string& path) {
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
-    if (file == io::kNoFile) return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
+    if (file == io::kNoFile)
+        return os_error(err == ENOENT ? Errc::not_found : code_of_read_error(err), "cannot open " + path, err);
 
     ArchiveReader reader(files, path, file);
     const io::FileResult size = files.size(file);
@@ -160,7 +161,8 @@ ArchiveReader::ArchiveReader(ArchiveReader&& other) noexcept
 Result<void> ArchiveReader::read_at(uint64_t offset, MutableBytes into, std::string_view description) {
     const io::FileResult result = files_->read(file_, offset, into);
     if (result.error != 0)
-        return error_in_file(Errc::io, {path_, offset, std::string("read failed: ") + std::strerror(result.error)});
+        return error_in_file(code_of_read_error(result.error),
+                             {path_, offset, std::string("read failed: ") + std::strerror(result.error)});
     if (result.bytes != into.size())
         return corruption_error(offset + result.bytes, std::string(description) + " is truncated");
     return {};

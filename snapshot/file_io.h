@@ -1,4 +1,4 @@
-// File operations that report failures as an Error. Internal to snapshot/.
+// File operations that report failures as an Error, and the rule for which failed reads are corruption.
 #pragma once
 
 #include "base/result.h"
@@ -9,6 +9,17 @@ namespace raftd::snapshot {
 /// Returns an Errc::io error such as "cannot read PATH: REASON", where `action` is "cannot read".
 inline Error file_error(std::string_view action, const std::string& path, int err) {
     return os_error(Errc::io, std::string(action) + " " + path, err);
+}
+
+/// Classifies a read that has failed with the errno value `err`. A bad sector, or a wrong checksum that the file system
+/// has noticed first, is corruption like wrong bytes, and needs the same repair.
+constexpr Errc code_of_read_error(int err) {
+    return err == EIO || err == EBADMSG || err == EUCLEAN ? Errc::damaged : Errc::io;
+}
+
+/// Returns the error for a failed read of the file `path`.
+inline Error file_read_error(const std::string& path, int err) {
+    return os_error(code_of_read_error(err), "cannot read " + path, err);
 }
 
 /// Replaces the file `name` in `dir` so that a crash leaves either the old or the new content.
@@ -23,7 +34,7 @@ inline Result<std::string> read_required_file(io::Files& files, const std::strin
     std::string content;
     const int err = io::read_file(files, path, bytes_max, content).error;
     if (err == ENOENT) return error(Errc::damaged, path + " is missing");
-    if (err != 0) return file_error("cannot read", path, err);
+    if (err != 0) return file_read_error(path, err);
     return content;
 }
 

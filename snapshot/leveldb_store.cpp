@@ -11,6 +11,7 @@
 
 #include "base/checksum.h"
 #include "base/codec.h"
+#include "snapshot/file_io.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -56,6 +57,7 @@ Error to_error(const leveldb::Status& status, const StorePath& path) {
     for (int error_number = 1; status.IsIOError() && error_number <= EHWPOISON; ++error_number)
         if (status.ToString().ends_with(std::string(": ") + std::strerror(error_number)))
             result.error_number = error_number;
+    if (status.IsIOError()) result.code = code_of_read_error(result.error_number);
     return result;
 }
 
@@ -69,12 +71,33 @@ public:
     void Logv(const char*, va_list) override {}
 };
 
-/// Replaces existing files instead of truncating them. After a power loss on ext4 without a journal, a name
-/// that LevelDB had removed can reappear as a hard link to another file, such as an archive, that reused the
-/// inode.
-class ReplacingEnv final : public leveldb::EnvWrapper {
+/// A table that is read with system calls. Each read opens the file, so concurrent reads share no position.
+class UnmappedFile final : public leveldb::RandomAccessFile {
 public:
-    ReplacingEnv() : EnvWrapper(leveldb::Env::Default()) {}
+    explicit UnmappedFile(std::string path) : path_(std::move(path)) {}
+    leveldb::Status Read(uint64_t offset, size_t bytes, leveldb::Slice* result, char* scratch) const override {
+        leveldb::SequentialFile* opened = nullptr;
+        leveldb::Status status = leveldb::Env::Default()->NewSequentialFile(path_, &opened);
+        const std::unique_ptr<leveldb::SequentialFile> file(opened);
+        if (status.ok()) status = file->Skip(offset);
+        return status.ok() ? file->Read(bytes, result, scratch) : status;
+    }
+
+private:
+    std::string path_;
+};
+
+/// LevelDB's default environment, without two habits that are unsafe on a damaged disk.
+class SafeEnv final : public leveldb::EnvWrapper {
+public:
+    SafeEnv() : EnvWrapper(leveldb::Env::Default()) {}
+    /// Does not map the table, because a bad sector in a mapping raises SIGBUS instead of returning an error.
+    leveldb::Status NewRandomAccessFile(const std::string& path, leveldb::RandomAccessFile** file) override {
+        *file = new UnmappedFile(path);
+        return leveldb::Status::OK();
+    }
+    /// Replaces an existing file instead of truncating it. After a power loss on ext4 without a journal, a name that
+    /// LevelDB had removed can reappear as a hard link to another file, such as an archive, that reused the inode.
     leveldb::Status NewWritableFile(const std::string& path, leveldb::WritableFile** file) override {
         (void)target()->RemoveFile(path);
         return target()->NewWritableFile(path, file);
@@ -91,7 +114,7 @@ public:
         cache_.reset(leveldb::NewLRUCache(kBlockCacheBytes));
         options_.block_cache = cache_.get();
         options_.info_log = &null_logger_;
-        options_.env = env != nullptr ? env : &replacing_env_;
+        options_.env = env != nullptr ? env : &safe_env_;
     }
 
     /// Opens an in-memory copy of the database, because LevelDB rewrites files whenever it opens a database.
@@ -234,7 +257,7 @@ private:
 
     StorePath path_;
     NullLogger null_logger_;
-    ReplacingEnv replacing_env_;
+    SafeEnv safe_env_;
     std::unique_ptr<leveldb::Env> memory_env_;  // set by open_copy()
     leveldb::Options options_;
     std::unique_ptr<leveldb::Cache> cache_;

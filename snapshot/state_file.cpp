@@ -9,6 +9,7 @@
 #include "base/codec.h"
 #include "base/format.h"
 #include "base/sha256.h"
+#include "snapshot/file_io.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -104,7 +105,7 @@ Result<StateFile> StateFile::open(io::Files& files, const std::string& dir, cons
     std::string content;
     const io::FileResult result = io::read_file(files, path, kStateFileBytesMax, content);
     if (result.error == ENOENT) return error(Errc::not_found, path + " is missing");
-    if (result.error != 0) return os_error(Errc::io, "cannot read " + path, result.error);
+    if (result.error != 0) return file_read_error(path, result.error);
 
     Sha256Hasher hasher;
     hasher.add(as_bytes(content));

@@ -69,9 +69,7 @@ public:
                 if (window_.error() != 0) return finish();  // unreadable rather than zero
                 if (looks_like_group(window_.read(kFirstGroupOffset, kBlockBytes), id_, kFirstGroupOffset))
                     return dump_without_header();
-                result_.is_unused = true;
-                add_line("unused", 0)("id", id_)("file_bytes", window_.file_bytes());
-                return finish();
+                return dump_unused();
             case BlockStatus::too_new:
                 report_corruption(0, SegmentPart::header, "the header was written by a newer version");
                 return finish();
@@ -94,10 +92,16 @@ private:
         dump_unverified_groups();
         return finish();
     }
+    SegmentDump dump_unused() {
+        result_.is_unused = true;
+        add_line("unused", 0)("id", id_)("file_bytes", window_.file_bytes());
+        for (uint64_t offset = kSealOffset; offset < window_.file_bytes() && window_.error() == 0;
+             offset += kBlockBytes)
+            window_.read(offset, kBlockBytes);
+        return finish();
+    }
     SegmentDump finish() {
-        if (window_.error() != 0)
-            report_corruption(window_.error_offset(), SegmentPart::file,
-                              fmt::format("read failed: {}", std::strerror(window_.error())));
+        report_read_error(SegmentPart::file);
         if (format_ == DumpFormat::none) result_.text.clear();
         return std::move(result_);
     }
@@ -109,6 +113,15 @@ private:
         ++result_.corruption_count;
         result_.corruptions.push_back({offset, part, position_.log.index, message});
         add_line("corruption", offset)("message", message);
+    }
+    /// If a read has failed since the last call, reports that as corruption of `part` and returns true.
+    bool report_read_error(SegmentPart part) {
+        if (window_.error() == 0) return false;
+        report_corruption(window_.first_error_offset(), part,
+                          fmt::format("read failed: {}{}", std::strerror(window_.error()),
+                                      part == SegmentPart::unused ? "; the block is unused" : ""));
+        window_.clear_error();
+        return true;
     }
 
     void dump_header(const SegmentHeader& header) {
@@ -125,7 +138,7 @@ private:
     void dump_seal() {
         Seal seal;
         switch (parse_seal(window_.read(kSealOffset, kBlockBytes), key_, seal)) {
-            case BlockStatus::zero: return;
+            case BlockStatus::zero: report_read_error(SegmentPart::seal); return;
             case BlockStatus::valid: break;
             default: report_corruption(kSealOffset, SegmentPart::seal, "the seal is corrupt or torn"); return;
         }
@@ -151,7 +164,7 @@ private:
             // no seal says that more groups must follow, the log ends here.
             std::optional<GroupHeader> later =
                 find_later_group(window_, key_, position_.offset, known_end_ != 0 ? known_end_ : window_.file_bytes());
-            if (!later && known_end_ == 0) return dump_torn_group(scanned);
+            if (!later && known_end_ == 0) return dump_open_end(scanned);
 
             is_complete_ = false;
             dump_corrupt_group(scanned, later);
@@ -171,6 +184,7 @@ private:
     void dump_corrupt_group(const ScannedGroup& scanned, const std::optional<GroupHeader>& later) {
         if (scanned.status == GroupStatus::bad_entries) {
             dump_group(scanned.header);
+            if (report_read_error(SegmentPart::group)) return;
             report_corruption(scanned.error_offset, SegmentPart::group,
                               fmt::format("corrupt entry: {}", text_of(scanned.entry_error)));
         } else if (scanned.status == GroupStatus::out_of_order) {
@@ -178,13 +192,20 @@ private:
             report_corruption(position_.offset, SegmentPart::group,
                               "the group is not contiguous with the previous group");
         } else {
+            const SegmentPart part =
+                later && is_contiguous(*later, position_) ? SegmentPart::marker : SegmentPart::group;
+            if (report_read_error(part)) return;
             report_corruption(
-                position_.offset, later && is_contiguous(*later, position_) ? SegmentPart::marker : SegmentPart::group,
+                position_.offset, part,
                 scanned.status == GroupStatus::zero ? "a group is missing" : "the group header is corrupt");
         }
     }
 
-    void dump_torn_group(const ScannedGroup& scanned) {
+    void dump_open_end(const ScannedGroup& scanned) {
+        if (window_.error() != 0 && !is_error_in_unused_part(window_, key_, position_.offset, scanned))
+            return void(report_read_error(SegmentPart::group));
+        report_read_error(SegmentPart::unused);
+
         if (scanned.status != GroupStatus::bad_entries) return;  // stale data in a recycled file
         result_.torn_offset = position_.offset;
         add_line("torn", position_.offset)(
@@ -196,6 +217,7 @@ private:
         if (footer_.offset == 0) return;
 
         const std::optional<Footer> footer = read_footer(window_, key_, footer_);
+        if (!footer && report_read_error(SegmentPart::footer)) return;
         if (!footer) return report_corruption(footer_.offset, SegmentPart::footer, "the footer is corrupt");
         add_line("footer", footer_.offset)("marks", footer->index.seek_points.size())(
             "term_runs", footer->index.term_runs.size())("memberships", footer->index.configs.size());
@@ -241,8 +263,8 @@ Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, Dump
     const size_t slash = path.rfind('/');
     std::optional<uint64_t> id = parse_segment_name(path.substr(slash == std::string::npos ? 0 : slash + 1));
     SegmentHeader header{};
-    ByteView block = window.read(0, sizeof header);
-    if (!id && block.size() == sizeof header) {
+    const ByteView block = id ? ByteView() : window.read(0, sizeof header);
+    if (block.size() == sizeof header) {
         std::memcpy(&header, block.data(), sizeof header);
         id = header.segment_id;
     }

@@ -23,6 +23,7 @@ enum class SegmentPart : uint8_t {
     group,   // a corrupt header or entry, or groups out of order
     marker,  // a lost group without entries; the next group continues from the same position
     footer,  // corrupt, or inconsistent with the groups
+    unused,  // an unreadable block that no group has reached
 };
 /// One corrupt location in a segment file.
 struct Corruption {

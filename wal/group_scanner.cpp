@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/shell_quote.h"
 
 namespace raftd::wal {
 
@@ -11,7 +12,7 @@ Error corruption_error(const std::string& path, uint64_t offset, const std::stri
     return error_in_file(Errc::damaged, {path, offset, message},
                          fmt::format("raftctl member replace NAME --local rebuilds this member; raftctl "
                                      "debug wal {} shows the corruption",
-                                     path));
+                                     shell_quote(path)));
 }
 
 GroupScanner::GroupScanner(std::string path, const SegmentHeader& header, const ScanBounds& bounds)
@@ -147,7 +148,9 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
         later = find_later_group(window, key_, position.offset,
                                  bounds_.end_offset != 0 ? bounds_.end_offset : window.file_bytes());
     const int read_error = window.error();
-    const uint64_t read_error_offset = window.error_offset();
+    const BlockRange unreadable{window.first_error_offset(), window.error_offset() + kBlockBytes};
+    const bool is_unused = read_error != 0 && end == KnownEnd::none && !later &&
+                           is_error_in_unused_part(window, key_, position.offset, scanned);
     window.clear_error();
 
     LaterGroup later_group = LaterGroup::none;
@@ -171,9 +174,14 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
         }
     }
 
-    // An unreadable block cannot be classified, so fail unless it is skipped or lies past the last group.
-    if (read_error != 0 && outcome != GroupOutcome::skip && end != KnownEnd::here)
-        return corruption_error(path_, read_error_offset, fmt::format("read failed: {}", std::strerror(read_error)));
+    // An unreadable block may hold anything, so fail unless it is skipped or certainly lies past the last group.
+    if (is_unused) {
+        result_.unreadable_unused = unreadable;
+        result_.warnings.push_back(
+            fmt::format("{} at byte {}: an unused block is unreadable{}", path_, unreadable.from, error_suffix));
+    } else if (read_error != 0 && outcome != GroupOutcome::skip && end != KnownEnd::here) {
+        return corruption_error(path_, unreadable.from, fmt::format("read failed: {}", std::strerror(read_error)));
+    }
     return apply_outcome(outcome, scanned, later);
 }
 

@@ -24,7 +24,8 @@ struct GroupScanResult {
     std::vector<Hole> holes;
     uint64_t torn_end = 0;                   // end offset of a torn group at `end` with a valid header, or 0
     std::vector<BlockRange> skipped_ranges;  // corrupt ranges that contained no live data
-    std::vector<std::string> warnings;       // one message per skipped range
+    BlockRange unreadable_unused;            // spans the unreadable blocks after the last group; usually empty
+    std::vector<std::string> warnings;       // one message per range above
 };
 /// Information from outside a segment's groups that tells a scan where they must end.
 struct ScanBounds {

@@ -258,8 +258,11 @@ Result<void> rebuild_footer(io::Files& files, const std::string& path) {
         return corruption_error(path, groups.end.offset,
                                 "the last group does not end at the offset recorded in the seal");
 
+    // An unreadable block can only be overwritten as a whole.
     const std::vector<std::byte> footer = encode_footer(key.id, groups.end.log, groups.index);
-    TRY_VOID(write_and_sync(files, file.id(), path, seal.end_offset, footer));
+    std::vector<std::byte> blocks = footer;
+    blocks.resize(round_up_to_block(footer.size()));
+    TRY_VOID(write_and_sync(files, file.id(), path, seal.end_offset, blocks));
 
     seal.footer_offset = seal.end_offset;
     seal.footer_bytes = footer.size();

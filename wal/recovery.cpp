@@ -40,6 +40,7 @@ public:
 
         // No file has been modified so far, so a rejected directory is left untouched.
         if (mode_ == RecoveryMode::repair) {
+            TRY_VOID(overwrite_unreadable());
             TRY_VOID(finish_rolls());
             TRY_VOID(remove_leftovers());  // first, so that a spare never becomes the oldest file
             TRY_VOID(remove_obsolete());
@@ -64,6 +65,7 @@ private:
     NextFileState next_file_state(const SegmentFile& file) const;
     SealState previous_seal_state(const SegmentFile* next) const;
     Result<FileBody> probe_file_body(SegmentFile& file);
+    void resolve_unreadable_seal(const SegmentFile& next, FileBody body);
     Result<void> read_segment(size_t i);
     void split_off_obsolete();
     Result<void> remove_obsolete();
@@ -73,6 +75,7 @@ private:
     void clip_holes();
     Result<void> check_base() const;
     Result<void> collect_terms_and_configs();
+    Result<void> overwrite_unreadable();
     Result<void> finish_rolls();
     Result<void> remove_leftovers();
     Result<void> repair_torn_end();
@@ -88,7 +91,8 @@ private:
     std::vector<SegmentFile*> segment_files_;   // the files that form the log, in order
     std::vector<SegmentFile*> obsolete_files_;  // segments discarded by a reset, oldest first
     std::vector<std::string> paths_to_remove_;
-    std::vector<SegmentIndex> indexes_;  // parallel to segment_files_
+    std::vector<SegmentIndex> indexes_;          // parallel to segment_files_
+    std::vector<BlockRange> unreadable_unused_;  // in the active segment
     bool is_hard_state_torn_ = false;
     bool sealed_has_holes_ = false;  // the most recently read sealed segment has holes
     uint64_t torn_end_ = 0;          // end offset of a torn final group with a valid header
@@ -190,9 +194,25 @@ Result<FileBody> Recovery::probe_file_body(SegmentFile& file) {
     return group ? FileBody::has_groups : FileBody::no_groups;
 }
 
+/// Counts an unreadable seal as blank if `next` proves that it was never written. A seal follows the header of the
+/// successor, and the only file that can be the successor is blank. In any other case, the seal counts as torn (H1).
+void Recovery::resolve_unreadable_seal(const SegmentFile& next, FileBody body) {
+    if (segment_files_.empty() || !segment_files_.back()->is_seal_unreadable) return;
+    SegmentFile& last = *segment_files_.back();
+    const bool is_only_candidate = next.id == last.id + 1 && &next == &all_files_.back();
+    const bool is_blank =
+        next.header_status == BlockStatus::zero && next.seal_status == BlockStatus::zero && body == FileBody::no_groups;
+    if (!is_only_candidate || !is_blank || next.read_error_offset) return;
+
+    last.seal_status = BlockStatus::zero;
+    unreadable_unused_.push_back({kSealOffset, kFirstGroupOffset});
+    log_files_.warnings.push_back(fmt::format("{} at byte {}: an unused block is unreadable", last.path, kSealOffset));
+}
+
 Result<void> Recovery::classify_files() {
     for (SegmentFile& file : all_files_) {
         TRY(body, probe_file_body(file));
+        resolve_unreadable_seal(file, body);
         FileOutcome outcome = decide_file(previous_seal_state(&file), next_file_state(file), body);
         if (file.read_error_offset && outcome == FileOutcome::corrupt)
             return corruption_error(file.path, *file.read_error_offset, "read failed");
@@ -236,6 +256,8 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
             break;
         case FileOutcome::corrupt:
             // The table gives only the verdict. The message names the file and the block that are most likely at fault.
+            if (!segment_files_.empty() && segment_files_.back()->is_seal_unreadable)
+                return corruption_error(last_path, kSealOffset, "read failed, and the segment has no valid successor");
             if (file == nullptr)
                 return corruption_error(path, kSealOffset, "the segment is sealed and its successor is missing");
             if (previous_seal_state(file) == SealState::torn)  // or an unsealed segment's seal block is corrupt
@@ -391,6 +413,7 @@ Result<void> Recovery::read_segment(size_t i) {
         log_files_.hard = groups.hard;
         log_files_.has_closing_marker = groups.has_closing_marker;
         torn_end_ = groups.torn_end;
+        if (groups.unreadable_unused.to != 0) unreadable_unused_.push_back(groups.unreadable_unused);
         is_hard_state_torn_ = groups.is_hard_state_torn;
     }
     result_.stats.bytes_read += window.bytes_read();
@@ -463,6 +486,18 @@ Result<void> Recovery::collect_terms_and_configs() {
     return {};
 }
 
+/// Overwrites the unreadable unused blocks of the active segment, which makes the disk replace their bad sectors. If
+/// the log ever ended just before such a block, recovery could not tell that it is unused.
+Result<void> Recovery::overwrite_unreadable() {
+    if (unreadable_unused_.empty()) return {};
+    const SegmentFile& active = *segment_files_.back();
+    io::ScopedFile file(files_, active.path, io::OpenMode::read_write);
+    if (!file) return io_error(active.path, "open", file.error());
+    for (const BlockRange& range : unreadable_unused_)
+        TRY_VOID(zero_range(file.id(), range.from, std::min(range.to, active.bytes)));
+    return {};
+}
+
 /// Seals each segment whose roll (the switch to the next segment) was interrupted.
 Result<void> Recovery::finish_rolls() {
     for (size_t i = 0; i + 1 < segment_files_.size(); ++i) {
@@ -527,7 +562,7 @@ Result<void> Recovery::remove_leftovers() {
 Result<void> Recovery::zero_range(io::FileId file, uint64_t from, uint64_t to) {
     if (to <= from) return {};
     if (int err = files_.fill_zeros(file, from, to).error; err != 0)
-        return io_error(segment_files_.back()->path, "clear the torn end of", err);
+        return io_error(segment_files_.back()->path, "clear the unused part of", err);
     if (int err = files_.sync(file).error; err != 0) return io_error(segment_files_.back()->path, "sync", err);
     result_.stats.torn_bytes += to - from;
     return {};

@@ -16,16 +16,20 @@ ByteView FileWindow::read(uint64_t offset, uint64_t bytes) {
     bytes = std::min(bytes, file_bytes_ - offset);
 
     if (offset < start_ || offset + bytes > start_ + window_.size()) {
-        uint64_t read_bytes = std::min(std::max(bytes, read_ahead_bytes_), file_bytes_ - offset);
+        // A disk can take seconds to give up on a sector, so a read-ahead that has failed is not repeated.
+        const uint64_t ahead_bytes = offset < failed_read_ahead_end_ ? 0 : read_ahead_bytes_;
+        uint64_t read_bytes = std::min(std::max(bytes, ahead_bytes), file_bytes_ - offset);
         window_.resize(read_bytes);
         io::FileResult result = files_.read(file_, offset, window_);
 
         // The error may be confined to the read-ahead, so retry with only the requested bytes.
         if (result.error != 0 && read_bytes > bytes) {
+            failed_read_ahead_end_ = offset + read_bytes;
             window_.resize(bytes);
             result = files_.read(file_, offset, window_);
         }
         if (result.error != 0) {
+            if (error_ == 0) first_error_offset_ = offset;
             error_ = result.error;
             error_offset_ = offset;
             result.bytes = 0;
@@ -130,6 +134,16 @@ std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, 
         if (parse_group_header(block, key, offset, header)) return header;
     }
     return std::nullopt;
+}
+
+bool is_error_in_unused_part(const FileWindow& window, SegmentKey key, uint64_t offset, const ScannedGroup& scanned) {
+    // A group with a valid header may have been synced, if its own blocks or the next header are unreadable.
+    const uint64_t next = offset + (scanned.status == GroupStatus::bad_entries ? scanned.header.group_bytes : 0);
+    if (window.first_error_offset() <= next) return false;
+
+    // A corrupt header does not say how far its group extends.
+    FileWindow probe = window.with_read_ahead(0);
+    return !looks_like_group(probe.read(next, kBlockBytes), key.id, next) && probe.error() == 0;
 }
 
 bool is_contiguous(const GroupHeader& later, const ScanPosition& position) {

@@ -28,6 +28,8 @@ public:
     int error() const { return error_; }
     /// Returns the file offset of the last failed read.
     uint64_t error_offset() const { return error_offset_; }
+    /// Returns the file offset of the first failed read since clear_error().
+    uint64_t first_error_offset() const { return first_error_offset_; }
     /// Resets error() to 0.
     void clear_error() { error_ = 0; }
 
@@ -35,7 +37,8 @@ private:
     io::Files& files_;
     io::FileId file_;
     uint64_t read_ahead_bytes_;
-    uint64_t file_bytes_ = 0, bytes_read_ = 0, error_offset_ = 0;
+    uint64_t file_bytes_ = 0, bytes_read_ = 0, error_offset_ = 0, first_error_offset_ = 0;
+    uint64_t failed_read_ahead_end_ = 0;  // reads before this offset do not read ahead
     int error_ = 0;
     uint64_t start_ = 0;  // file offset of window_
     std::vector<std::byte> window_;
@@ -92,6 +95,12 @@ ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& 
 /// Returns the first valid group header in the blocks strictly between the offsets `after` and `end`, or
 /// std::nullopt if there is none.
 std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, uint64_t after, uint64_t end);
+
+/// Returns true if the failed reads of `window` met only blocks that were never part of a synced group. Groups are
+/// contiguous, so the proof is a readable block before them where the next group would have begun, but did not (H2).
+///
+/// Requires: `scanned` is the invalid group at `offset`, and find_later_group() has found none up to the file's end.
+bool is_error_in_unused_part(const FileWindow& window, SegmentKey key, uint64_t offset, const ScannedGroup& scanned);
 
 /// Returns true if `later` continues the log exactly at `position`, which means that the groups lost in
 /// between had no entries.

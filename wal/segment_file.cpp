@@ -35,10 +35,13 @@ Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t&
             fmt::format("the file is shorter than its original size ({} bytes)", file.header.file_bytes));
     bytes_read += window.bytes_read();
 
-    // A read error in a file without a valid header is left to the caller, because the file may be an unused spare.
+    // A read error is left to the caller. The file may be an unused spare, and the next file may replace the seal.
     if (window.error() == 0) return {};
-    if (has_valid_header) return corruption_error(file.path, window.error_offset(), "read failed");
-    file.read_error_offset = window.error_offset();
+    file.is_seal_unreadable = has_valid_header;
+    if (has_valid_header)
+        file.seal_status = BlockStatus::corrupt;
+    else
+        file.read_error_offset = window.error_offset();
     return {};
 }
 

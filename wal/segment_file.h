@@ -17,6 +17,7 @@ struct SegmentFile {
     BlockStatus header_status = BlockStatus::zero;
     Seal seal{};
     BlockStatus seal_status = BlockStatus::zero;
+    bool is_seal_unreadable = false;            // the header is valid
     bool needs_seal = false;                    // a crash interrupted the roll to the next segment
     std::optional<uint64_t> read_error_offset;  // offset of a read error in a file without a valid header
 };
@@ -25,9 +26,9 @@ struct SegmentFile {
 /// failed sync, the cache may hold clean pages that never reached the disk.
 Result<void> sync_and_drop_cache(io::Files& files, const std::string& path);
 
-/// Reads the header and seal of `file.path` into `file`, and adds to `bytes_read`. An unreadable header is
-/// not an error and counts as BlockStatus::corrupt. Fails with Errc::io if the file cannot be opened, and
-/// with Errc::damaged if the header is valid but the file is truncated or its seal is unreadable.
+/// Reads the header and seal of `file.path` into `file`, and adds to `bytes_read`. An unreadable header or
+/// seal is not an error and counts as BlockStatus::corrupt. Fails with Errc::io if the file cannot be opened, and
+/// with Errc::damaged if the header is valid but the file is truncated.
 Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t& bytes_read);
 
 /// Returns the ID of the newest segment that begins at or before the snapshot `options.base`. The snapshot

@@ -3,7 +3,6 @@
 // state store is in that log.
 #include <algorithm>
 #include <cstring>
-#include <set>
 
 #include "base/format.h"
 #include "cli/framework/command.h"
@@ -81,6 +80,10 @@ struct AssembledLog {
     }
 };
 
+bool can_stop_recovery(wal::SegmentPart part) {
+    return part != wal::SegmentPart::footer && part != wal::SegmentPart::unused;
+}
+
 std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<ScannedSegment>& segments) {
     if (!run.identity || !run.current) return std::nullopt;
 
@@ -104,7 +107,7 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
     run.report.findings.pop_back();
     for (const ScannedSegment& scanned : segments)
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
-            if (scanned.file == finding.file && corruption.part != wal::SegmentPart::footer) return std::nullopt;
+            if (scanned.file == finding.file && can_stop_recovery(corruption.part)) return std::nullopt;
     run.report.findings.push_back(std::move(finding));
     return std::nullopt;
 }
@@ -112,7 +115,8 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
 Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruption& corruption,
                              const std::optional<AssembledLog>& log) {
     switch (corruption.part) {
-        case wal::SegmentPart::footer: return Severity::repairable;
+        case wal::SegmentPart::footer:
+        case wal::SegmentPart::unused: return Severity::repairable;
         case wal::SegmentPart::seal: return log ? Severity::repairable : Severity::corrupt;
         case wal::SegmentPart::marker: return log ? Severity::harmless : Severity::corrupt;
         case wal::SegmentPart::file:
@@ -133,11 +137,13 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
     // A segment that recovery would remove is either incomplete, or precedes the log.
     for (const ScannedSegment& scanned : segments) {
         if (log && log->is_torn(run.path(scanned.file))) {
-            if (scanned.id > log->files.segments.front().key.id) {
+            const bool is_unreadable =
+                std::ranges::count(scanned.dumped.corruptions, wal::SegmentPart::file, &wal::Corruption::part) != 0;
+            if (scanned.id > log->files.segments.front().key.id && !is_unreadable) {
                 run.add_finding(Severity::leftover, "log", scanned.file, "incomplete segment left by a crash");
                 continue;
             }
-            // The snapshot replaces this segment, so removing the file repairs its corruption.
+            // The segment is unused, or the snapshot replaces it, so removing the file repairs its corruption.
             for (const wal::Corruption& corruption : scanned.dumped.corruptions)
                 run.add_finding(Severity::repairable, "log", scanned.file, corruption.message, corruption.offset);
             continue;
@@ -202,31 +208,43 @@ bool run_wal_recovery(FsckRun& run, const AssembledLog& log) {
     return result.has_value();
 }
 
+/// Rebuilds a corrupt footer, which recovery leaves as it is. Returns how `corruption` in the segment `file` was
+/// repaired, or an empty string if it remains.
+std::string finish_repair(FsckRun& run, const std::string& file, const wal::Corruption& corruption, bool is_recovered) {
+    // What a failed repair has written may read back intact from the page cache without being durable.
+    if (corruption.part == wal::SegmentPart::footer) {
+        const bool is_written = !is_still_corrupt(run, file, corruption.part) ||
+                                wal::rebuild_footer(run.context.files, run.path(file)).has_value();
+        return is_written && !is_still_corrupt(run, file, corruption.part) ? "rebuilt from the segment's entry groups"
+                                                                           : "";
+    }
+
+    if (!is_recovered || is_still_corrupt(run, file, corruption.part)) return {};
+    return corruption.part == wal::SegmentPart::seal ? "rewritten from the next segment's header"
+                                                     : "overwritten with zeros";
+}
+
 /// If repairs are allowed, runs the recovery of the log, rebuilds corrupt footers, and marks the findings that this
 /// fixes.
 void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments, const std::optional<AssembledLog>& log) {
     if (!run.can_repair()) return;
     const bool is_recovered = log && run_wal_recovery(run, *log);
 
-    std::set<std::string> not_rebuilt;  // these may read back intact from the page cache without being durable
     for (const ScannedSegment& scanned : segments)
-        for (const wal::Corruption& corruption : scanned.dumped.corruptions)
-            if (corruption.part == wal::SegmentPart::footer &&
-                is_still_corrupt(run, scanned.file, wal::SegmentPart::footer) &&
-                !wal::rebuild_footer(run.context.files, run.path(scanned.file)))
-                not_rebuilt.insert(scanned.file);
+        for (const wal::Corruption& corruption : scanned.dumped.corruptions) {
+            const auto finding = std::ranges::find_if(run.report.findings, [&](const FsckFinding& each) {
+                return each.severity == Severity::repairable && each.file == scanned.file &&
+                       each.offset == corruption.offset;
+            });
+            if (finding != run.report.findings.end())
+                finding->repair_action = finish_repair(run, scanned.file, corruption, is_recovered);
+        }
 
-    // Mark the findings that the recovery and the rebuilt footers have repaired.
+    // Mark the files that the recovery has removed, and the torn end that it has truncated.
     int err = 0;
     const std::vector<std::string> remaining = run.context.files.list(run.path("wal"), err);
     for (FsckFinding& finding : run.report.findings) {
         if (finding.part != "log" || !finding.repair_action.empty() || !finding.file.starts_with("wal/")) continue;
-        const bool is_seal = finding.offset == wal::kSealOffset;
-        if (finding.severity == Severity::repairable &&
-            (is_seal ? is_recovered : !not_rebuilt.contains(finding.file)) &&
-            !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
-            finding.repair_action =
-                is_seal ? "rewritten from the next segment's header" : "rebuilt from the segment's entry groups";
 
         // The names in `remaining` lack the four characters of "wal/".
         const bool is_removed = std::ranges::find(remaining, finding.file.substr(4)) == remaining.end();
@@ -294,7 +312,7 @@ void fsck_state(FsckRun& run) {
     {
         auto store = run.context.store->open_existing();
         if (!store && store.error().code == Errc::not_found) return;
-        if (!store && store.error().code != Errc::damaged)  // an error such as a failed read is not corruption
+        if (!store && store.error().code != Errc::damaged)  // such as a lack of permission
             return void(run.add_finding(Severity::leftover, "state", "state",
                                         fmt::format("cannot be opened: {}; skipped", store.error().message)));
         if (!store) {

@@ -11,6 +11,7 @@
 #include "base/uuid.h"
 #include "daemon/requests/responses.h"
 #include "proto/control.pb.h"
+#include "snapshot/file_io.h"
 #include "state/command.h"
 
 namespace raftd::daemon {
@@ -59,7 +60,8 @@ struct BackupRequests::Job {
             files.close(file);
         }
 
-        const Errc code = result.error == ENOENT ? Errc::damaged : Errc::io;  // a pinned file must exist
+        // A pinned file must exist.
+        const Errc code = result.error == ENOENT ? Errc::damaged : snapshot::code_of_read_error(result.error);
         if (result.error != 0) error = raftd::os_error(code, path, result.error);
         if (result.error == 0 && result.bytes != buffer.size())
             error = raftd::error(Errc::damaged, path + " is shorter than its size in the snapshot manifest");

@@ -8,6 +8,7 @@
 #include "base/layout.h"
 #include "daemon/storage/entry_fetcher.h"
 #include "proto/frame.h"
+#include "snapshot/file_io.h"
 
 namespace raftd::daemon {
 namespace {
@@ -40,6 +41,7 @@ struct FileServer::Job {
     // Results:
     proto::FileChunk chunk{};
     uint32_t bytes = 0;
+    int read_error = 0;        // the errno value if the file could not be opened or read
     std::string corrupt_file;  // the file's name if it is corrupt
 
     void run(io::Files& files) noexcept { chunk.code = static_cast<uint32_t>(read(files)); }
@@ -53,10 +55,9 @@ struct FileServer::Job {
         if (manifest) name.resize(std::min(name.find(' '), name.size()));  // `name hash`
         if (!is_safe_name(name)) return proto::FileCode::gone;
 
-        int err = 0;
         const std::string path = dir + "/" + name;
-        io::FileId file = files.open(path, io::OpenMode::read, err);
-        if (file == io::kNoFile) return err == ENOENT ? proto::FileCode::gone : proto::FileCode::failed;
+        io::FileId file = files.open(path, io::OpenMode::read, read_error);
+        if (file == io::kNoFile) return read_error == ENOENT ? proto::FileCode::gone : proto::FileCode::failed;
         const proto::FileCode code = read_open(files, file);
         files.close(file);
 
@@ -84,6 +85,7 @@ struct FileServer::Job {
         std::byte footer[kFooterBytes];
         const uint64_t footer_bytes = std::min(size.bytes, kFooterBytes);
         io::FileResult result = files.read(file, size.bytes - footer_bytes, {footer, footer_bytes});
+        read_error = result.error;
         if (result.error != 0 || result.bytes != footer_bytes) return proto::FileCode::failed;
         chunk.tag = checksum({footer, footer_bytes}, size.bytes);
         if (request.tag != 0 && request.tag != chunk.tag) return proto::FileCode::changed;
@@ -91,6 +93,7 @@ struct FileServer::Job {
         if (request.offset >= size.bytes) return proto::FileCode::ok;  // end of file
         const uint64_t length = std::min<uint64_t>(buffer.size(), size.bytes - request.offset);
         result = files.read(file, request.offset, {buffer.data(), length});
+        read_error = result.error;
         if (result.error != 0 || result.bytes != length) return proto::FileCode::failed;
         bytes = static_cast<uint32_t>(length);
         chunk.checksum = checksum({buffer.data(), length});
@@ -178,11 +181,11 @@ void FileServer::record_served(const Job& job) {
 }
 
 void FileServer::on_file_read(Job& job) {
-    // A file that is missing although the snapshot lists it needs a repair, like a corrupt one.
+    // A file that is missing or unreadable although the snapshot lists it needs a repair, like a corrupt one.
     const std::string name(requested_name(job.request));
-    const bool gone = static_cast<proto::FileCode>(job.chunk.code) == proto::FileCode::gone;
+    const bool is_lost = job.read_error == ENOENT || snapshot::code_of_read_error(job.read_error) == Errc::damaged;
     const bool repairable = snapshot::is_archive_name(name) || snapshot::is_state_file_name(name);
-    if (gone && repairable && files_.is_live_file(name)) job.corrupt_file = name;
+    if (is_lost && repairable && files_.is_live_file(name)) job.corrupt_file = name;
     if (!job.corrupt_file.empty()) reader_.corrupt_files().insert(job.corrupt_file);
 
     auto found = transfers_.find(job.conn);

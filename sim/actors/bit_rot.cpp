@@ -22,6 +22,8 @@ struct SegmentLayout {
     bool sealed = false;
     bool closed = false;  // the last group is only a marker proving that the previous group was synced
     uint64_t footer_at = 0, footer_bytes = 0;
+    uint64_t end = wal::kFirstGroupOffset;  // after the last group
+    bool is_end_torn = false;               // the block at `end` has a corrupt header
     std::vector<GroupExtent> groups;
 };
 
@@ -68,7 +70,10 @@ std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::s
             {at, used_bytes(file, at, group), group.hard.number, group.entry_count != 0, Index{first.index}});
         layout.closed = group.entry_count == 0 && group.hard.state == hard;
         hard = group.hard.state;
+        layout.end = at + group.group_bytes;
     }
+
+    layout.is_end_torn = layout.end < file.size() && wal::looks_like_group(file.subspan(layout.end), *id, layout.end);
     return layout;
 }
 
@@ -109,7 +114,55 @@ std::optional<std::string> wipe_groups(SimStorage& storage, const SegmentLayout&
     return (is_end ? "end of " : "range of ") + layout.path;
 }
 
+/// Makes a sector of one of `paths` unreadable. In a segment, prefers the blocks around the end of the groups.
+std::optional<std::string> break_any_sector(SimStorage& storage, const std::vector<std::string>& paths,
+                                            Random& random) {
+    if (paths.empty()) return std::nullopt;
+    const std::string& path = paths[random.below(paths.size())];
+    uint64_t at = random.below(storage.size_of(path));
+    if (const auto layout = read_layout(storage, path); layout && random.chance(0.7))
+        at = layout->end - wal::kFirstGroupOffset + random.below(4 * wal::kBlockBytes);
+    storage.make_unreadable(path, at, 1);
+    return "sector of " + path;
+}
+
+const char* break_spare(SimStorage& storage, const std::string& path, Random& random) {
+    // The newest segment is a spare only if its header is still blank.
+    if (!path.ends_with(".wal") || storage.size_of(path) < wal::kFirstGroupOffset) return nullptr;
+    if (!wal::is_all_zero(ByteView(storage.visible_bytes(path)).first(wal::kBlockBytes))) return nullptr;
+    storage.make_unreadable(path, random.below(storage.size_of(path)), 1);
+    return "spare_unreadable";
+}
+
+const char* break_unused_block(SimStorage& storage, const std::string& path, Random& random) {
+    const std::optional<SegmentLayout> layout = read_layout(storage, path);
+    if (!layout || layout->is_end_torn || storage.visible_bytes(path) != storage.durable_bytes(path)) return nullptr;
+    // The block at the end itself could hold a group, for all that recovery knows.
+    const uint64_t from = layout->end + wal::kBlockBytes;
+    if (from >= storage.size_of(path)) return nullptr;
+    storage.make_unreadable(path, from + random.below(random.chance(0.5) ? 1 : storage.size_of(path) - from), 1);
+    return "unused_unreadable";
+}
+
+const char* break_boots_copy(SimStorage& storage, const std::string& path, Random& random) {
+    const auto boots = snapshot::parse_boots(storage.durable_bytes(path));
+    if (!boots || boots->current_copies != 2 || storage.visible_bytes(path) != storage.durable_bytes(path))
+        return nullptr;
+    storage.make_unreadable(path, random.below(2) * storage.size_of(path) / 2 + random.below(2) * wal::kBlockBytes, 1);
+    return "boots_unreadable";
+}
+
 }  // namespace
+
+const char* make_redundant_sector_unreadable(SimStorage& storage, const std::string& dir, Random& random) {
+    if (storage.has_bad_sectors()) return nullptr;
+    const std::vector<std::string> paths = storage.paths();  // the segments come last
+    switch (random.below(3)) {
+        case 0: return break_spare(storage, paths.back(), random);
+        case 1: return break_unused_block(storage, paths[paths.size() - 2], random);
+        default: return break_boots_copy(storage, layout::boots_file(dir), random);
+    }
+}
 
 snapshot::BootState synced_boots(const SimStorage& storage, const std::string& dir) {
     auto found = snapshot::parse_boots(storage.durable_bytes(layout::boots_file(dir)));
@@ -142,6 +195,8 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
         corrupt_range(storage, path, from, bytes, random);
         return std::string(part) + " of " + path;
     };
+
+    if (random.chance(0.25)) return break_any_sector(storage, random.chance(0.5) ? segments : other_files, random);
 
     const uint64_t kind = random.below(9);
     if (kind == 0 && !other_files.empty()) {

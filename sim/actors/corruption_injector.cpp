@@ -58,11 +58,14 @@ bool CorruptionInjector::lose_disk(uint32_t member) {
     return true;
 }
 
-/// Flips a bit in the first frame, which every reader of the whole file needs.
+/// Damages the first frame, which every reader of the whole file needs.
 bool CorruptionInjector::rot_file(uint32_t member, const snapshot::ArchiveInfo& file) {
     constexpr uint64_t kFrameBytesMin = 32;
-    return cluster_.storage(member).flip_bit(path_of(file), random_.below(kFrameBytesMin),
-                                             static_cast<int>(random_.below(8)));
+    SimStorage& storage = cluster_.storage(member);
+    const uint64_t at = random_.below(kFrameBytesMin);
+    if (random_.chance(0.7)) return storage.flip_bit(path_of(file), at, static_cast<int>(random_.below(8)));
+    storage.make_unreadable(path_of(file), at, 1);
+    return storage.exists(path_of(file));
 }
 
 bool CorruptionInjector::can_rot_source(uint32_t member) const {

@@ -4,7 +4,7 @@
 #include <cerrno>
 
 #include "base/format.h"
-#include "wal/format.h"
+#include "sim/actors/bit_rot.h"
 
 namespace raftd::sim {
 namespace {
@@ -252,7 +252,7 @@ void FaultInjector::crash(uint32_t member) {
     }
 
     if (random_.chance(0.25)) inject_store_fault(member);
-    if (random_.chance(0.1)) break_spare_segment(member);
+    if (random_.chance(0.2)) break_redundant_sector(member);
     cluster_.start_in(member, random_.chance(0.3) ? milliseconds(5) : random_duration());
 }
 
@@ -518,7 +518,11 @@ void FaultInjector::inject_store_fault(uint32_t member) {
     coverage_.hit(CoveragePoint::store_spoiled);
     SimStoreDisk& store = cluster_.store(member);
 
-    switch (random_.below(5)) {
+    switch (random_.below(6)) {
+        case 5:
+            record("store_unreadable", member);
+            store.make_unreadable();
+            break;
         case 4:
             record("store_read_only", member);
             store.fail_at(1, true);
@@ -564,16 +568,11 @@ void FaultInjector::arm_kill(uint32_t member) {
     };
 }
 
-/// The preallocated next segment holds no data, so an unreadable sector in it must not prevent a start.
-void FaultInjector::break_spare_segment(uint32_t member) {
-    SimStorage& storage = cluster_.storage(member);
-    const std::string path = storage.paths().back();
-    // The newest segment is a spare only if its header is still blank.
-    if (!path.ends_with(".wal") || storage.size_of(path) < wal::kFirstGroupOffset) return;
-    if (!wal::is_all_zero(ByteView(storage.visible_bytes(path)).first(wal::kBlockBytes))) return;
-
-    record("spare_unreadable", member);
-    storage.make_unreadable(path, random_.below(storage.size_of(path)), 1);
+/// An unreadable sector that holds no data, or only a copy, must not prevent a start.
+void FaultInjector::break_redundant_sector(uint32_t member) {
+    if (cluster_.is_corrupt_or_stale(member)) return;
+    if (const char* kind = make_redundant_sector_unreadable(cluster_.storage(member), Cluster::kDataDir, random_))
+        record(kind, member);
 }
 
 /// Makes a random member's disk slow, hung, full or failing for a while.

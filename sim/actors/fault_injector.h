@@ -69,7 +69,7 @@ private:
     void inject_store_fault(uint32_t member);
     void arm_power_loss(uint32_t member);
     void arm_kill(uint32_t member);
-    void break_spare_segment(uint32_t member);
+    void break_redundant_sector(uint32_t member);
     void inject_disk_fault();
     void fail_file_writes(uint32_t member);
     void strand(uint32_t member);

@@ -41,6 +41,7 @@ public:
         return disk_.recent_.empty() ? disk_.base_marker_ : std::optional(disk_.recent_.back().marker);
     }
     Result<void> for_each(const std::function<void(std::string_view, std::string_view)>& visit) const override {
+        if (disk_.is_unreadable_) return os_error(Errc::damaged, "state", EIO);
         std::map<std::string, std::string> keys = disk_.base_;
         for (const state::StoreBatch& batch : disk_.recent_) apply_batch(batch, keys);
         for (const auto& [key, value] : keys) visit(key, value);
@@ -75,7 +76,7 @@ void SimStoreDisk::delete_all() {
     base_marker_.reset();
     recent_.clear();
     synced_ = 0;
-    is_corrupt_ = false;
+    is_corrupt_ = is_unreadable_ = false;
 }
 
 void SimStoreDisk::roll_back(size_t batches) {

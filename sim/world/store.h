@@ -21,6 +21,8 @@ public:
     void roll_back(size_t batches);
     /// Marks the store as corrupt, so that opening it fails with Errc::damaged until it is deleted.
     void corrupt() { is_corrupt_ = true; }
+    /// Makes reading the keys fail with EIO until the store is deleted.
+    void make_unreadable() { is_unreadable_ = true; }
     /// Replaces the contents with those of another machine's store.
     void copy_from(const SimStoreDisk& other);
     /// Makes the `n`th operation from now fail and, if `permanent` is true, all later operations too. 0
@@ -46,7 +48,7 @@ private:
     std::optional<state::AppliedMarker> base_marker_;
     std::deque<state::StoreBatch> recent_;
     size_t synced_ = 0;  // the number of synced batches at the front of recent_
-    bool is_corrupt_ = false;
+    bool is_corrupt_ = false, is_unreadable_ = false;
     uint64_t fail_at_ = 0, operations_ = 0;
     bool fail_permanently_ = false, has_failed_ = false;
 };

@@ -169,10 +169,11 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     const std::string path = layout::boots_file(dir);
     std::string content;
     const int read_error = read_boots(files, path, content);
-    if (read_error != 0 && read_error != ENOENT) return file_error("cannot read", path, read_error);
+    const bool is_lost = read_error == ENOENT || code_of_read_error(read_error) == Errc::damaged;
+    if (read_error != 0 && !is_lost) return file_read_error(path, read_error);
 
     const ByteView bytes = as_bytes(content);
-    auto parsed = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("the file is missing"));
+    auto parsed = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("the file is lost"));
     const uint64_t version = (parsed ? parsed->version : 0) + 1;
     const std::vector<std::byte> copy = encode_copy(boots, version);
 
@@ -183,7 +184,10 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     const io::ScopedFile file(files, path, io::OpenMode::read_write);
     if (!file) return file_error("cannot open", path, file.error());
     const uint64_t half = bytes.size() / 2, older_offset = parsed->newest_copy == 0 ? half : 0;
-    TRY_VOID(write_copy(files, file.id(), path, older_offset, copy));
+    // A corrupt copy may have an unreadable block anywhere, and such a block can only be overwritten as a whole.
+    std::vector<std::byte> older = copy;
+    if (parsed->is_copy_corrupt) older.resize(half);
+    TRY_VOID(write_copy(files, file.id(), path, older_offset, older));
     return write_copy(files, file.id(), path, half - older_offset, copy);
 }
 

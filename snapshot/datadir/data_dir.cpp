@@ -171,7 +171,7 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     const std::string boots_path = layout::boots_file(path);
     err = read_boots(files, boots_path, bytes);
     if (err == ENOENT) return error(Errc::damaged, boots_path + " is missing");
-    if (err != 0) return file_error("cannot read", boots_path, err);
+    if (err != 0) return file_read_error(boots_path, err);
     auto boots = parse_boots(as_bytes(bytes));
     if (!boots) return with_data_dir(boots.error(), path);
     data_dir.boots = std::move(boots->boots);

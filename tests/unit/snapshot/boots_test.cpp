@@ -51,7 +51,7 @@ TEST(BootsFile, OneReadableCopyIsEnough) {
             std::string content;
             const bool is_usable = is_first_readable || is_second_readable;
             ASSERT_EQ(read_boots(files, "d/boots", content), is_usable ? 0 : EIO);
-            EXPECT_EQ(write_boots(files, "d", boots_with_peers(4)).has_value(), is_usable);
+            EXPECT_TRUE(write_boots(files, "d", boots_with_peers(4)));
             if (!is_usable) continue;
             EXPECT_EQ(parse_boots(as_bytes(content)).value().boots.peers.size(), 3u);
         }

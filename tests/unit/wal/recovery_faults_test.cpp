@@ -343,7 +343,7 @@ TEST(WalRecoveryFaults, OverwritesUnreadableBlockOnlyIfItIsUnused) {
         sim::SimFiles files(rig.storage);
         const std::vector<Corruption> found = dump_segment(files, path, DumpFormat::none).value().corruptions;
         ASSERT_EQ(found.size(), 1u);
-        EXPECT_EQ(found[0].part != SegmentPart::group, is_unused);
+        EXPECT_EQ(found[0].part == SegmentPart::unused, is_unused);
         ASSERT_EQ(rig.start(), is_unused) << rig.failure_message();
         EXPECT_EQ(dump_segment(files, path, DumpFormat::none).value().corruption_count, is_unused ? 0u : 1u);
     }
