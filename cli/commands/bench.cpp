@@ -1,6 +1,5 @@
 // `raftctl bench` measures the cluster's throughput and latency as seen by one client.
 #include <sys/resource.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <deque>
@@ -212,9 +211,8 @@ std::string format_bench_stats(const BenchStats& stats, const BenchAppendOptions
     return text;
 }
 
-/// Benchmark records stay in the log, so an interactive user must confirm if the log is not empty, in case
-/// this is the wrong cluster. Scripts only get a warning, because no data is lost. Returns what the command must
-/// return if the benchmark must not run.
+/// Benchmark records stay in the log and reach its consumers, so the user must confirm if the log is not empty, in case
+/// this is the wrong cluster. Returns what the command must return if the benchmark must not run.
 std::optional<Result<Report>> confirm_if_log_in_use(const Context& context, ClusterConnection& connection, bool yes) {
     const auto log = connection.client.retention();
     if (!log) return log.error();
@@ -222,10 +220,7 @@ std::optional<Result<Report>> confirm_if_log_in_use(const Context& context, Clus
 
     const std::string loss = fmt::format("permanently append random records to a log that already has {}",
                                          format_count(log->next_lsn - log->first_lsn, "record"));
-    if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1)
-        return confirm(context, connection.cluster, {}, loss);
-    print_warning(context, "this will " + loss);
-    return std::nullopt;
+    return confirm(context, connection.cluster, {}, loss);
 }
 
 Result<Report> bench_append(const Context& context, const BenchAppendOptions& options) {
