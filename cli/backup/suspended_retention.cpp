@@ -88,6 +88,7 @@ std::string describe_restore_loss(const SuspendedRetention& retention) {
         losses.push_back("drop " + format_count(retention.dropped_cursors.size(), "cursor"));
     if (!retention.topic_losses.empty()) losses.emplace_back("omit the data named above");
     if (retention.is_time_unreliable) losses.emplace_back("risk ending at the wrong record");
+    if (retention.ends_early) losses.emplace_back("end before the LSN in --to");
     return fmt::format("{}", fmt::join(losses, " and "));
 }
 

@@ -21,6 +21,7 @@ struct SuspendedRetention {
     std::vector<backup::SourceCursor> dropped_cursors;
     bool has_paused_rules = false;
     bool is_time_unreliable = false;  // the timestamps may not tell which entries precede the time in --to
+    bool ends_early = false;          // the LSN in --to is inside an append, which the restore omits
     state::TopicLosses topic_losses;
 };
 

@@ -462,7 +462,8 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
     }
 
     const uint64_t last = raw(source.last.lsn_next) - 1;
-    if (upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
+    suspended.ends_early = upto && upto->by == RestoreTarget::By::lsn && last < upto->value;
+    if (suspended.ends_early)
         print_warning(context, fmt::format("LSN {} is not the end of its batch or atomic append, which a restore "
                                            "never splits; the last restored record is LSN {}",
                                            upto->value, last));
