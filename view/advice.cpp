@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/format.h"
+#include "base/shell_quote.h"
 #include "base/uuid.h"
 #include "view/backup.h"
 
@@ -143,7 +144,7 @@ std::string recovery_hint(const ClusterView& view, const std::map<std::string, L
         "--force-new-cluster {}",
         hint, describe_newer_logs(view, *survivor, lost), compare_with_backup(*survivor, newer),
         newer != nullptr ? "the backup" : survivor->name, is_local ? "" : " on the machine of " + survivor->name,
-        source);
+        shell_quote(source));
 }
 
 Finding with_restart_hint(Finding finding, std::vector<std::string> members) {
@@ -176,7 +177,7 @@ Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo
             fmt::format("{} is listening on {}, but cluster.toml has {}", name, process.client_address, member.client),
             fmt::format("set client = \"{}\" in cluster.toml; then, to change the address, run raftctl "
                         "member set {} --client {}",
-                        process.client_address, name, member.client)};
+                        process.client_address, name, shell_quote(member.client))};
 
     // A refused connection means that the port is closed. Only a timeout suggests that the
     // process is hung.

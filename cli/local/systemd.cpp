@@ -93,7 +93,8 @@ Error systemctl_error(const Context& context, const SystemdUnit& unit, const Pro
 }
 
 Result<void> send_unit_command(const Context& context, const SystemdUnit& unit, const std::string& verb) {
-    print_note(context, fmt::format("systemctl {}{} {}", unit.is_user_unit ? "--user " : "", verb, unit.name));
+    print_note(context,
+               fmt::format("systemctl {}{} {}", unit.is_user_unit ? "--user " : "", verb, shell_quote(unit.name)));
     TRY(output, run_systemctl(unit.is_user_unit, {"--no-block", verb, unit.name}));
     if (output.exit_code != 0) return systemctl_error(context, unit, output);
     return {};

@@ -682,9 +682,9 @@ void mark_revoked(std::vector<CertificateFile>& certificates, const std::vector<
 /// Returns the command, without --into, that issues a certificate like `info` to the user `principal`.
 static std::string format_issue_command(const CertificateInfo& info, const Principal& principal) {
     std::string hosts;
-    for (const std::string& host : info.hosts) hosts += " --host " + host;
-    return fmt::format("raftctl tls {} {}{} {}", hosts.empty() ? "client" : "gateway", principal.name, hosts,
-                       format_permission_flags(principal.permissions));
+    for (const std::string& host : info.hosts) hosts += " --host " + shell_quote(host);
+    return fmt::format("raftctl tls {} {}{} {}", hosts.empty() ? "client" : "gateway", shell_quote(principal.name),
+                       hosts, format_permission_flags(principal.permissions));
 }
 
 std::string renewal_hint(const CertificateFile& certificate, bool can_sign_here) {

@@ -1,5 +1,7 @@
 #include "client/session/producer.h"
 
+#include "base/shell_quote.h"
+
 namespace raftd::client {
 
 std::shared_ptr<const Error> make_shared_error(Errc code, std::string message, std::string hint) {
@@ -54,7 +56,7 @@ void Producer::expire() {
         state_ = State::expired;
         terminal_error_ = make_shared_error(
             Errc::conflict, "producer " + options_.producer + " has expired: it was closed, or was evicted while idle",
-            "raftctl append --producer " + options_.producer +
+            "raftctl append --producer " + shell_quote(options_.producer) +
                 " --resume, with the same input, continues after the last committed record");
         return;
     }

@@ -22,6 +22,7 @@ import tempfile
 
 import defaults  # noqa: F401 (registers its rules)
 import documents  # noqa: F401 (registers its rules)
+import hints  # noqa: F401 (registers its rule)
 import queues  # noqa: F401 (registers its rule)
 import sizes  # noqa: F401 (registers its rules)
 import statements  # noqa: F401 (registers its rules)
