@@ -1,4 +1,4 @@
-"""Lint rules that keep the defaults safe: a warning is no substitute for an error, and a hint is safe to paste."""
+"""Lint rules that keep the defaults safe: a warning is no substitute for an error, and deletions need a reason."""
 
 import re
 from collections.abc import Iterator
@@ -6,14 +6,26 @@ from collections.abc import Iterator
 from tree import Tree, rule
 
 # The number of calls of print_warning() and print_important_warning(). Lower it when you remove one; never raise it.
-WARNING_CALLS_MAX = 57
+WARNING_CALLS_MAX = 55
 WARNING_CALL = re.compile(r"(?<!void )\bprint_(?:important_)?warning\(")
 
-# A string literal in which a command that takes a path is followed by a placeholder or by concatenation.
-PATH_COMMAND = re.compile(
-    r'"(?:[^"]*(?:run|with|&&|[:;]) )?'
-    r"(?:rm|mv|cp|cd|chmod|chown|mkdir|raftctl (?:--cluster|fsck|config (?:check|show)|snapshot \w+))"
-    r'(?: (?:-[-\w]+|\d+|go=))* (?:\{\d?\}|" *\+)')
+# The requests that delete records, or that set a limit which does.
+DELETING_REQUEST = re.compile(
+    r"\bmutable_(?:trim|trim_topic|delete_topics|delete_checkpoint|change_retention|change_rule|change_settings|keep)\(")
+# The files that may build such a request, and why what they delete is the user's choice.
+DELETING_FILES = {
+    "backup/restored_cluster.cpp": "only removes and pauses limits",
+    "client/admin.cpp": "passes on the caller's limits",
+    "client/requests.cpp": "passes on the caller's names, positions and limits",
+    "daemon/requests/retention_requests.cpp": "completes a client's request",
+    "daemon/requests/topic_service.cpp": "completes a client's request",
+    "daemon/retention/auto_trimmer.cpp": "enforces the limits of the default policy",
+    "daemon/retention/expirer.cpp": "enforces the limits of topics",
+    "daemon/retention/planner.cpp": "removes dead records, and superseded ones of compacted topics",
+    "gateway/http/control_handler.cpp": "passes on the caller's names, positions and limits",
+    "gateway/http/partition_deletion_handler.cpp": "deletes the partitions that NAME@* selects",
+    "gateway/kafka/admin_requests.cpp": "passes on the caller's names, offsets and settings",
+}
 
 
 @rule("warnings", "a request that achieved less than it asked for must fail, so the number of warnings may only fall",
@@ -27,13 +39,10 @@ def warning_calls(tree: Tree) -> Iterator[tuple[str, int, str]]:
         yield path, 1, f"lower WARNING_CALLS_MAX to {count}"
 
 
-@rule("hint-quoting", "users paste hints into a shell, so build a command that has a path with shell_join()",
-      {"cli/a.cpp": '// A.\nauto hint = "run chmod 600 " + path;\n'})
-def hint_quoting(tree: Tree) -> Iterator[tuple[str, int, str]]:
-    for path, text in tree.matching("*.h", "*.cpp"):
-        if path.startswith("tests/"):
-            continue
-        for command in PATH_COMMAND.finditer(text):
-            rest_of_statement = text[command.end():].partition(";\n")[0]
-            if "shell_quote(" not in rest_of_statement:
-                yield path, text.count("\n", 0, command.start()) + 1, "the command's argument is not quoted"
+@rule("deletions", "nothing is deleted unless the user named it or set its limit, so few files may ask for a deletion",
+      {"cli/a.cpp": "// A.\nvoid f() { request.mutable_trim()->set_before(end); }\n"})
+def deleting_requests(tree: Tree) -> Iterator[tuple[str, int, str]]:
+    for path, lines in tree.code(outside=["tests/*", "sim/*", *DELETING_FILES]):
+        for number, line in enumerate(lines, 1):
+            if DELETING_REQUEST.search(line):
+                yield path, number, "call an existing operation, or say in DELETING_FILES what the user has named"

@@ -45,6 +45,7 @@ raftd_add_unit_tests(daemon ci
         requests/replicated_requests_test.cpp
         requests/snapshot_requests_test.cpp
         requests/topic_requests_test.cpp
+        retention/absent_limits_test.cpp
         retention/auto_trimmer_test.cpp
         retention/cleaner_test.cpp
         retention/planner_test.cpp
