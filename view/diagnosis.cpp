@@ -273,9 +273,9 @@ private:
         if (advertised.empty() || advertised == dialed) return finding;
         finding.message += fmt::format("; {} is listening on {}", to.name, advertised);
 
-        std::string command = fmt::format("raftctl member set {} --peer {}", to.name, advertised);
+        std::string command = fmt::format("raftctl member set {} --peer {}", to.name, shell_quote(advertised));
         const auto client = [&](const MemberView& observer) { return member_info(to, observer).client(); };
-        if (client(to) != client(from)) command += " --client " + client(to);
+        if (client(to) != client(from)) command += " --client " + shell_quote(client(to));
         finding.hint = view_.leader != nullptr
                            ? command
                            : fmt::format("set that address for {0} in {1}'s cluster.toml, then run raftctl restart {1}",

@@ -83,8 +83,8 @@ const std::vector<Route> kRoutes{
      "follows the log.",
      {{"from", ParamType::location, "where to start: an LSN, `first`, `end`, `@TIME` or `-2h`"},
       {"last", ParamType::number,
-       "start this many records before the end. Without a start, a read of a topic that does not follow starts at "
-       "position 1, and the default is otherwise 10"},
+       "start this many records before the end. Without a start, a read returns all records, or the last 10 if it "
+       "follows"},
       {"to", ParamType::location, "where to stop, inclusive: an LSN, `end`, `@TIME` or `-2h`"},
       {"count", ParamType::number, "stop after this many records"},
       {"follow", ParamType::flag, "keep the response open and send new records as they are committed"},

@@ -86,7 +86,7 @@ class Members(clusters.Cluster):
         return writer.bytes_sent
 
     def load(self, seconds, *flags):
-        done = self.run("bench", "append", "--duration", f"{seconds:g}s", "-o", "json", *flags,
+        done = self.run("bench", "append", "--yes", "--duration", f"{seconds:g}s", "-o", "json", *flags,
                         timeout=seconds + clusters.TIMEOUT)
         return json.loads(done.stdout)
 
@@ -134,7 +134,7 @@ class Comparison:
         names = cluster.names
         before = {name: (cluster.counters(name)["archived_bytes"], cluster.pool_seconds(name)) for name in names}
         process = subprocess.Popen(
-            ["raftctl", "bench", "append", "--duration", f"{self.options.seconds:g}s", "-o", "json", *flags],
+            ["raftctl", "bench", "append", "--yes", "--duration", f"{self.options.seconds:g}s", "-o", "json", *flags],
             cwd=cluster.dir, env=clusters.ENVIRONMENT, stdout=subprocess.PIPE)
         begin, low = time.monotonic(), {}  # low: each member's last sample with the log below twice its target size
         while process.poll() is None:

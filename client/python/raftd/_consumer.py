@@ -118,7 +118,7 @@ class Consumer:
             if cursor["name"] == self._name and cursor.get("topic"):
                 raise Refused("conflict", f"cannot create cursor {self._name} for the entire log: topic "
                               f"{cursor['topic']} has a cursor with that name",
-                              "pass topic=; to consume the entire log, call set_cursor() first")
+                              "pass topic=; to consume the entire log, first call set_cursor() with expect_lsn=0")
         return self._find_first()
 
     def _find_first(self):

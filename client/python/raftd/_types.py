@@ -136,11 +136,12 @@ class Retention:
 
 @dataclasses.dataclass(frozen=True)
 class Remnant:
-    """What a topic's policy keeps despite an erasure, such as the deleted keys in its tombstones.
+    """What remains despite an erasure, such as the deleted keys in a topic's tombstones.
 
     Attributes:
-        kind: "tombstones_kept", "tombstone_age", "compaction_off" or a value of a later version.
-        topic: The topic's name.
+        kind: "tombstones_kept", "tombstone_age", "compaction_off", "not_compacted", "backups" or a value of a later
+            version.
+        topic: The topic's name, or "" for "backups".
         message: What remains, for people.
         hint: How to remove it, for people.
     """
@@ -156,7 +157,7 @@ class Erased:
     """The result of an erasure.
 
     Attributes:
-        remnants: What the topics' policies keep. Empty unless the call has waited for the superseded records.
+        remnants: What topics and backups keep. Empty unless the call has waited.
     """
 
     remnants: tuple[Remnant, ...] = ()

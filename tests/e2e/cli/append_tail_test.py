@@ -239,11 +239,11 @@ class Messages(unittest.TestCase):
             output = cluster.run("retention", "set", "--records", 20).stderr
             self.assertRegex(output, "^retained: 10 records from LSN 991, ")
 
-    def test_bench_warns_that_its_records_are_permanent(self):
+    def test_bench_needs_confirmation_in_a_log_with_records(self):
         with Cluster(1) as cluster:
             bench = ("bench", "append", "--duration", "1s", "--warm-up", "0s")
             self.assertEqual(cluster.run(*bench).stderr, "")
-            self.assertIn("permanently append random records to a log that already has ", cluster.run(*bench).stderr)
+            self.assertIn("permanently append random records to a log that", cluster.run(*bench, check=2).stderr)
             done = cluster.run(*bench, "--yes")
             self.assertEqual(done.stderr, "")
             self.assertRegex(done.stdout, r"(?m)^client   p50 \d.*\nSTEP +n1 P50 +P99\nturn( +[\d.]+ .?s){2}$")

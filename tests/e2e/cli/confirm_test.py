@@ -167,7 +167,7 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
         self.cluster.run("checkpoint", "put", "--name", "app", "state.bin", "--upto", 1)
 
     def replace(self):
-        self.cluster.run("checkpoint", "delete", 1, "--yes")
+        self.cluster.run("checkpoint", "delete", 1, "--name", "app", "--yes")
         self.put()
 
     def list_completeness(self):
@@ -181,7 +181,7 @@ class CheckpointChangesDuringThePrompt(unittest.TestCase):
             return "y"
 
         actual_code, seen = run_on_tty(self.cluster.dir, change_and_confirm, "checkpoint", "delete", 1,
-                                       "--timeout", f"{TIMEOUT}s")
+                                       "--name", "app", "--timeout", f"{TIMEOUT}s")
         self.assertEqual((actual_code, self.list_completeness()), (code, remaining), seen)
 
     def test_an_upload_that_is_completed_is_kept(self):

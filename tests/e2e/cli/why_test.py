@@ -183,7 +183,7 @@ class Why(unittest.TestCase):
         cluster.run("restart", "n2")
         cluster.run("wait", "healthy")
         cluster.run("fault", "delay", "n2", "700ms", "--to", "n1", "--for", "10m")
-        load = subprocess.Popen(["raftctl", "bench", "append", "--in-flight", "256", "--no-batching",
+        load = subprocess.Popen(["raftctl", "bench", "append", "--yes", "--in-flight", "256", "--no-batching",
                                  "--duration", "60s", "-q"],
                                 cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.DEVNULL)
         try:

@@ -123,7 +123,8 @@ class Faults(unittest.TestCase):
     def test_bench_identifies_the_member_with_a_slow_link(self):
         late = self.others[0]
         self.fault("delay", late, "200ms", "--to", self.leader, "--for", "10m")
-        output = self.cluster.run("bench", "append", "--rate", 100, "--duration", "2s", "--warm-up", "0s", "-o", "json")
+        output = self.cluster.run("bench", "append", "--rate", 100, "--duration", "2s", "--warm-up", "0s", "-o", "json",
+                                  "--yes")
         members = {member["name"]: member for member in json.loads(output.stdout)["members"]}
         for step in ("follower", "network"):
             self.assertGreaterEqual(members[late][f"{step}_p50_ms"], 199, members)

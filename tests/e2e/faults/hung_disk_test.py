@@ -89,7 +89,7 @@ class HungDisk(unittest.TestCase):
             except urllib.error.HTTPError as refusal:  # a slow election can exceed the gateway's timeout
                 return refusal.code not in (503, 504)
 
-        for delete in (lambda: cluster.run("checkpoint", "delete", 1, "--yes", "--timeout", f"{TIMEOUT}s"),
+        for delete in (lambda: cluster.run("checkpoint", "delete", 1, "--name=app", "--yes", "--timeout", f"{TIMEOUT}s"),
                        lambda: until(is_answered, "the gateway deletes the checkpoint")):
             cluster.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
             leader = cluster.wait_leader()
@@ -152,7 +152,7 @@ class HungDisk(unittest.TestCase):
         cluster, hung = self.cluster, self.others[0]
         term = cluster.status()["term"]
         with self.hang(hung):
-            cluster.run("bench", "append", "--size", 65536, "--in-flight", 256, "--duration", "4s", "-q")
+            cluster.run("bench", "append", "--size", 65536, "--in-flight", 256, "--duration", "4s", "-q", "--yes")
             until(lambda: self.stalled(hung), "the alarm")
             self.assertEqual((cluster.leader(), cluster.status()["term"]), (self.leader, term))
             for name in cluster.names:
@@ -166,7 +166,7 @@ class HungDisk(unittest.TestCase):
             for name in self.others:
                 stack.enter_context(self.hang(name))
             flood = subprocess.Popen(["raftctl", "bench", "append", "--size", "65536", "--in-flight", "256",
-                                      "--duration", "3s", "-q"], cwd=cluster.dir, env=ENVIRONMENT,
+                                      "--duration", "3s", "-q", "--yes"], cwd=cluster.dir, env=ENVIRONMENT,
                                      stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             self.addCleanup(flood.communicate)
             until(lambda: all(self.stalled(name) or not self.member(name) for name in self.others), "the alarms")

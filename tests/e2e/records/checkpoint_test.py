@@ -38,10 +38,11 @@ class Checkpoints(unittest.TestCase):
         self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 2, stdin="later")
         self.run_("checkpoint", "delete", "end", "--yes", check=2)
         self.run_("checkpoint", "delete", 3, "--yes", check=6)
-        self.assertIn("delete the checkpoint for LSN 2", self.run_("checkpoint", "delete", 2, check=2).stderr)
-        self.run_("checkpoint", "delete", 2, "--dry-run")
+        delete = ("checkpoint", "delete", 2, "--name", "app")
+        self.assertIn("delete the checkpoint for LSN 2", self.run_(*delete, check=2).stderr)
+        self.run_(*delete, "--dry-run")
         self.assertEqual(len(self.listed()), 2)
-        self.assertIn("its data can stay on disk", self.run_("checkpoint", "delete", 2, "--yes").stderr)
+        self.assertIn("its data can stay on disk", self.run_(*delete, "--yes").stderr)
         self.assertEqual(self.fetched(), first)
 
     def test_a_trim_reports_the_hold_that_stopped_it(self):

@@ -72,7 +72,7 @@ class Deletion(unittest.TestCase):
         self.log.append(topic="cli", key="ann", is_tombstone=True)
         (*_, (setting,)), = self.kafka.call("DescribeConfigs", [(2, "cli", ["delete.retention.ms"])], False, False)[0]
         self.assertEqual(setting[1], str(2**63 - 1))
-        remnant, = self.log.erase(wait=True).remnants
+        remnant, _ = self.log.erase(wait=True).remnants
         self.assertEqual((remnant.kind, remnant.topic), ("tombstones_kept", "cli"))
 
         # The hint changes only the tombstone age.

@@ -245,9 +245,9 @@ class TopicRetention(unittest.TestCase):
         self.run_("append", "x")
         self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="x")
         refused = self.run_("trim", "--before", "end", "--erase", "--yes", "-o", "json", check=7)
-        self.assertIn("hint: raftctl checkpoint delete 1\n", refused.stderr)
+        self.assertIn("hint: raftctl checkpoint delete 1 --name app\n", refused.stderr)
         self.assertIn('"erasable_before_lsn":null,"erased":false', refused.stdout)
-        self.run_("checkpoint", "delete", 1, "--yes")
+        self.run_("checkpoint", "delete", 1, "--name", "app", "--yes")
         self.run_("trim", "--erase", "--timeout", "60s")
 
     @long_tier

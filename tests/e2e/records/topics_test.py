@@ -124,7 +124,7 @@ class Topics(unittest.TestCase):
             done = cluster.run("tail", "--cursor", "c", "--exec", "cat", check=7)
             self.assertIn("topic t has a cursor with that name\nhint: add --topic", done.stderr)
             self.assertEqual(len(objects(cluster, "cursor", "list")), 1)
-            self.assertIn("topic t has not moved", cluster.run("cursor", "set", "c", 1).stderr)
+            cluster.run("cursor", "set", "c", "first", "--expect-lsn", 0)
             self.assertEqual(cluster.run("tail", "--cursor", "c", "--exec", "cat").stdout, "a")
             cluster.run("topic", "create", "t:1")
             for line in ("tail", "get 1", "append b --key k", "cursor set c 1", "cursor get c", "cursor list",

@@ -88,7 +88,7 @@ class TlsCluster(unittest.TestCase):
         for client, words in ((writer, ["member", "list"]), (writer, ["events"]), (writer, ["verify"]),
                               (writer, ["snapshot", "list"]), (reader, ["debug", "dump", "n1"]),
                               (reader, ["member", "remove", "n1", "--yes"]), (reader, ["verify", "--deep"]),
-                              (reader, ["bench", "append", "--duration", "1s"])):
+                              (reader, ["bench", "append", "--yes", "--duration", "1s"])):
             done = client(*words, "--timeout", "1h", check=9)
             self.assertRegex(done.stderr, r"lacks the \w+ permission", words)
         add = ("--credentials", self.cluster.work / "reader", "member", "add", "n9", "--local")

@@ -149,8 +149,8 @@ class Erasure(unittest.TestCase):
             cluster.run("append", "--topic", "t", secret("held"))
             refused = cluster.run("topic", "delete", "t", "--erase", "--yes", "--timeout", "1h", check=7).stderr
             self.assertRegex(refused, "deleted topic t, but the checkpoint .*\n"
-                                      "hint: store a checkpoint .* or run raftctl checkpoint delete 1; then")
-            cluster.run("checkpoint", "delete", 1, "--yes")
+                                      "hint: store a checkpoint .* or run raftctl checkpoint delete 1 --name app; then")
+            cluster.run("checkpoint", "delete", 1, "--name", "app", "--yes")
             held = erase_briefly(cluster)
             self.assertEqual(held.returncode, 7, held.stderr)
             self.assertIn("cursor reader", held.stderr)

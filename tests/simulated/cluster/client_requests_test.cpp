@@ -54,9 +54,10 @@ TEST_F(SimClientRequestTest, CheckpointDeletionSucceedsIfItsResponseIsLost) {
     ASSERT_TRUE(api.append("x"));
     const auto checkpoint = api.put_checkpoint("app", Lsn{1}, 1, {}, [](MutableBytes) { return Result<void>(); });
     ASSERT_TRUE(checkpoint) << checkpoint.error().message;
+    for (const char* other : {"", "audit"}) EXPECT_FALSE(api.delete_checkpoint(*checkpoint, other));
     faults.lose_next_response();
-    EXPECT_TRUE(api.delete_checkpoint(*checkpoint));
-    EXPECT_EQ(api.delete_checkpoint(*checkpoint).error().code, Errc::not_found);
+    EXPECT_TRUE(api.delete_checkpoint(*checkpoint, "app"));
+    EXPECT_EQ(api.delete_checkpoint(*checkpoint, "app").error().code, Errc::not_found);
 }
 
 TEST_F(SimClientRequestTest, CallEachReportsResultPerMember) {
