@@ -18,7 +18,7 @@ find_package(CLI11 CONFIG REQUIRED)
 find_package(nlohmann_json REQUIRED)
 find_package(tomlplusplus CONFIG REQUIRED)
 add_executable(kvd kv/kvd_main.cpp kv/server.cpp kv/connection.cpp kv/replica.cpp kv/checkpoint.cpp kv/store.cpp
-                   kv/command.cpp kv/cluster_file.cpp)
+                   kv/command.cpp kv/cluster_file.cpp kv/caller.cpp)
 target_link_libraries(kvd PRIVATE raftd::client CLI11::CLI11 nlohmann_json::nlohmann_json
                                   tomlplusplus::tomlplusplus)
 add_executable(kv kv/kv_main.cpp kv/client.cpp)

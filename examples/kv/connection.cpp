@@ -98,6 +98,11 @@ void Connection::respond_error(const std::string& message) {
     flush_responses();
 }
 
+void Connection::refuse(const std::string& message) {
+    respond_error(message);
+    send();
+}
+
 void Connection::flush_responses() {
     for (; !in_flight_.empty() && !in_flight_.front().response.empty(); ++first_slot_) {
         out_ += in_flight_.front().response;

@@ -25,8 +25,8 @@ int fail(const raftd::Error& cause, int exit) {
     return exit;
 }
 
-int serve(const std::string& listen, kv::ReplicaOptions options) {
-    auto server = kv::Server::listen(listen);
+int serve(const std::string& listen, const std::set<std::string>& users, kv::ReplicaOptions options) {
+    auto server = kv::Server::listen(listen, users);
     if (!server) return fail(server.error(), 2);
     auto client = raftd::Client::open(options.session);
     if (!client) return fail(client.error(), 2);
@@ -57,10 +57,14 @@ int main(int argc, char** argv) {
         "  kvd --cluster demo --listen 127.0.0.1:7402 --checkpoint-every 1000");
 
     std::string cluster, listen;
+    std::set<std::string> users;
     double timeout = 5;
     kv::ReplicaOptions options;
     app.add_option("--cluster", cluster, "cluster directory, or its cluster.toml")->required();
-    app.add_option("--listen", listen, "HOST:PORT to listen on; clients are not authenticated")->required();
+    app.add_option("--listen", listen, "HOST:PORT to listen on")->required();
+    app.add_option("--users", users, "IDs of local users to serve besides root and kvd's own, or * for anyone")
+        ->delimiter(',')
+        ->check(CLI::NonNegativeNumber | CLI::IsMember({"*"}));
     app.add_option("--checkpoint-every", options.checkpoint_every,
                    "records between checkpoints; 0 disables checkpoints and trimming")
         ->capture_default_str();
@@ -75,5 +79,5 @@ int main(int argc, char** argv) {
     options.session.timeout = std::chrono::milliseconds(static_cast<int64_t>(timeout * 1000));
 
     install_signal_handlers();
-    return serve(listen, std::move(options));
+    return serve(listen, users, std::move(options));
 }

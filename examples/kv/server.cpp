@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "kv/caller.h"
 #include "kv/try.h"
 
 namespace kv {
@@ -37,7 +38,7 @@ std::string local_port(int fd) {
 
 }  // namespace
 
-Result<Server> Server::listen(const std::string& host_port) {
+Result<Server> Server::listen(const std::string& host_port, std::set<std::string> users) {
     const size_t colon = host_port.rfind(':');
     if (colon == std::string::npos) return error(Errc::bad_input, host_port + ": expected HOST:PORT");
     const std::string host = host_port.substr(0, colon), port = host_port.substr(colon + 1);
@@ -55,7 +56,8 @@ Result<Server> Server::listen(const std::string& host_port) {
     const int error_number = errno;
     ::freeaddrinfo(addresses);
 
-    if (ready) return Server(fd, host + ":" + local_port(fd));
+    users.insert({"0", std::to_string(::geteuid())});
+    if (ready) return Server(fd, host + ":" + local_port(fd), std::move(users));
     if (fd >= 0) ::close(fd);
     return error(Errc::io, host_port + ": " + std::strerror(error_number));
 }
@@ -63,6 +65,7 @@ Result<Server> Server::listen(const std::string& host_port) {
 Server::Server(Server&& other) noexcept
     : fd_(std::exchange(other.fd_, -1)),
       address_(std::move(other.address_)),
+      users_(std::move(other.users_)),
       connections_(std::move(other.connections_)) {}
 
 Server::~Server() {
@@ -103,11 +106,28 @@ void Server::wait(Replica& replica, bool stopping, bool more) {
 }
 
 void Server::accept_all() {
-    while (connections_.size() < kConnectionsMax) {
+    // Refused callers take no place, so the count keeps a flood of them from stalling the loop.
+    for (size_t count = connections_.size(); count < kConnectionsMax; ++count) {
         const int fd = ::accept4(fd_, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
         if (fd < 0) return;
-        connections_.push_back(std::make_shared<Connection>(fd));
+
+        // A refused caller gets its response at once, so that it cannot occupy the places of the others.
+        const auto connection = std::make_shared<Connection>(fd);
+        if (const std::string refusal = find_refusal(fd); refusal.empty())
+            connections_.push_back(connection);
+        else
+            connection->refuse(refusal);
     }
+}
+
+/// Returns why the caller of the accepted socket `fd` is not served, or an empty string if it is.
+std::string Server::find_refusal(int fd) const {
+    if (users_.contains("*")) return {};
+
+    const std::optional<uid_t> user = find_caller(fd);
+    if (!user) return "kvd cannot identify the caller's user, so it serves the caller only with --users '*'";
+    const std::string id = std::to_string(*user);
+    return users_.contains(id) ? "" : "kvd serves user " + id + " only with --users " + id;
 }
 
 }  // namespace kv

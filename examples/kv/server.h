@@ -5,6 +5,7 @@
 #include <csignal>
 #include <list>
 #include <memory>
+#include <set>
 #include <string>
 
 #include "kv/replica.h"
@@ -28,6 +29,8 @@ public:
     /// consumed.
     bool run(Replica& replica);
     void send();
+    /// Sends the error `message` instead of executing any command. Destroy the connection afterward.
+    void refuse(const std::string& message);
     /// Returns true if the connection is broken, or if its input has ended and all responses have been sent.
     bool is_finished(bool stopping) const;
 
@@ -52,8 +55,9 @@ private:
 /// Accepts client connections and runs the event loop.
 class Server {
 public:
-    /// Creates a server that listens on `host_port`. Errors: bad_input if the address is invalid, io.
-    static raftd::Result<Server> listen(const std::string& host_port);
+    /// Creates a server that listens on `host_port`. It serves root, its own user, and `users`, which are user IDs or
+    /// `*` for anyone. Errors: bad_input if the address is invalid, io.
+    static raftd::Result<Server> listen(const std::string& host_port, std::set<std::string> users);
     Server(Server&& other) noexcept;
     ~Server();
 
@@ -64,12 +68,15 @@ public:
     raftd::Result<void> run(Replica& replica, const volatile sig_atomic_t& stopping);
 
 private:
-    Server(int fd, std::string address) : fd_(fd), address_(std::move(address)) {}
+    Server(int fd, std::string address, std::set<std::string> users)
+        : fd_(fd), address_(std::move(address)), users_(std::move(users)) {}
+    std::string find_refusal(int fd) const;
     void wait(Replica& replica, bool stopping, bool more);
     void accept_all();
 
     int fd_;
     std::string address_;
+    std::set<std::string> users_;
     std::list<std::shared_ptr<Connection>> connections_;
 };
 
