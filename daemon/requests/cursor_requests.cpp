@@ -77,6 +77,22 @@ pb::Command with_cursor_writer(pb::Command command, const state::State& state, c
     return state::limit_to_level(std::move(command), state.feature_level());
 }
 
+/// Returns to whom the Kafka group of the cursors called `name` belongs. A group has one owner, because its members
+/// share all partitions. Visits every topic that has cursors.
+pb::RetentionInfo::GroupOwner find_group_owner(const state::CursorTable& cursors, const pb::CursorWriter& writer,
+                                               const std::string& name) {
+    if (!writer.is_restricted() || !name.starts_with(kGroupCursorPrefix)) return pb::RetentionInfo::CALLER;
+
+    bool is_owned = false;
+    for (const auto& [topic, of_topic] : cursors.all()) {
+        const auto found = of_topic.find(name);
+        if (found == of_topic.end() || found->second.owner == 0) continue;
+        if (found->second.owner == writer.id()) return pb::RetentionInfo::CALLER;
+        is_owned = true;
+    }
+    return is_owned ? pb::RetentionInfo::OTHER : pb::RetentionInfo::NOBODY;
+}
+
 /// Adds the groups that `permissions` cover to `active`. If `cursor` is not empty, adds only the group of that cursor.
 void add_active_groups(const pb::GatewayState& shared, const Permissions& permissions, const std::string& cursor,
                        pb::ActiveGroups& active) {
@@ -281,11 +297,24 @@ bool CursorRequests::check_cursor_permission(const Requester& from, const pb::Cu
     return !needs_admin || check_permission(clients_, from, Permission::admin);
 }
 
-/// Returns true unless the owner of `cursor` forbids `command` in the applied state, in which case it responds. The
-/// state decides when it applies the command, but a refusal here neither grows the log nor expires the owner's
-/// precondition.
-bool CursorRequests::check_owner(const Requester& from, const pb::Command& command, const CursorId& cursor) {
-    if (state::can_change(command.cursor_writer(), cursors().find(cursor.topic, cursor.name))) return true;
+/// Returns true unless an owner forbids `command` in the applied state, in which case it responds. The `changed`
+/// cursors all have the same name. The state decides about each of them when it applies the command, but a refusal here
+/// neither grows the log nor expires the owner's precondition.
+bool CursorRequests::check_owner(const Requester& from, const pb::Command& command, std::span<const CursorId> changed) {
+    if (changed.empty()) return true;
+    const pb::CursorWriter& writer = command.cursor_writer();
+
+    bool is_allowed = true, has_owner = false;
+    for (const CursorId& id : changed) {
+        const state::Cursor* existing = cursors().find(id.topic, id.name);
+        is_allowed &= state::can_change(writer, existing);
+        has_owner |= existing != nullptr && existing->owner != 0;
+    }
+
+    // A new cursor in another topic must not make the writer an owner of another client's group.
+    const CursorId& cursor = changed.front();
+    if (is_allowed && (has_owner || find_group_owner(cursors(), writer, cursor.name) != pb::RetentionInfo::OTHER))
+        return true;
 
     // An earlier leader may have freed the cursor.
     const bool is_current = state_.point().term == replica_.core().term();
@@ -348,7 +377,7 @@ void CursorRequests::handle_change(const Requester& from, const pb::Request& req
         return send_error(clients_, from, meant.error());
 
     const pb::Command command = with_cursor_writer(identified_command_of(request), state_, conn, *from.caller);
-    if (!check_owner(from, command, id_of_cursor(params))) return;
+    if (!check_owner(from, command, std::array{id_of_cursor(params)})) return;
 
     // Compare the position before checking the precondition. That check invalidates the preconditions of other clients,
     // which a request that changes nothing must not do.
@@ -412,8 +441,10 @@ void CursorRequests::handle_commit_offsets(const Requester& from, const pb::Requ
                           error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kCommitBytesMax)));
 
     const pb::Command command = with_cursor_writer(state::command_of(request), state_, conn, *from.caller);
+    std::vector<CursorId> changed;
     for (const pb::CommitOffsets::Cursor& change : commit.cursors())
-        if (!check_owner(from, command, {TopicId{change.topic()}, commit.name()})) return;
+        changed.push_back({TopicId{change.topic()}, commit.name()});
+    if (!check_owner(from, command, changed)) return;
     if (!pending_.check_precondition(from, request, "offsets " + commit.name())) return;
 
     // A commit that changes nothing needs no log entry. A linearizable read confirms that this leader's state is
@@ -520,6 +551,11 @@ uint64_t CursorRequests::add_cursor_page(const Requester& to, const pb::CursorRe
 void CursorRequests::send_cursor_page(const Requester& to, const pb::CursorRequest& query) {
     pb::Response response = make_retention_response(state_);
     if (add_cursor_page(to, query, *response.mutable_retained()) >= kLongListCursors) pending_.defer_other_queries();
+
+    if (const ClientConn* conn = clients_.find(to.conn); conn != nullptr && query.in_all_topics()) {
+        const pb::CursorWriter writer = with_cursor_writer({}, state_, *conn, *to.caller).cursor_writer();
+        response.mutable_retained()->set_group_owner(find_group_owner(cursors(), writer, query.name()));
+    }
 
     // The active groups come with the last page.
     if (query.of_groups() && response.retained().next_page().empty())

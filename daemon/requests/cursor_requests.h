@@ -49,7 +49,7 @@ public:
 
 private:
     bool check_cursor_permission(const Requester& from, const pb::CursorChange& params);
-    bool check_owner(const Requester& from, const pb::Command& command, const CursorId& cursor);
+    bool check_owner(const Requester& from, const pb::Command& command, std::span<const CursorId> changed);
     void change_cursor_with_its_hold(const Requester& from, pb::Request request);
     Result<void> check_cursor_change(const pb::CursorChange& params) const;
     Result<void> check_cursor_pattern(const pb::CursorChange& params) const;

@@ -172,6 +172,12 @@ bool Group::has_static_member(const std::string& instance_id, const std::string&
     return member != nullptr && member->memory->caller() == caller;
 }
 
+bool Group::has_member_of(const std::string& caller, uint64_t credential_id) const {
+    return std::ranges::any_of(members_, [&](const Member& member) {
+        return member.memory->caller() == caller || (credential_id != 0 && member.credential_id == credential_id);
+    });
+}
+
 /// Checks that `sender` is a member of the current generation. If so, sets `member` and extends its session.
 ErrorCode Group::check_member(const MemberIdentity& sender, Instant now, Member*& member) {
     member = find(sender.member_id, sender.instance_id);

@@ -49,6 +49,20 @@ ErrorCode check_change(Exchange& exchange, const std::string& group) {
     return ErrorCode::not_coordinator;
 }
 
+/// Returns true if the client has only the plain read permission, and no member in `group`, which may be nullptr.
+/// Anyone who can describe a group learns the IDs of its members, so an ID proves nothing.
+bool is_outsider(const Exchange& exchange, const Group* group) {
+    const Permissions& permissions = exchange.client.permissions;
+    if (!exchange.backend.auth || permissions.admin || permissions.is_limited()) return false;
+    return group == nullptr || !group->has_member_of(exchange.caller(), exchange.client.credential_id);
+}
+
+/// Returns the group if the client may act for its members, and otherwise nullptr.
+Group* find_own_group(Exchange& exchange, const std::string& name) {
+    Group* group = exchange.services.coordinator.find(name);
+    return is_outsider(exchange, group) ? nullptr : group;
+}
+
 /// Returns the size of what the response has copied from its group.
 uint64_t copied_bytes(const LeaveGroupResponse& response) {
     uint64_t bytes = 0;
@@ -538,7 +552,8 @@ bool is_new_member(Coordinator& coordinator, const JoinGroupRequest& request, co
     return group == nullptr || !request.instance_id || !group->has_static_member(*request.instance_id, caller);
 }
 
-void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
+/// Requires that the owner of the group, if any, allows the client to join.
+static void join_group(Exchange& exchange, JoinGroupRequest request) {
     Coordinator& coordinator = exchange.services.coordinator;
     const std::string name = request.group;
     const auto failure = [id = request.member_id](ErrorCode code) {
@@ -589,12 +604,38 @@ void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
                         failure(ErrorCode::not_coordinator));
 }
 
+// A group belongs to the owner of its cursors, and until the first commit to the clients that are its members.
+void handle_join_group(Exchange& exchange, JoinGroupRequest request) {
+    const bool is_valid = check_change(exchange, request.group) == ErrorCode::none;
+    if (!is_valid || !is_outsider(exchange, exchange.services.coordinator.find(request.group)))
+        return join_group(exchange, std::move(request));
+
+    const pb::Request cursors = exchange.on_behalf(cursors_request(request.group));
+    exchange.query(cursors, [&exchange, request = std::move(request)](const QueryResult& result) mutable {
+        const auto refuse = [&](ErrorCode code) {
+            exchange.respond(JoinGroupResponse{.error = code, .member_id = request.member_id});
+        };
+        if (!result) return refuse(ErrorCode::coordinator_not_available);
+
+        const pb::RetentionInfo::GroupOwner owner = (*result)->retained().group_owner();
+        const Group* group = exchange.services.coordinator.find(request.group);
+        const bool is_free = owner == pb::RetentionInfo::NOBODY && (group == nullptr || !is_outsider(exchange, group));
+        if (owner == pb::RetentionInfo::CALLER || is_free) return join_group(exchange, std::move(request));
+
+        exchange.log_rejection("kafka_group_owner",
+                               fmt::format("the group {} belongs to another client; use another group.id, or stop its "
+                                           "consumers and have an admin run raftctl group reset",
+                                           request.group));
+        refuse(ErrorCode::group_authorization_failed);
+    });
+}
+
 void handle_sync_group(Exchange& exchange, SyncGroupRequest request) {
     const MemberIdentity sender = request.sender;
     if (const ErrorCode error = check_change(exchange, sender.group); error != ErrorCode::none)
         return exchange.respond(SyncGroupResponse{error});
 
-    Group* group = exchange.services.coordinator.find(sender.group);
+    Group* group = find_own_group(exchange, sender.group);
     if (group == nullptr) return exchange.respond(SyncGroupResponse{ErrorCode::unknown_member_id});
     auto memory = charge_request(exchange);
     if (!memory) return exchange.respond(SyncGroupResponse{ErrorCode::coordinator_not_available});
@@ -605,7 +646,7 @@ void handle_sync_group(Exchange& exchange, SyncGroupRequest request) {
 
 void handle_heartbeat(Exchange& exchange, HeartbeatRequest request) {
     ErrorCode error = check_change(exchange, request.sender.group);
-    Group* group = exchange.services.coordinator.find(request.sender.group);
+    Group* group = find_own_group(exchange, request.sender.group);
     if (error == ErrorCode::none)
         error = group != nullptr ? group->heartbeat(request.sender, exchange.backend.clock.now())
                                  : ErrorCode::unknown_member_id;
@@ -622,7 +663,7 @@ void refuse_consumer_group_heartbeat(Exchange& exchange) {
 void handle_leave_group(Exchange& exchange, LeaveGroupRequest request) {
     exchange.await([&exchange, request = std::move(request), response = LeaveGroupResponse()](Instant now) mutable {
         response.error = check_change(exchange, request.group);
-        Group* group = exchange.services.coordinator.find(request.group);
+        Group* group = find_own_group(exchange, request.group);
         const auto leave = [&](const std::string& id, const std::optional<std::string>& instance_id) {
             return group != nullptr ? group->leave(id, instance_id, now) : ErrorCode::unknown_member_id;
         };
@@ -651,6 +692,8 @@ void handle_offset_commit(Exchange& exchange, OffsetCommitRequest request) {
     Group empty(nullptr);
     Group* found = coordinator.find(request.sender.group);
     Group& group = found != nullptr ? *found : empty;
+    if (error == ErrorCode::none && found != nullptr && is_outsider(exchange, found))
+        error = ErrorCode::unknown_member_id;
     if (error == ErrorCode::none) error = group.check_commit(request.sender, exchange.backend.clock.now());
     if (error != ErrorCode::none) return refuse_commit(exchange, request, error);
 
