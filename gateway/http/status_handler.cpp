@@ -80,6 +80,25 @@ std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
              {{{}, static_cast<double>(context.open_requests)}}}};
 }
 
+/// Removes the labels that can name a cursor, a topic, a group or a client, which is every label that is not listed
+/// here. Samples that become equal yield their maximum, so that alerts still fire.
+void remove_names(view::MetricFamily& family) {
+    constexpr std::string_view kPublicLabels[] = {"cluster", "cluster_id", "member", "version", "name",      "limit",
+                                                  "le",      "method",     "path",   "reason",  "direction", "request"};
+    std::vector<view::MetricSample> merged;
+    for (view::MetricSample& sample : family.samples) {
+        const size_t removed = std::erase_if(
+            sample.labels, [&](const auto& label) { return std::ranges::count(kPublicLabels, label.first) == 0; });
+        const auto equal =
+            removed == 0 ? merged.end() : std::ranges::find(merged, sample.labels, &view::MetricSample::labels);
+        if (equal == merged.end())
+            merged.push_back(std::move(sample));
+        else
+            equal->value = std::max(equal->value, sample.value);
+    }
+    family.samples = std::move(merged);
+}
+
 /// Waits for a fresh poll of the cluster and sends one response.
 class StatusHandler final : public RequestHandler {
 public:
@@ -115,6 +134,9 @@ private:
         auto families = view::collect_metrics(cluster, "");
         for (view::MetricFamily& family : gateway_metrics(context_)) families.push_back(std::move(family));
         if (context_.kafka_metrics) std::ranges::move(context_.kafka_metrics(), std::back_inserter(families));
+
+        // Without TLS, the users who are not admitted get the metrics too.
+        if (!has_permission(request_.permissions(), Permission::monitor)) std::ranges::for_each(families, remove_names);
         context_.http.respond(id_, {200, {{"Content-Type", "text/plain; version=0.0.4; charset=utf-8"}}},
                               view::format_prometheus(families));
         return true;
