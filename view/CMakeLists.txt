@@ -25,7 +25,7 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
         top.cpp
         writers.cpp
     LINK raftd_proto raftd_conf fmt::fmt)
-target_link_libraries(raftd_view PRIVATE nlohmann_json::nlohmann_json)
+target_link_libraries(raftd_view PRIVATE Boost::headers)
 target_compile_options(raftd_view PRIVATE ${RAFTD_COLD_OPTIONS})
 
 # The timeline page is opened as a local file, so it needs no Content-Security-Policy.

@@ -6,13 +6,13 @@
 namespace raftd::view {
 namespace {
 
-bool is_json_record(std::string_view object) {
+bool is_json_record(std::string_view object, bool finds_records) {
     // A flood of tiny objects must not cost a parse each.
     constexpr std::string_view kShortest = R"({"data":""})";
     if (object.size() < kShortest.size()) return false;
 
     const Result<std::optional<InputRecord>> parsed = parse_record_json(object);
-    return parsed && parsed->has_value();
+    return parsed && parsed->has_value() && (finds_records || (*parsed)->is_condition());
 }
 
 /// Returns the JSON string at the start of `text` with its quotes, or all of `text` if the string does not end.
@@ -24,7 +24,7 @@ std::string_view leading_json_string(std::string_view text) {
 
 }  // namespace
 
-bool JsonRecordDetector::add_line(std::string_view line) {
+bool JsonRecordDetector::add_line(std::string_view line, bool finds_records) {
     // Encoders indent nested objects. Starting over keeps a stray brace in plain text from hiding later records.
     line = strip_utf8_mark(line);
     if (line.starts_with('{')) depth_ = 0;
@@ -43,7 +43,7 @@ bool JsonRecordDetector::add_line(std::string_view line) {
         object_ += token;
         if (token == "{") ++depth_;
         if (token == "}") --depth_;
-        if (depth_ == 0 && is_json_record(object_)) return true;
+        if (depth_ == 0 && is_json_record(object_, finds_records)) return true;
     }
     return false;
 }

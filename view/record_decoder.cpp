@@ -16,8 +16,18 @@ std::string_view strip_line(std::string_view line) {
     return line.substr(0, line.find_last_not_of(kSpace) + 1);
 }
 
+/// Spares the JSON documents that are meant as data from being parsed.
+bool may_have_condition(std::string_view input) {
+    return input.find("expect_position\"") != input.npos || input.find("topic_id\"") != input.npos;
+}
+
 RecordSplitter make_splitter(const RecordDecoder::Options& options) {
-    return {options.format.framing, options.has_inline_keys() ? options.line_bytes_max : options.record_bytes_max};
+    if (!options.has_inline_keys()) return {options.format.framing, options.record_bytes_max};
+
+    // JSON takes up to six characters for a byte of data, and twelve for a byte of headers. A key may fill the batch.
+    constexpr uint64_t kOtherFieldsBytes = 1u << 20;
+    const uint64_t content_bytes = std::max(6 * options.record_bytes_max, options.batch_bytes_max / 2 * 3);
+    return {options.format.framing, content_bytes + kOtherFieldsBytes};
 }
 
 /// Returns the size limit for the body of a batch with one record.
@@ -54,6 +64,16 @@ RecordDecoder::RecordDecoder(Options options)
     for (const std::string& header : given.headers) put_header(headers_, parse_record_header(header).value());
     common_metadata_ =
         RecordMetadata{.is_null = given.is_tombstone, .key = given.key, .headers = headers_}.encode_if_needed();
+
+    // Larger headers need check_size().
+    constexpr uint64_t kOverheadBytesMax = 64;  // the lengths and times in a batch and its metadata
+    const uint64_t limit = single_body_bytes_max(options_);
+    if (headers_.size() <= kRecordHeadersBytesMax)
+        fitting_bytes_ =
+            std::min(options_.record_bytes_max, limit - std::min(limit, common_metadata_.size() + kOverheadBytesMax));
+
+    const bool looks_for_json = options_.refuses_json_records || options_.refuses_json_conditions;
+    if (!options_.has_inline_keys() && !looks_for_json && !given.is_tombstone) always_valid_bytes_ = fitting_bytes_;
 }
 
 void RecordDecoder::feed(ByteView chunk) { split_ = splitter_.feed(chunk, pieces_); }
@@ -75,6 +95,7 @@ void RecordDecoder::start_input() {
 
 void RecordDecoder::shrink() {
     std::exchange(storage_, InputRecord());
+    splitter_.shrink();
     pieces_ = std::vector<ByteView>();
     position_ = 0;
 }
@@ -84,7 +105,7 @@ void RecordDecoder::add_argument(ByteView argument) {
     pieces_.push_back(argument);
 }
 
-Result<const DecodedRecord*> RecordDecoder::next() {
+Result<const DecodedRecord*> RecordDecoder::decode_next() {
     while (position_ < pieces_.size()) {
         const std::string_view input = as_text(pieces_[position_]);
         ++position_;
@@ -104,10 +125,11 @@ Result<const DecodedRecord*> RecordDecoder::next() {
 }
 
 Result<void> RecordDecoder::check() {
-    const bool must_parse = options_.format.is_json || options_.refuses_json_records;
-    const uint64_t bytes_max = fitting_bytes();
+    const std::string_view separator = options_.metadata.key_separator;
+    const bool is_keyed = !separator.empty() && !options_.format.is_json && !options_.refuses_json_records;
+    const uint64_t bytes_max = is_keyed ? fitting_bytes_ : always_valid_bytes_;
     const auto is_valid = [&](std::string_view input) {
-        return !must_parse && input.size() < bytes_max && input.find(options_.metadata.key_separator) != input.npos;
+        return input.size() < bytes_max && input.find(separator) != input.npos;
     };
 
     while (true) {
@@ -116,17 +138,6 @@ Result<void> RecordDecoder::check() {
         TRY(record, next());
         if (record == nullptr) return {};
     }
-}
-
-uint64_t RecordDecoder::always_valid_bytes() const {
-    return options_.has_inline_keys() || options_.refuses_json_records ? 0 : fitting_bytes();
-}
-
-/// Returns a size up to which input that is not JSON passes check_size().
-uint64_t RecordDecoder::fitting_bytes() const {
-    constexpr uint64_t kOverheadBytesMax = 64;  // the lengths and times in a batch and its metadata
-    const uint64_t limit = single_body_bytes_max(options_);
-    return std::min(options_.record_bytes_max, limit - std::min(limit, common_metadata_.size() + kOverheadBytesMax));
 }
 
 Error RecordDecoder::locate(Error cause) const {
@@ -140,7 +151,8 @@ Error RecordDecoder::locate(Error cause) const {
 /// Sets `record_` and returns true, unless `input` has no record.
 Result<bool> RecordDecoder::decode(std::string_view input) {
     if (options_.format.is_json) return decode_json(input);
-    if (options_.refuses_json_records) TRY_VOID(check_not_json(input));
+    if (options_.refuses_json_records || (options_.refuses_json_conditions && may_have_condition(input)))
+        TRY_VOID(check_not_json(input));
     if (!options_.metadata.key_separator.empty()) return decode_keyed(input);
 
     if (options_.metadata.is_tombstone && !input.empty())
@@ -151,7 +163,7 @@ Result<bool> RecordDecoder::decode(std::string_view input) {
 }
 
 Result<bool> RecordDecoder::decode_json(std::string_view line) {
-    if (strip_line(line).empty()) return false;
+    if (!line.starts_with('{') && strip_line(line).empty()) return false;
 
     const OptionNames& names = options_.names;
     Result<std::optional<InputRecord>> parsed = parse_record_json(line);
@@ -223,7 +235,7 @@ Result<void> RecordDecoder::check_start(std::string_view input) const {
 Result<void> RecordDecoder::check_not_json(std::string_view input) {
     for (size_t start = 0, end = 0; start < input.size(); start = end + 1) {
         end = std::min(input.find('\n', start), input.size());
-        if (!detector_.add_line(input.substr(start, end - start))) continue;
+        if (!detector_.add_line(input.substr(start, end - start), options_.refuses_json_records)) continue;
 
         const OptionNames& names = options_.names;
         return error(
@@ -236,7 +248,15 @@ Result<void> RecordDecoder::check_not_json(std::string_view input) {
 Result<void> RecordDecoder::check_size() const {
     if (record_.data.size() > options_.record_bytes_max)
         return record_too_large_error(record_.data.size(), options_.record_bytes_max);
-    if (record_.metadata.empty() || record_.data.size() + record_.metadata.size() <= fitting_bytes()) return {};
+    if (record_.metadata.size() > kRecordHeadersBytesMax) {
+        const size_t header_bytes = RecordMetadata::decode(record_.metadata).value().headers.size();
+        if (header_bytes > kRecordHeadersBytesMax)
+            return error(Errc::bad_input, Reason::too_large,
+                         fmt::format("the headers of a record are too large: {} bytes, but the limit is {}",
+                                     header_bytes, kRecordHeadersBytesMax),
+                         "put large values into the data of the record");
+    }
+    if (record_.metadata.empty() || record_.data.size() + record_.metadata.size() <= fitting_bytes_) return {};
 
     const uint64_t bytes =
         body_bytes_for(1, record_.data.size()) + encode_metadata_block(kNoProducerTime, {&record_.metadata, 1}).size();

@@ -1,8 +1,8 @@
 // Turns the input of an append into records and conditions, for `raftctl append` and for POST /v1/records alike.
 //
 // Every rule about what input means belongs here, so that both interfaces read it alike. Input with two plausible
-// meanings is refused, and the data of a record is never converted. Only size limits differ: a gateway also limits the
-// headers of a record to what its reads return, and has a lower Options::line_bytes_max. Performs no I/O.
+// meanings is refused, and the data of a record is never converted. The size limits follow from those of the cluster.
+// Performs no I/O.
 #pragma once
 
 #include <optional>
@@ -63,15 +63,15 @@ public:
         /// Refuse input that has JSON records or conditions. Is set if the user asks for an atomic append but names no
         /// format, because the conditions of a forgotten `jsonl` would be stored as data.
         bool refuses_json_records = false;
+        /// Like `refuses_json_records`, but only for conditions. Is set if the append is atomic as a side effect, and
+        /// its input is therefore more likely to be one JSON document. Requires Framing::raw.
+        bool refuses_json_conditions = false;
         bool is_atomic = false;       // allows conditions and, for a conditional append, several topics
         bool is_conditional = false;  // the options of the append have a condition
         std::string topic = {};       // the topic that the append itself names
         bool ignores_topics = false;  // all lines go to `topic`, whichever topic they name
         InputMetadata metadata = {};
         uint64_t record_bytes_max = 0, batch_bytes_max = 0;  // the limits of the cluster
-        /// Replaces record_bytes_max for input with keys or JSON. A gateway buffers a line for each of its requests, so
-        /// it allows only what Base64 needs, whereas raftctl allows for any escapes.
-        uint64_t line_bytes_max = 0;
         OptionNames names = {};
 
         /// Returns true if the input contains more than the data of its records.
@@ -93,12 +93,20 @@ public:
     /// Returns the next record or condition, which is valid until the next call, or nullptr if more input is needed.
     /// Skips the lines that have no record: gaps, and blank lines among lines with keys or JSON. Fails with `bad_input`
     /// and a message that has the number of the record, after which the decoder must not be used for more input.
-    Result<const DecodedRecord*> next();
+    Result<const DecodedRecord*> next() {
+        // Most plain records need no further look. The first one of an input reveals its encoding.
+        if (number_ == 0 || position_ == pieces_.size() || pieces_[position_].size() >= always_valid_bytes_)
+            return decode_next();
+        record_.data = pieces_[position_];
+        ++position_;
+        ++number_;
+        return &record_;
+    }
     /// Like calling next() until it fails or returns nullptr, but faster.
     Result<void> check();
     /// Returns the size up to which check() accepts any record that is not the first of its input, or 0 if that depends
     /// on the contents.
-    uint64_t always_valid_bytes() const;
+    uint64_t always_valid_bytes() const { return always_valid_bytes_; }
 
     /// Returns the number of the line or record that next() has examined last, counted from 1 in the current input.
     uint64_t number() const { return number_; }
@@ -108,19 +116,21 @@ public:
     uint64_t buffer_bytes() const { return splitter_.buffer_bytes() + detector_.buffer_bytes(); }
 
 private:
+    Result<const DecodedRecord*> decode_next();
     Result<bool> decode(std::string_view input);
     Result<bool> decode_json(std::string_view line);
     Result<bool> decode_keyed(std::string_view input);
     Result<void> check_start(std::string_view input) const;
     Result<void> check_not_json(std::string_view input);
     Result<void> check_size() const;
-    uint64_t fitting_bytes() const;
 
     Options options_;
     RecordSplitter splitter_;
     LineRouter router_;
     JsonRecordDetector detector_;
     std::string headers_, common_metadata_;  // encoded from the options
+    uint64_t fitting_bytes_ = 0;             // a record and its metadata of at most this size are not too large
+    uint64_t always_valid_bytes_ = 0;
     bool has_arguments_ = false;
     bool lacks_delimiter_ = false;  // the result of finish()
 

@@ -1,9 +1,12 @@
 // Parses a record in JSON. The input may come from any HTTP client, so the parser handles events instead of building a
-// document, which can take many times the memory of its text.
-#include <nlohmann/json.hpp>
-#include <set>
+// document, which can take many times the memory of its text. `raftctl append` parses each line of a file twice, so
+// this file uses Boost.JSON, which is several times faster than the library that the other files use.
+#include <bit>
+#include <boost/json/basic_parser_impl.hpp>
+#include <boost/json/src.hpp>
 
 #include "base/bare_name.h"
+#include "base/byte_order_mark.h"
 #include "base/format.h"
 #include "base/record_metadata.h"
 #include "base/topic.h"
@@ -12,172 +15,299 @@
 namespace raftd::view {
 namespace {
 
-/// Receives the events of nlohmann::json::sax_parse(). A handler returns false to stop the parser.
-class RecordParser {
+/// The kind of JSON value that the parser is in.
+enum class Place : uint8_t { outside, record, headers, header, gap };
+
+/// The meaning of a field. Each of the first five holds bytes.
+enum class Role : uint8_t {
+    data,
+    key,
+    topic,
+    header_name,
+    header_value,
+    tombstone,
+    headers,
+    schema,
+    position,
+    assigned,  // by the cluster, like `position`
+    expect_position,
+    topic_id,
+    gap,
+    gap_bound,
+    truncation,  // a read has omitted a part of the record
+    unknown,
+};
+
+struct RecordField {
+    std::string_view name;
+    Place place;
+    Role role;
+    bool is_base64 = false;
+};
+
+/// The most frequent fields come first.
+constexpr RecordField kRecordFields[] = {
+    {"data", Place::record, Role::data},
+    {"key", Place::record, Role::key},
+    {"topic", Place::record, Role::topic},
+    {"data_base64", Place::record, Role::data, true},
+    {"schema", Place::record, Role::schema},
+    {"lsn", Place::record, Role::assigned},
+    {"timestamp_ms", Place::record, Role::assigned},
+    {"position", Place::record, Role::position},
+    {"name", Place::header, Role::header_name},
+    {"value", Place::header, Role::header_value},
+    {"headers", Place::record, Role::headers},
+    {"key_base64", Place::record, Role::key, true},
+    {"name_base64", Place::header, Role::header_name, true},
+    {"value_base64", Place::header, Role::header_value, true},
+    {"tombstone", Place::record, Role::tombstone},
+    {"expect_position", Place::record, Role::expect_position},
+    {"topic_id", Place::record, Role::topic_id},
+    {"gap", Place::record, Role::gap},
+    {"first_lsn", Place::gap, Role::gap_bound},
+    {"last_lsn", Place::gap, Role::gap_bound},
+    {"size", Place::record, Role::truncation},
+    {"key_size", Place::record, Role::truncation},
+    {"headers_omitted", Place::record, Role::truncation},
+};
+
+/// A set of kRecordFields has one bit for each.
+using FieldSet = uint32_t;
+constexpr FieldSet fields_with(Role role) {
+    FieldSet fields = 0;
+    for (size_t i = 0; i < std::size(kRecordFields); ++i)
+        if (kRecordFields[i].role == role) fields |= FieldSet{1} << i;
+    return fields;
+}
+constexpr FieldSet kGapField = fields_with(Role::gap), kSchemaField = fields_with(Role::schema);
+constexpr FieldSet kPositionField = fields_with(Role::position);
+constexpr FieldSet kConditionFields =
+    kSchemaField | fields_with(Role::topic) | fields_with(Role::topic_id) | fields_with(Role::expect_position);
+
+/// Receives the events of boost::json::basic_parser. A handler returns false to stop the parser.
+class RecordHandler {
 public:
-    Result<std::optional<InputRecord>> parse(std::string_view line) {
-        if (!nlohmann::json::sax_parse(line, this)) return error(Errc::bad_input, std::move(problem_));
-        // The parser treats a NUL byte as the end of its input, and would drop whatever follows.
-        if (const size_t at = line.find('\0'); at != line.npos)
-            return error(Errc::bad_input, fmt::format("invalid JSON at byte {}", at + 1));
+    using Text = boost::json::string_view;
+    using Code = boost::system::error_code;
+    // NOLINTBEGIN(readability-identifier-naming): the parser requires these names.
+    static constexpr size_t max_array_size = SIZE_MAX, max_object_size = SIZE_MAX;
+    static constexpr size_t max_string_size = SIZE_MAX, max_key_size = SIZE_MAX;
+    // NOLINTEND(readability-identifier-naming)
 
-        // An HTTP read reports a gap in a line of its own. Such a line is skipped, so that the output of a read can be
-        // appended again.
-        if (record_fields_.erase("gap") != 0) {
-            record_fields_.erase("schema");
-            if (!record_fields_.empty()) return error(Errc::bad_input, "a gap cannot have the fields of a record");
-            return std::optional<InputRecord>();
-        }
+    /// Returns why a handler has stopped the parser, or an empty string.
+    const std::string& problem() const { return problem_; }
+    /// Returns the result of parse_record_json(). Requires that the parser has accepted the line.
+    Result<std::optional<InputRecord>> finish();
 
-        if (topic_id_ != kNoTopic || expected_position_ != Position{}) return finish_condition();
-
-        if (is_tombstone_ && !data_.value_or("").empty()) return error(Errc::bad_input, "a tombstone cannot have data");
-        if (!is_tombstone_ && !data_)
-            return error(Errc::bad_input, R"(the record needs "data", "data_base64" or "tombstone":true)");
-        if (topic_) TRY_VOID(check_topic_text(*topic_));
-        // A line with a position comes from a read, which names partition 0 without `@0`.
-        if (topic_ && record_fields_.contains("position") && is_bare_name(*topic_)) *topic_ += "@0";
-
-        const RecordMetadata metadata{.is_null = is_tombstone_, .key = key_, .headers = headers_};
-        return std::optional(
-            InputRecord{std::move(data_).value_or(""), metadata.encode_if_needed(), std::move(topic_).value_or("")});
+    // The parser passes a text with escapes in several parts.
+    bool on_key_part(Text part, size_t, Code&) {
+        constexpr size_t kShownBytesMax = 64;
+        name_.append(part.data(), std::min(part.size(), kShownBytesMax - name_.size()));
+        return true;
     }
-
-    bool key(std::string& name) {
-        field_ = std::move(name);
-        // The parser stops at the value of an unknown field, so the set stays small.
-        return place_ != Place::record || record_fields_.insert(field_).second || stop_at_repetition();
+    bool on_key(Text last, size_t size, Code& code) {
+        if (last.size() != size) on_key_part(last, size, code);
+        const bool is_known = select(last.size() == size ? std::string_view(last.data(), size) : name_, code);
+        name_.clear();
+        return is_known;
     }
-    bool string(std::string& text) {
-        std::optional<std::string>* const target = find_bytes();
-        if (target == nullptr) return ignore();
-        if (*target) return stop_at_repetition();
-        *target = field_.ends_with(kBase64Suffix) ? decode_base64(text) : std::move(text);
-        return *target || stop(fmt::format("field {} is not valid Base64", quote_json(field_)));
+    bool on_string_part(Text part, size_t, Code&) {
+        text_.append(part.data(), part.size());
+        return true;
     }
-    bool boolean(bool value) {
-        if (place_ != Place::record || field_ != "tombstone") return reject();
+    bool on_string(Text last, size_t, Code& code) {
+        text_.append(last.data(), last.size());
+        const bool is_accepted = has_bytes() ? set_bytes(code) : ignore(code);
+        text_.clear();
+        return is_accepted;
+    }
+    bool on_bool(bool value, Code& code) {
         is_tombstone_ = value;
-        return true;
+        return role_ == Role::tombstone || reject(code);
     }
-    bool null() { return find_bytes() != nullptr || ignore(); }
-    bool number_unsigned(uint64_t value) {
-        if (place_ == Place::gap) return field_ == "first_lsn" || field_ == "last_lsn" || reject();
-        if (is_in_condition()) return set_condition(value);
-        if (place_ != Place::record || field_ != "schema") return ignore();
-        return value == 1 || stop(fmt::format("schema {} is not supported", value));
+    bool on_null(Code& code) { return has_bytes() || ignore(code); }
+    bool on_uint64(uint64_t value, Text, Code& code);
+    bool on_int64(int64_t value, Text text, Code& code) {
+        return value < 0 ? reject(code) : on_uint64(static_cast<uint64_t>(value), text, code);
     }
-    bool number_integer(int64_t) { return reject(); }
-    bool number_float(double, const std::string&) { return reject(); }
-    bool binary(nlohmann::json::binary_t&) { return reject(); }
-    bool start_object(size_t) {
-        if (place_ == Place::outside)
-            place_ = Place::record;
-        else if (place_ == Place::headers)
-            place_ = Place::header;
-        else if (place_ == Place::record && field_ == "gap")
-            place_ = Place::gap;
-        else
-            return reject();
-        return true;
+    bool on_double(double, Text, Code& code) { return reject(code); }
+    bool on_object_begin(Code& code) {
+        if (place_ == Place::outside) return enter(Place::record);
+        if (place_ == Place::headers) return enter(Place::header);
+        return role_ == Role::gap ? enter(Place::gap) : reject(code);
     }
-    bool end_object() {
-        if (place_ == Place::gap) place_ = Place::record;
-        if (place_ == Place::record) return true;
+    bool on_object_end(size_t, Code& code);
+    bool on_array_begin(Code& code) { return role_ == Role::headers ? enter(Place::headers) : reject(code); }
+    bool on_array_end(size_t, Code&) { return enter(Place::record); }
 
-        if (!name_) return stop(R"(a header needs "name" or "name_base64")");
-        put_header(headers_, {*name_, value_});
-        name_ = value_ = std::nullopt;
-        place_ = Place::headers;
-        return true;
-    }
-    bool start_array(size_t) {
-        if (place_ != Place::record || field_ != "headers") return reject();
-        place_ = Place::headers;
-        return true;
-    }
-    bool end_array() {
-        place_ = Place::record;
-        return true;
-    }
-    bool parse_error(size_t offset, const std::string&, const std::exception&) {
-        return stop(fmt::format("invalid JSON at byte {}", offset));
-    }
+    static bool on_document_begin(Code&) { return true; }
+    static bool on_document_end(Code&) { return true; }
+    static bool on_number_part(Text, Code&) { return true; }
+    static bool on_comment_part(Text, Code&) { return true; }
+    static bool on_comment(Text, Code&) { return true; }
 
 private:
-    enum class Place : uint8_t { outside, record, headers, header, gap };
-    static constexpr std::string_view kBase64Suffix = "_base64";
+    Result<std::optional<InputRecord>> finish_condition();
+    bool select(std::string_view name, Code& code);
+    bool set_bytes(Code& code);
+    bool reject(Code& code);
 
-    Result<std::optional<InputRecord>> finish_condition() {
-        // A condition refers to the time before the append. On a record, it would seem to refer to that record.
-        for (const char* name : {"schema", "topic", "topic_id", "expect_position"}) record_fields_.erase(name);
-        if (!record_fields_.empty())
-            return error(Errc::bad_input,
-                         fmt::format(R"("expect_position" and "topic_id" need a line of their own, without {})",
-                                     quote_json(*record_fields_.begin())));
-
-        if (!topic_) return error(Errc::bad_input, R"(a condition needs "topic")");
-        TRY_VOID(check_topic_text(*topic_));
-        return std::optional(InputRecord{"", "", std::move(*topic_), topic_id_, expected_position_});
-    }
-    bool is_in_condition() const {
-        return place_ == Place::record && (field_ == "expect_position" || field_ == "topic_id");
-    }
-    bool set_condition(uint64_t value) {
-        if (value == 0) return reject();
-
-        if (field_ == "topic_id")
-            topic_id_ = TopicId{value};
-        else
-            expected_position_ = Position{value};
+    bool has_bytes() const { return role_ <= Role::header_value; }
+    std::optional<std::string>& bytes_of(Role role) { return bytes_[static_cast<size_t>(role)]; }
+    bool enter(Place place) {
+        place_ = place;
+        role_ = Role::unknown;
         return true;
     }
-
-    /// Returns the variable for the current field if that field holds bytes, and otherwise nullptr.
-    std::optional<std::string>* find_bytes() {
-        if (place_ == Place::record && field_ == "topic") return &topic_;
-        std::string_view name = field_;
-        if (name.ends_with(kBase64Suffix)) name.remove_suffix(kBase64Suffix.size());
-        if (place_ == Place::record && name == "data") return &data_;
-        if (place_ == Place::record && name == "key") return &key_;
-        if (place_ == Place::header && name == "name") return &name_;
-        return place_ == Place::header && name == "value" ? &value_ : nullptr;
-    }
     /// Accepts the current field only if the cluster assigns it.
-    bool ignore() {
-        for (const std::string_view assigned : {"lsn", "timestamp_ms", "position"})
-            if (place_ == Place::record && field_ == assigned) return true;
-        return reject();
+    bool ignore(Code& code) { return role_ == Role::assigned || role_ == Role::position || reject(code); }
+    /// Stops the parser. The message is `field NAME` followed by `problem`.
+    bool stop_at(std::string_view name, std::string_view problem, Code& code) {
+        return stop(fmt::format("field {} {}", quote_json(name), problem), code);
     }
-    bool reject() {
-        if (place_ == Place::outside) return stop("a record must be a JSON object");
-        if (place_ == Place::headers) return stop("a header must be a JSON object");
-        if (field_ == "size" || field_ == "key_size" || field_ == "headers_omitted")
-            return stop("the record was truncated when it was read");
-        if (is_in_condition()) return stop(fmt::format("field {} must be a positive integer", quote_json(field_)));
-        if (find_bytes() != nullptr) return stop(fmt::format("field {} must be a string", quote_json(field_)));
-        if (place_ == Place::record && field_ == "headers")
-            return stop(R"(field "headers" must be an array such as [{"name":"a","value":"b"}])");
-        return stop(fmt::format("field {} is unknown or has the wrong type", quote_json(field_.substr(0, 64))));
-    }
-    bool stop_at_repetition() { return stop(fmt::format("field {} repeats an earlier field", quote_json(field_))); }
-    bool stop(std::string problem) {
+    bool stop(std::string problem, Code& code) {
         problem_ = std::move(problem);
+        code = boost::json::error::syntax;
         return false;
     }
 
     Place place_ = Place::outside;
-    std::string field_, headers_, problem_;
-    std::optional<std::string> data_, key_, topic_, name_, value_;
-    std::set<std::string> record_fields_;
+    const RecordField* field_ = nullptr;  // the latest one
+    Role role_ = Role::unknown;           // of the value that follows
+    FieldSet record_fields_ = 0;          // those of the outermost object so far
+    std::string name_, text_;             // the parts of a field's name and of a string so far
+    std::string headers_, problem_;
+    std::optional<std::string> bytes_[static_cast<size_t>(Role::header_value) + 1];
     TopicId topic_id_ = kNoTopic;
     Position expected_position_{};
     bool is_tombstone_ = false;
 };
 
+constexpr std::string_view kUnknownField = "is unknown or has the wrong type";
+constexpr std::string_view kRepeatedField = "repeats an earlier field";
+
+/// Makes `name` the current field, or stops the parser if that is unknown or repeated.
+bool RecordHandler::select(std::string_view name, Code& code) {
+    const size_t size = name.size();
+    FieldSet bit = 1;
+    for (const RecordField& field : kRecordFields) {
+        if (field.name.size() != size || field.place != place_ || field.name != name) {
+            bit <<= 1;
+            continue;
+        }
+
+        field_ = &field;
+        role_ = field.role;
+        if (place_ != Place::record) return true;
+        if ((record_fields_ & bit) != 0) return stop_at(name, kRepeatedField, code);
+        record_fields_ |= bit;
+        return true;
+    }
+    return stop_at(name.substr(0, 64), kUnknownField, code);
+}
+
+bool RecordHandler::set_bytes(Code& code) {
+    std::optional<std::string>& target = bytes_of(role_);
+    if (target) return stop_at(field_->name, kRepeatedField, code);
+
+    if (field_->is_base64)
+        target = decode_base64(text_);
+    else
+        target.emplace(std::move(text_));
+    return target || stop_at(field_->name, "is not valid Base64", code);
+}
+
+bool RecordHandler::on_uint64(uint64_t value, Text, Code& code) {
+    switch (role_) {
+        case Role::gap_bound: return true;
+        case Role::schema: return value == 1 || stop(fmt::format("schema {} is not supported", value), code);
+        case Role::topic_id: topic_id_ = TopicId{value}; return value != 0 || reject(code);
+        case Role::expect_position: expected_position_ = Position{value}; return value != 0 || reject(code);
+        default: return ignore(code);
+    }
+}
+
+bool RecordHandler::on_object_end(size_t, Code& code) {
+    if (place_ != Place::header) return enter(Place::record);
+
+    std::optional<std::string>&name = bytes_of(Role::header_name), &value = bytes_of(Role::header_value);
+    if (!name) return stop(R"(a header needs "name" or "name_base64")", code);
+    put_header(headers_, {*name, value});
+    name.reset();
+    value.reset();
+    return enter(Place::headers);
+}
+
+/// Stops the parser at a value of the wrong type.
+bool RecordHandler::reject(Code& code) {
+    if (place_ == Place::outside) return stop("a record must be a JSON object", code);
+    if (place_ == Place::headers) return stop("a header must be a JSON object", code);
+    if (has_bytes()) return stop_at(field_->name, "must be a string", code);
+
+    switch (role_) {
+        case Role::truncation: return stop("the record was truncated when it was read", code);
+        case Role::topic_id:
+        case Role::expect_position: return stop_at(field_->name, "must be a positive integer", code);
+        case Role::headers:
+            return stop_at(field_->name, R"(must be an array such as [{"name":"a","value":"b"}])", code);
+        default: return stop_at(field_->name, kUnknownField, code);
+    }
+}
+
+Result<std::optional<InputRecord>> RecordHandler::finish() {
+    // An HTTP read reports a gap in a line of its own. Such a line is skipped, so that the output of a read can be
+    // appended again.
+    if ((record_fields_ & kGapField) != 0) {
+        if ((record_fields_ & ~(kGapField | kSchemaField)) != 0)
+            return error(Errc::bad_input, "a gap cannot have the fields of a record");
+        return std::optional<InputRecord>();
+    }
+    if (topic_id_ != kNoTopic || expected_position_ != Position{}) return finish_condition();
+
+    std::optional<std::string>&data = bytes_of(Role::data), &topic = bytes_of(Role::topic);
+    if (is_tombstone_ && data && !data->empty()) return error(Errc::bad_input, "a tombstone cannot have data");
+    if (!is_tombstone_ && !data)
+        return error(Errc::bad_input, R"(the record needs "data", "data_base64" or "tombstone":true)");
+    if (topic) TRY_VOID(check_topic_text(*topic));
+    // A line with a position comes from a read, which names partition 0 without `@0`.
+    if (topic && (record_fields_ & kPositionField) != 0 && is_bare_name(*topic)) *topic += "@0";
+
+    Result<std::optional<InputRecord>> result{std::optional<InputRecord>()};
+    InputRecord& record = result->emplace();
+    if (data) record.data.swap(*data);
+    if (topic) record.topic.swap(*topic);
+    if (const std::optional<std::string>& key = bytes_of(Role::key); key || is_tombstone_ || !headers_.empty())
+        RecordMetadata{.is_null = is_tombstone_, .key = key, .headers = headers_}.encode(record.metadata);
+    return result;
+}
+
+Result<std::optional<InputRecord>> RecordHandler::finish_condition() {
+    // A condition refers to the time before the append. On a record, it would seem to refer to that record.
+    if (const FieldSet others = record_fields_ & ~kConditionFields; others != 0)
+        return error(Errc::bad_input,
+                     fmt::format(R"("expect_position" and "topic_id" need a line of their own, without {})",
+                                 quote_json(kRecordFields[std::countr_zero(others)].name)));
+
+    std::optional<std::string>& topic = bytes_of(Role::topic);
+    if (!topic) return error(Errc::bad_input, R"(a condition needs "topic")");
+    TRY_VOID(check_topic_text(*topic));
+    return std::optional(InputRecord{"", "", std::move(*topic), topic_id_, expected_position_});
+}
+
 }  // namespace
 
-Result<std::optional<InputRecord>> parse_record_json(std::string_view line) { return RecordParser().parse(line); }
+Result<std::optional<InputRecord>> parse_record_json(std::string_view line) {
+    const std::string_view text = strip_utf8_mark(line);
+    boost::json::basic_parser<RecordHandler> parser{boost::json::parse_options()};
+    RecordHandler::Code code;
+    // The parser stops without an error before anything that follows the object.
+    const size_t parsed = parser.write_some(false, text.data(), text.size(), code);
+    if (!code && parsed == text.size()) return parser.handler().finish();
+
+    if (!parser.handler().problem().empty()) return error(Errc::bad_input, parser.handler().problem());
+    return error(Errc::bad_input, fmt::format("invalid JSON at byte {}", line.size() - text.size() + parsed + 1));
+}
 
 Result<std::string> LineRouter::route(const std::string& named) {
     // The output of a read names partition 0 without `@0`.

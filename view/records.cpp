@@ -17,6 +17,16 @@ constexpr std::pair<std::string_view, DataEncoding> kEncodings[] = {
 
 constexpr std::string_view kBase64Digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
+/// The value of each byte as a Base64 digit, or -1.
+struct Base64Values {
+    constexpr Base64Values() {
+        for (size_t byte = 0; byte < std::size(of); ++byte)
+            of[byte] = static_cast<int8_t>(kBase64Digits.find(static_cast<char>(byte)));
+    }
+    int8_t of[256] = {};
+};
+constexpr Base64Values kBase64Values;
+
 uint32_t decode_big_endian(std::string_view bytes) {
     uint32_t value = 0;
     for (char byte : bytes.substr(0, 4)) value = value << 8 | static_cast<unsigned char>(byte);
@@ -93,7 +103,10 @@ Result<void> RecordSplitter::feed(ByteView chunk, std::vector<ByteView>& records
         size_t at = text.find(end);
         if (at == std::string_view::npos) break;
         if (partial_.empty()) {
-            TRY_VOID(add(as_bytes(text.substr(0, at)), records));
+            // This is add() without the cost of its result, which is noticeable for short lines.
+            if (at > record_bytes_max_) return too_long_error(at);
+            records.emplace_back(reinterpret_cast<const std::byte*>(text.data()), at);
+            ++record_count_;
         } else {
             partial_ += text.substr(0, at);
             assembled_ = std::exchange(partial_, {});
@@ -147,16 +160,17 @@ std::optional<std::string> decode_base64(std::string_view text) {
     if (text.size() % 4 != 0) return std::nullopt;
     for (int i = 0; i < 2 && text.ends_with('='); ++i) text.remove_suffix(1);
 
-    std::string bytes;
+    std::string bytes(text.size() * 3 / 4, '\0');
+    char* next = bytes.data();
     uint32_t group = 0, bits = 0;
     for (const char digit : text) {
-        const size_t value = kBase64Digits.find(digit);
-        if (value == std::string_view::npos) return std::nullopt;
+        const int value = kBase64Values.of[static_cast<unsigned char>(digit)];
+        if (value < 0) return std::nullopt;
         group = group << 6 | static_cast<uint32_t>(value);
         bits += 6;
         if (bits < 8) continue;
         bits -= 8;
-        bytes.push_back(static_cast<char>(group >> bits));
+        *next++ = static_cast<char>(group >> bits);
     }
     return bytes;
 }
@@ -183,7 +197,7 @@ static ByteView truncate_text(ByteView data, size_t bytes_max) {
 /// because members store any bytes. Also omits large headers, because empty ones take twelve times as much space in
 /// JSON. Truncates a large key to `bytes_max`, so that a preview of many records remains small.
 static std::string format_metadata_fields(ByteView encoded, DataEncoding encoding, uint64_t bytes_max) {
-    constexpr size_t kHeadersBytesMax = 64u << 10, kWholeKeyBytesMax = 64u << 10;
+    constexpr size_t kWholeKeyBytesMax = 64u << 10;
     std::optional<RecordMetadata> metadata = RecordMetadata::decode(encoded);
     if (!metadata) return {};
 
@@ -199,7 +213,7 @@ static std::string format_metadata_fields(ByteView encoded, DataEncoding encodin
 
     if (metadata->is_null) json += "\"tombstone\":true,";
     if (metadata->headers.empty()) return json;
-    if (metadata->headers.size() > kHeadersBytesMax) return json + "\"headers_omitted\":true,";
+    if (metadata->headers.size() > kRecordHeadersBytesMax) return json + "\"headers_omitted\":true,";
 
     json += "\"headers\":[";
     while (const std::optional<RecordHeader> header = take_header(metadata->headers))

@@ -32,6 +32,9 @@ EncodingNames encoding_names();
 std::optional<Framing> find_framing(std::string_view name);
 std::optional<DataEncoding> find_encoding(std::string_view name);
 
+/// The size limit for the encoded headers of one record, above which JSON output omits them.
+inline constexpr size_t kRecordHeadersBytesMax = 64u << 10;
+
 /// Incrementally splits a byte stream into records.
 class RecordSplitter {
 public:
@@ -46,6 +49,8 @@ public:
     /// delimiter is missing. With Framing::raw, appends a record even if the input was empty. Fails with
     /// Errc::bad_input if the input ends inside a length-prefixed record.
     Result<void> finish(std::vector<ByteView>& records);
+    /// Frees the records that the previous call has returned.
+    void shrink() { std::string().swap(assembled_); }
     /// Returns the size of the splitter's buffers.
     uint64_t buffer_bytes() const { return partial_.capacity() + assembled_.capacity(); }
     /// Returns the 1-based number of the record being parsed, for use in error messages.

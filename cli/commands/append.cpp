@@ -36,8 +36,6 @@ RecordDecoder::Options make_decoder_options(const AppendFlags& options, const cl
             .metadata = options.metadata(),
             .record_bytes_max = limits.record_bytes_max,
             .batch_bytes_max = limits.batch_bytes_max,
-            // JSON takes up to six characters for a byte.
-            .line_bytes_max = 6 * std::max(limits.batch_bytes_max, limits.record_bytes_max),
             .names = {.format = "--format ",
                       .atomic = "--atomic",
                       .ignore_topics = "--ignore-topics",

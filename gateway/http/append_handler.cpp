@@ -8,7 +8,6 @@
 
 #include "base/check.h"
 #include "base/format.h"
-#include "base/record_metadata.h"
 #include "client/client_impl.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/http/atomic_append.h"
@@ -32,13 +31,10 @@ constexpr uint64_t kSmallBodyBytes = 64u << 10;
 /// A series that a busy cluster keeps refusing fails after this long without a commit.
 constexpr Duration kBusyTimeout = seconds(300);
 
-/// A read omits larger headers (view/records.cpp).
-constexpr size_t kRecordHeadersBytesMax = 64u << 10;
-
 constexpr view::OptionNames kParameterNames{.format = "format=",
                                             .atomic = "`atomic` or `sequence`",
                                             .ignore_topics = "`ignore_topics`",
-                                            .keep_as_data = "remove `atomic` to store the body as one record"};
+                                            .keep_as_data = "format=lines or format=length to store it as data"};
 
 /// Returns what the parameters say about the body. The limits are still missing.
 view::RecordDecoder::Options parse_decoder_options(const ParsedRequest& parsed) {
@@ -49,6 +45,7 @@ view::RecordDecoder::Options parse_decoder_options(const ParsedRequest& parsed) 
     if (parsed.has("record_key")) metadata.key = parsed.text("record_key");
     return {.format = {framing, is_json},
             .refuses_json_records = parsed.flag("atomic") && !parsed.has("format"),
+            .refuses_json_conditions = parsed.has("producer") && !parsed.has("format"),
             .is_atomic = parsed.flag("atomic") || parsed.has("producer"),
             .is_conditional = parsed.has("expect_lsn") || parsed.has("expect_position"),
             .topic = parsed.text("topic"),
@@ -395,9 +392,8 @@ private:
 
         const client::Limits& limits = context_.session.pool().limits();
         input_.record_bytes_max = limits.record_bytes_max;
-        input_.batch_bytes_max = is_atomic_ ? limits.batch_bytes_max : limits.combined_bytes_max();
-        // A line has room for the largest record and the largest headers in Base64.
-        input_.line_bytes_max = input_.record_bytes_max / 3 * 4 + (96u << 10);
+        input_.batch_bytes_max = limits.batch_bytes_max;
+        full_batch_bytes_ = is_atomic_ ? limits.batch_bytes_max : limits.combined_bytes_max();
         decoder_.emplace(input_);
 
         if (batch_id_) error_ = context_.append_queue.signer()->check_key(batch_id_->producer, key_);
@@ -514,21 +510,17 @@ private:
 
     /// Adds a record to the current batch, or to a new one if that is full.
     void add_record(const view::DecodedRecord& record) {
-        const auto refuse = [&](std::string message, const char* hint = "") {
-            error_ = HttpError{413, error(Errc::bad_input, Reason::too_large, std::move(message), hint)};
-        };
-
         const std::string_view item = as_text(record.metadata);
-        if (!item.empty() && RecordMetadata::decode(record.metadata)->headers.size() > kRecordHeadersBytesMax)
-            return refuse(fmt::format("the headers of a record exceed {} bytes", kRecordHeadersBytesMax));
-
         if (builder_.size() != 0 &&
-            client::Internals::body_bytes_with(builder_, record.data, item) > input_.batch_bytes_max) {
-            if (is_atomic_)
-                return refuse(fmt::format("the records do not fit in one batch of {} bytes, including 4 bytes of "
-                                          "overhead per record",
-                                          input_.batch_bytes_max),
-                              "send fewer records per request");
+            client::Internals::body_bytes_with(builder_, record.data, item) > full_batch_bytes_) {
+            if (is_atomic_) {
+                const std::string message = fmt::format(
+                    "the records do not fit in one batch of {} bytes, including 4 bytes of overhead per record",
+                    full_batch_bytes_);
+                error_ = HttpError{
+                    413, error(Errc::bad_input, Reason::too_large, message, "send fewer records per request")};
+                return;
+            }
             seal_batch();
         }
 
@@ -657,6 +649,7 @@ private:
     const Instant start_deadline_;             // for learning the cluster's limits
     Instant progress_at_;                      // the start of the request or its latest commit
     std::optional<view::RecordDecoder> decoder_;
+    uint64_t full_batch_bytes_ = 0;  // only a single record makes a larger batch
     std::optional<SequencedAppender::BatchId> batch_id_;
     const uint64_t writer_ = context_.append_queue.create_writer();
     Batch builder_;  // copies of the records, because the decoder reuses its buffer

@@ -81,7 +81,7 @@ void check_decoder(std::string_view input) {
     using Options = view::RecordDecoder::Options;
     for (Options options : {Options{.format = {.is_json = true}, .is_atomic = true},
                             Options{.refuses_json_records = true}, Options{.metadata = {.key_separator = ":"}}}) {
-        options.record_bytes_max = options.batch_bytes_max = options.line_bytes_max = 1000;
+        options.record_bytes_max = options.batch_bytes_max = 1000;
         require(decode_in_chunks(options, input, 3) == decode_in_chunks(options, input, SIZE_MAX));
     }
 }

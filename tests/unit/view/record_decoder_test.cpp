@@ -33,7 +33,7 @@ TEST(RecordDecoder, CheckFindsTheErrorsOfNextInAnyChunks) {
     std::mt19937 random(1);
     int valid_count = 0;
     for (int round = 0; round < 2000; ++round) {
-        RecordDecoder::Options options{.record_bytes_max = 100, .batch_bytes_max = 120, .line_bytes_max = 200};
+        RecordDecoder::Options options{.record_bytes_max = 100, .batch_bytes_max = 120};
         options.format.is_json = round % 4 == 0;
         options.refuses_json_records = round % 4 == 1;
         if (round % 4 == 2) options.metadata.key_separator = ":";
