@@ -31,6 +31,7 @@ TopicInfo::Settings decode_settings(const pb::TopicSettings& source) {
     if (source.cleanup() == pb::TopicSettings::DELETE) settings.cleanup_policy = "delete";
     if (source.cleanup() == pb::TopicSettings::COMPACT) settings.cleanup_policy = "compact";
     if (source.cleanup() == pb::TopicSettings::COMPACT_AND_DELETE) settings.cleanup_policy = "compact,delete";
+    if (source.cleanup() == pb::TopicSettings::NONE) settings.cleanup_policy = "";
     return settings;
 }
 

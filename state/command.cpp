@@ -62,6 +62,10 @@ pb::Command decode_command(ByteView body) {
 pb::Command limit_to_level(pb::Command command, uint32_t level) {
     if (level >= kOwnershipLevel) return command;
     command.clear_cursor_writer();
+    if (command.request().create_topics().settings().cleanup() == pb::TopicSettings::NONE)
+        command.mutable_request()->mutable_create_topics()->mutable_settings()->clear_cleanup();
+    if (command.request().change_settings().settings().cleanup() == pb::TopicSettings::NONE)
+        command.mutable_request()->mutable_change_settings()->mutable_settings()->clear_cleanup();
     if (command.request().has_put_checkpoint()) command.mutable_request()->mutable_put_checkpoint()->clear_name();
     if (command.request().has_change_gateway()) command.mutable_request()->mutable_change_gateway()->clear_key_id();
     return command;

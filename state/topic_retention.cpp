@@ -101,13 +101,13 @@ TopicPolicy override_policy(TopicPolicy policy, const TopicSettings& settings) {
     // A setting says "no limit" with UINT64_MAX, because 0 means that it is not set. A policy uses 0.
     if (policy.bytes_max == UINT64_MAX) policy.bytes_max = 0;
 
-    // As in Kafka, `compact` without `delete` turns the limits on age and size off.
-    if (settings.cleanup == Cleanup::compact) {
+    // As in Kafka, a policy without `delete` turns the limits on age and size off.
+    if (settings.cleanup == Cleanup::compact || settings.cleanup == Cleanup::none) {
         policy.age_ms = kForeverMs;
         policy.bytes_max = 0;
     }
 
-    if (settings.cleanup == Cleanup::delete_only)
+    if (settings.cleanup == Cleanup::delete_only || settings.cleanup == Cleanup::none)
         policy.tombstone_ms = 0;
     else if (settings.cleanup != Cleanup::unset && !policy.is_compacted())
         policy.tombstone_ms = kDefaultTombstoneMs;
@@ -117,6 +117,13 @@ TopicPolicy override_policy(TopicPolicy policy, const TopicSettings& settings) {
     if (settings.tombstone_ms != 0) policy.tombstone_ms = settings.tombstone_ms;
     policy.lag_ms = settings.lag_ms;
     return policy;
+}
+
+Result<void> check_cleanup(const pb::TopicSettings& change, uint32_t feature_level) {
+    if (!pb::TopicSettings::Cleanup_IsValid(change.cleanup()))
+        return error(Errc::bad_input, "the cleanup policy is unknown");
+    if (change.cleanup() != pb::TopicSettings::NONE || feature_level >= kNoCleanupLevel) return {};
+    return error(Errc::bad_input, "an empty cleanup.policy requires raftctl feature raise");
 }
 
 TopicSettings decode_settings(const pb::TopicSettings& change, TopicSettings settings) {

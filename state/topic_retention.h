@@ -57,6 +57,10 @@ enum class PolicySource : uint8_t { by_default, prefix_rule, settings, exact_rul
 
 /// Returns `policy` with the values that `settings` state, as Kafka interprets them.
 TopicPolicy override_policy(TopicPolicy policy, const TopicSettings& settings);
+/// The feature level from which TopicSettings::Cleanup::none is applied.
+inline constexpr uint32_t kNoCleanupLevel = 6;
+/// Fails with `bad_input` if the cleanup policy in `change` is unknown or needs a higher level than `feature_level`.
+Result<void> check_cleanup(const pb::TopicSettings& change, uint32_t feature_level);
 /// Returns `settings` with the fields that are present in `change`.
 TopicSettings decode_settings(const pb::TopicSettings& change, TopicSettings settings = {});
 /// Sets all fields of `out`.

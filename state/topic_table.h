@@ -29,7 +29,7 @@ static_assert(sizeof(TopicRecord) == 24);
 
 /// A topic's own settings (pb::TopicSettings). Each field is 0 if it is not set.
 struct TopicSettings {
-    enum class Cleanup : uint64_t { unset, delete_only, compact, compact_and_delete };
+    enum class Cleanup : uint64_t { unset, delete_only, compact, compact_and_delete, none };
     uint64_t retention_ms = 0;  // UINT64_MAX keeps records forever
     uint64_t tombstone_ms = 0;
     uint64_t lag_ms = 0;  // newer records are not compacted

@@ -39,6 +39,7 @@ state::TopicPolicy predict_policy(const TopicInfo& topic, const RetentionRule* r
     if (own.cleanup_policy) settings.cleanup = Cleanup::compact_and_delete;
     if (own.cleanup_policy == "delete") settings.cleanup = Cleanup::delete_only;
     if (own.cleanup_policy == "compact") settings.cleanup = Cleanup::compact;
+    if (own.cleanup_policy == "") settings.cleanup = Cleanup::none;
     settings.retention_bytes = own.retention_bytes.value_or(0);
     return state::override_policy(rule != nullptr ? policy_of(*rule) : state::TopicPolicy{}, settings);
 }

@@ -231,8 +231,9 @@ Error RetentionRequests::explain_invalid_trim(TopicId id, Position before) const
 
 void RetentionRequests::handle_change_settings(const Requester& from, const pb::Request& request) {
     const TopicId id{request.change_settings().topic()};
-    if (id == kNoTopic || !pb::TopicSettings::Cleanup_IsValid(request.change_settings().settings().cleanup()))
-        return send_error(clients_, from, error(Errc::bad_input, "the change needs a topic and valid settings"));
+    if (id == kNoTopic) return send_error(clients_, from, error(Errc::bad_input, "the change needs a topic"));
+    if (auto valid = state::check_cleanup(request.change_settings().settings(), state_.feature_level()); !valid)
+        return send_error(clients_, from, valid.error());
 
     if (!check_topic_permission(state_, clients_, pending_, from, Permission::admin, id)) return;
     // The change also applies to the topic's partitions. A grant for `t` covers the name `t:1`, but not `t:1:1`.

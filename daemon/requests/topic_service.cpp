@@ -228,8 +228,8 @@ void TopicService::handle_create(const Requester& from, const pb::Request& reque
         if (auto valid = check_topic_name(name); !valid) return refuse(from, valid.error());
         if (!check_permission(clients_, from, Permission::append, name)) return;
     }
-    if (!pb::TopicSettings::Cleanup_IsValid(params.settings().cleanup()))
-        return refuse(from, error(Errc::bad_input, "the settings of the topics are invalid"));
+    if (auto valid = state::check_cleanup(params.settings(), state_.feature_level()); !valid)
+        return refuse(from, valid.error());
 
     // Only an admin may add partitions to an existing topic. The command carries that restriction, because an unapplied
     // entry may create a topic or delete a partition.

@@ -414,6 +414,7 @@ void trim_partitions(Exchange& exchange, const PerTopic<DeleteRecordsRequest::Pa
     };
 
     find_changeable(exchange, topic.name, fail, [&, fail, next](const TopicListing& found) {
+        // As in Kafka, an empty policy allows this request.
         if (found.config_of(topic.name).cleanup() == pb::TopicSettings::COMPACT)
             return fail({ErrorCode::policy_violation, "its cleanup.policy does not include delete"});
         const auto trim = [&, listing = std::make_shared<TopicListing>(found)](size_t p, Exchange::Continuation then) {

@@ -15,12 +15,13 @@ using Treatment = Setting::Treatment;
 using Items = std::vector<std::string_view>;
 using InForce = std::optional<uint64_t>;
 
-static_assert(Settings::DELETE == 1 && Settings::COMPACT == 2 && Settings::COMPACT_AND_DELETE == 3);
+static_assert(Settings::DELETE == 1 && Settings::COMPACT == 2 && Settings::COMPACT_AND_DELETE == 3 &&
+              Settings::NONE == 4);
 
 /// With this limit, a change of all settings fits in the 4 KiB that members accept from any client.
 constexpr size_t kValueBytesMax = 500;
 constexpr std::string_view kLongMax = "9223372036854775807";
-constexpr std::string_view kCleanupNames[] = {"", "delete", "compact", "compact,delete"};
+constexpr std::string_view kCleanupNames[] = {"", "delete", "compact", "compact,delete", ""};
 /// The codecs are in the order of Compression.
 constexpr std::string_view kCompressionTypes = "uncompressed,gzip,snappy,lz4,zstd,producer";
 
@@ -65,8 +66,9 @@ InForce first_nonzero(std::initializer_list<uint64_t> values) {
 }
 
 /// As in Kafka, the limits on age and size are then only stored.
-bool is_set_to_compact_only(const StoredConfig& topic) {
-    return topic.own.cleanup() == Settings::COMPACT && topic.cleanup() == Settings::COMPACT;
+bool is_set_not_to_delete(const StoredConfig& topic) {
+    const Settings::Cleanup own = topic.own.cleanup();
+    return own == topic.cleanup() && (own == Settings::COMPACT || own == Settings::NONE);
 }
 
 /// Returns true if writes to other topics can delete the topic's records, whatever their age and size.
@@ -80,13 +82,13 @@ InForce cleanup_in_force(const StoredConfig& topic, const ClusterFacts&) {
 
 InForce age_in_force(const StoredConfig& topic, const ClusterFacts& cluster) {
     if (shares_size_limit(topic, cluster)) return std::nullopt;
-    const uint64_t unused = is_set_to_compact_only(topic) ? topic.own.retention_ms() : 0;
+    const uint64_t unused = is_set_not_to_delete(topic) ? topic.own.retention_ms() : 0;
     return first_nonzero({unused, topic.policy.age_ms(), cluster.log.age_ms(), UINT64_MAX});
 }
 
 InForce size_in_force(const StoredConfig& topic, const ClusterFacts& cluster) {
     const uint64_t own = topic.own.retention_bytes();
-    const uint64_t unused = is_set_to_compact_only(topic) || own == UINT64_MAX ? own : 0;
+    const uint64_t unused = is_set_not_to_delete(topic) || own == UINT64_MAX ? own : 0;
     return first_nonzero({topic.policy.bytes_max(), unused, shares_size_limit(topic, cluster) ? 0 : UINT64_MAX});
 }
 
@@ -98,7 +100,7 @@ InForce tombstone_time_in_force(const StoredConfig& topic, const ClusterFacts&) 
 }
 
 InForce lag_in_force(const StoredConfig& topic, const ClusterFacts&) {
-    return topic.cleanup() == Settings::DELETE ? topic.own.compaction_lag_ms() : topic.policy.compaction_lag_ms();
+    return topic.policy.tombstone_ms() == 0 ? topic.own.compaction_lag_ms() : topic.policy.compaction_lag_ms();
 }
 
 template <uint64_t (pb::RetentionInfo::*limit)() const>
@@ -130,7 +132,7 @@ constexpr Setting::Field kLagField{[](const Settings& own) { return own.compacti
 
 }  // namespace
 
-/// The topic settings of Kafka 2.3 to 4.2, and the limits of the log.
+/// The topic settings of Kafka 2.3 to 4.4, and the limits of the log.
 struct SettingTable {
     using enum Setting::Treatment;
     using enum ConfigType;
@@ -170,6 +172,7 @@ struct SettingTable {
         {.name = "min.insync.replicas", .treatment = stored, .type = int32, .min = 1,
          .broker_name = "min.insync.replicas", .in_force = replicas_min_in_force, .ceiling = majority_of,
          .reason = "a record is acknowledged as soon as a majority of the voters has it on disk"},
+        {"errors.deadletterqueue.group.enable", stored, boolean, "false"},
         {"file.delete.delay.ms", stored, int64, "60000"},
         {"flush.messages", stored, int64, kLongMax, 1},
         {"flush.ms", stored, int64, kLongMax},
@@ -265,15 +268,15 @@ Result<std::string> parse_value(const Setting& setting, std::string_view text) {
     const Items items = setting.type == ConfigType::list ? split_items(value) : Items{value};
     const Items choices = split_items(setting.choices);
     const auto is_choice = [&](std::string_view item) { return has_item(choices, item); };
-    if (choices.empty() || (!items.empty() && std::ranges::all_of(items, is_choice)))
-        return fmt::format("{}", fmt::join(items, ","));
-    return must_be(fmt::format("{} of {}", setting.type == ConfigType::list ? "one or more" : "one", setting.choices));
+    if (choices.empty() || std::ranges::all_of(items, is_choice)) return fmt::format("{}", fmt::join(items, ","));
+    return must_be(fmt::format("{} of {}", setting.type == ConfigType::list ? "a list" : "one", setting.choices));
 }
 
 /// Returns the value of the setting's field that stands for the valid `value`.
 uint64_t to_field(const Setting& setting, std::string_view value) {
     if (setting.type == ConfigType::list) {
         const Items items = split_items(value);
+        if (items.empty()) return Settings::NONE;
         const uint64_t compact = has_item(items, kCleanupNames[Settings::COMPACT]) ? Settings::COMPACT : 0;
         return compact + (has_item(items, kCleanupNames[Settings::DELETE]) ? 1u : 0u);
     }
@@ -493,8 +496,9 @@ void StoredConfig::add_partition(const pb::TopicInfo& partition) {
 }
 
 Settings::Cleanup StoredConfig::cleanup() const {
-    if (policy.tombstone_ms() == 0) return Settings::DELETE;
     const bool has_limit = policy.age_ms() != UINT64_MAX || policy.bytes_max() != 0;
+    if (policy.tombstone_ms() == 0)
+        return own.cleanup() == Settings::NONE && !has_limit ? Settings::NONE : Settings::DELETE;
     if (has_limit || own.cleanup() == Settings::COMPACT_AND_DELETE) return Settings::COMPACT_AND_DELETE;
     return Settings::COMPACT;
 }
