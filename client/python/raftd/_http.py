@@ -96,12 +96,13 @@ class Gateways:
         """Returns the part of `timeout` that one attempt may use. A gateway that hangs must leave time for others."""
         return timeout / min(len(self._targets), 3)
 
-    def _check_health(self, index, get_timeout, is_stopped, keeps_connection=True):
+    def _check_health(self, index, get_timeout, is_stopped, keeps_connection=True, on_connected=lambda: None):
         """Makes a health check, and returns its response."""
         url, headers = self._targets[index]
         start = time.monotonic()
         connection = self._connect(index, Attempt(get_timeout(), is_stopped=is_stopped))
         try:
+            on_connected()
             Transfer(connection.sock, url.netloc, Attempt(get_timeout(), is_stopped=is_stopped)).attach(connection)
 
             connection.request("GET", url.path.rstrip("/") + "/healthz", headers=headers)
@@ -119,15 +120,16 @@ class Gateways:
 
     def _compare_gateways(self, attempt):
         """Compares the gateways' clusters, unless another thread has done that meanwhile."""
-        def ask(index):
-            response = self._check_health(index, lambda: timeout, attempt.is_stopped, index == self._current)
+        def ask(index, on_connected):
+            response = self._check_health(index, lambda: timeout, attempt.is_stopped, index == self._current,
+                                          on_connected)
             return Answer(response.status, response.headers.get(CLUSTER_HEADER))
 
         with self.identity.get_lock():
             attempt.restart()
             timeout = min(attempt.get_left(), self._get_patience())
             if self.identity.needs_comparison():
-                self._current = self.identity.compare(ask, self._current, timeout)
+                self._current = self.identity.compare(ask, self._current, timeout, attempt.get_left())
         attempt.restart()
 
     def _is_isolated(self, index, get_timeout, change):

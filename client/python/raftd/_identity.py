@@ -26,6 +26,10 @@ class Answer(NamedTuple):
     cluster: str | None
 
 
+# Asks the gateway with an index for its cluster, and calls the function once it is connected.
+Ask = Callable[[int, Callable[[], None]], Answer]
+
+
 class OtherCluster(LinkError):
     """A gateway serves another cluster, so the request must be sent to the next one."""
 
@@ -35,13 +39,15 @@ def shorten_id(value: str) -> str:
     return value[:8].lower()
 
 
-def _ask_all(ask: Callable[[int], Answer], count: int, timeout: float) -> dict[int, Answer | Exception]:
-    """Calls ask(index) for all indexes at once, and returns the results and errors that arrive in time."""
-    arrivals: queue.SimpleQueue[tuple[int, Answer | Exception]] = queue.SimpleQueue()
+def _ask_all(ask: Ask, count: int, timeout: float, timeout_max: float) -> dict[int, Answer | Exception]:
+    """Asks all gateways at once, and returns the results and errors that arrive in time. A gateway that was slow to
+    connect is far away, and gets twice that time for its response, within `timeout_max`."""
+    arrivals: queue.SimpleQueue[tuple[int, Answer | Exception | None]] = queue.SimpleQueue()  # None: connected
+    start = time.monotonic()
 
     def run(index: int) -> None:
         try:
-            arrivals.put((index, ask(index)))
+            arrivals.put((index, ask(index, lambda: arrivals.put((index, None)))))
         except Exception as error:
             arrivals.put((index, error))
 
@@ -49,11 +55,15 @@ def _ask_all(ask: Callable[[int], Answer], count: int, timeout: float) -> dict[i
         threading.Thread(target=run, args=(index,), daemon=True).start()
 
     results: dict[int, Answer | Exception] = {}
-    end = time.monotonic() + timeout
+    end = start + timeout
     with contextlib.suppress(queue.Empty):
         while len(results) < count:
-            index, results[index] = arrivals.get(timeout=max(end - time.monotonic(), 0))
-            if isinstance(results[index], Answer):
+            index, result = arrivals.get(timeout=max(end - time.monotonic(), 0))
+            if result is None:
+                end = max(end, start + min(3 * (time.monotonic() - start), timeout_max))
+                continue
+            results[index] = result
+            if isinstance(result, Answer):
                 end = min(end, time.monotonic() + _SILENT_WAIT_S)
     return results
 
@@ -82,12 +92,12 @@ class Identity:
         lock: threading.RLock = self._shared.setdefault(("lock", os.getpid()), threading.RLock())
         return lock
 
-    def compare(self, ask: Callable[[int], Answer], preferred: int, timeout: float) -> int:
+    def compare(self, ask: Ask, preferred: int, timeout: float, timeout_max: float) -> int:
         """Asks all gateways for their cluster, and returns the index of one that has responded.
 
         Raises Refused if two IDs differ. A majority does not decide, because the right cluster may be the one that is
-        mostly down. If no gateway responds within `timeout`, raises the error of the gateway `preferred`."""
-        results = _ask_all(ask, len(self._addresses), timeout)
+        mostly down. If no gateway responds in time (see _ask_all), raises the error of the gateway `preferred`."""
+        results = _ask_all(ask, len(self._addresses), timeout, timeout_max)
         answers = {index: result for index, result in sorted(results.items()) if isinstance(result, Answer)}
         if not answers:
             failure = results.get(preferred)
