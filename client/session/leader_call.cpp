@@ -300,7 +300,7 @@ void LeaderCall::run(Instant now) {
 
 Instant LeaderCall::deadline() const {
     if (!is_active() || response_) return kNever;
-    if (conn_ != io::kNoConn) return std::max(sent_at_, pool_.leader_progress_at()) + options_.timeout / 2;
+    if (conn_ != io::kNoConn) return std::max(sent_at_, pool_.leader_progress_at()) + pool_.timeout() / 2;
     return retry_at_ == kDistantPast ? kNever : retry_at_;
 }
 

@@ -344,6 +344,7 @@ const ObjectSchema kMemberSchema{
      {"commit_lsn", kInteger, "3", "The last LSN that the member knows to be committed.", kNullable},
      {"match_index", kInteger, "5", "The last log index that the leader has replicated to the member.", kNullable},
      {"lag_records", kInteger, "0", "The number of records by which the member trails the leader.", kNullable},
+     {"lag_ms", kInteger, "0", "The time since the commit of the oldest entry that the member lacks.", kNullable},
      {"connected_to", kStrings, "[]", "The members to which this member has a connection.", kNullable},
      {"data_bytes", kInteger, "315", "The approximate encoded size of the member's records.", kNullable},
      {"wal_bytes", kInteger, "71303168", "The size of the write-ahead log, including preallocation.", kNullable},

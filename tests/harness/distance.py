@@ -84,6 +84,8 @@ class Distance:
             name, value = setting.split("=")
             pathlib.Path("/proc/sys/net/ipv4/conf", name).write_text(value)
         ip("link", "set", "lo", "up")
+        # With only an IPv6 address, the host would resolve no IPv4 address for programs that use AI_ADDRCONFIG.
+        ip("link", "set", DEVICE, "addrgenmode", "none")
         ip("link", "set", DEVICE, "up", "mtu", PACKET_BYTES_MAX, "txqueuelen", 10000)
 
         # `iif lo` selects the packets that programs send, so a packet from the relay goes on to the table `local`.

@@ -22,6 +22,11 @@ def ip(*words, namespace=None):
     return done.stdout
 
 
+def limit_rate(namespace, device, bits_per_second):
+    subprocess.run(["tc", "-n", namespace, "qdisc", "replace", "dev", device, "root", "tbf", "rate",
+                    f"{bits_per_second}bit", "burst", "16kb", "latency", "100ms"], check=True)
+
+
 def skip_reason():
     """Returns the reason why this machine cannot create the namespaces, or None if it can."""
     name = f"{PREFIX}{os.getpid()}-try"
@@ -137,8 +142,11 @@ class Hosts:
 
     def limit_uplink(self, name, bits_per_second):
         """Limits the rate at which the host sends. Packets that would wait for more than 100 ms are dropped."""
-        subprocess.run(["tc", "-n", self.namespace(name), "qdisc", "replace", "dev", "net", "root", "tbf", "rate",
-                        f"{bits_per_second}bit", "burst", "16kb", "latency", "100ms"], check=True)
+        limit_rate(self.namespace(name), "net", bits_per_second)
+
+    def limit_downlink(self, name, bits_per_second):
+        """Like limit_uplink(), for the rate at which the host receives."""
+        limit_rate(self.switch, f"to-{name}", bits_per_second)
 
     def unplug(self, name):
         ip("link", "set", f"to-{name}", "down", namespace=self.switch)

@@ -43,7 +43,7 @@ class Inspection(unittest.TestCase):
             "match_index", "lag_records", "wal_bytes", "archive_bytes", "kept_file_bytes", "snapshot_lsn", "rtt_ms",
             "sync_p99_ms", "uptime_s", "version", "alarms", "error", "applied_index", "producers", "install",
             "sync_max_ms", "unsynced_ms", "disk_free_bytes", "scrub", "certificates_expiry_s", "data_bytes",
-            "connected_to"})
+            "connected_to", "lag_ms"})
 
     def test_global_flags_work_in_any_position(self):
         for arguments in (["-o", "json", "status"], ["status", "-ojson"], ["status", "--output=json"]):

@@ -1,8 +1,11 @@
 """Tests members whose uplinks are limited with `tc tbf`: an import, small appends next to it, a backup and the snapshot
-of a member that has fallen behind all finish with the default sizes and timeouts, and the leader stays."""
+of a member that has fallen behind all finish with the default sizes and timeouts, and the leader stays. A voter
+that lags behind a slow link is reported, and a transfer to it does not block appends."""
 
 import base64
+import json
 import os
+import re
 import subprocess
 import unittest
 
@@ -66,6 +69,42 @@ class SlowLink(unittest.TestCase):
 
     def test_transfer_leader_waits_for_a_member_that_is_catching_up(self):
         self.check_waits_for_n3("transfer-leader", "n3")
+
+    def import_past_n3(self):
+        """Returns a cluster in which n3 needs about a minute to receive an import that n1 and n2 have committed."""
+        cluster = self.enterContext(NetCluster(3))
+        cluster.run("transfer-leader", "n1")
+        cluster.hosts.limit_downlink("n3", 1_000_000)
+        cluster.run("append", "-q", stdin=("x" * 1000 + "\n") * 7000)
+        return cluster
+
+    def test_a_lagging_voter_is_reported(self):
+        def lag_findings():
+            findings = json.loads(cluster.run("why", "-o", "json", check=False).stdout)["findings"]
+            return [(found["member"], found["blocks"]) for found in findings if found["cause"] == "follower_behind"]
+
+        cluster = self.import_past_n3()
+        until(lambda: re.search(r"degraded: .*n3 is .* behind", cluster.run("status", "--check", check=False).stdout),
+              "the lag degrades the cluster")
+        until(lambda: lag_findings() == [("n3", False)], "a finding that does not block appends")
+        self.assertRegex(cluster.run("debug", "metrics").stdout, r'raftd_lag_seconds\{.*member="n3".*\} \d\d')
+
+        self.assertRegex(cluster.run("stop", "n2").stderr, "warning: too few .*n3 is .* behind")
+        until(lambda: lag_findings() == [("n3", True)], "a finding that blocks appends")
+        cluster.hosts.limit_downlink("n3", 1_000_000_000)
+        cluster.start("n2")
+        cluster.run("wait", "healthy")
+        until(lambda: cluster.status()["state"] == "healthy", "the lag is over")
+
+    def test_appends_continue_while_a_transfer_waits_for_a_lagging_voter(self):
+        cluster = self.import_past_n3()
+        with subprocess.Popen(["raftctl", "transfer-leader", "n3"], cwd=cluster.dir, env=ENVIRONMENT) as transfer:
+            # n3 would lead by the time that these appends succeed, if the transfer blocked them.
+            for _ in range(20):
+                cluster.run("append", "small")
+            self.assertIsNone(transfer.poll())
+            cluster.hosts.limit_downlink("n3", 1_000_000_000)
+        self.assertEqual(transfer.returncode, 0)
 
 
 if __name__ == "__main__":

@@ -69,23 +69,45 @@ TEST(RaftLeader, EndsNoMessageAtAContinuedEntry) {
     for (const uint64_t id : {2u, 3u}) EXPECT_EQ(node.sent_to<msg::AppendEntries>(id).at(0).last, Index{4});
 }
 
-TEST(RaftLeader, ATransferAndAWriteCheckWaitForAFollowerThatAdvances) {
+// Each request for a transfer would otherwise block the appends for another election timeout.
+TEST(RaftLeader, OnlyAWriteCheckWaitsForAFollowerThatAdvances) {
     for (const bool is_transfer : {true, false}) {
         SingleCore node;
         node.become_leader();
         for (const uint64_t id : {2u, 3u}) node.ack_from(id);
         node.propose();
         node.turn_and_sync();
-        if (is_transfer)
-            node.step(ev::TransferLeadership{NodeId{2}});
-        else
-            node.step(ev::ProposeMembership{make_config({1, 2})});
+        if (!is_transfer) node.step(ev::ProposeMembership{make_config({1, 2})});
         for (int heartbeat = 0; heartbeat < 30; ++heartbeat) {
+            if (is_transfer) node.step(ev::TransferLeadership{NodeId{2}});
+            EXPECT_EQ(node.core.accepts_proposals(), !is_transfer || heartbeat >= 10) << heartbeat;
             node.receive(2, msg::AppendAck{node.core.term(), {}, 0, false, true});
             node.tick_after(milliseconds(100));
             node.turn_and_sync();
         }
-        EXPECT_TRUE(is_transfer ? node.core.status().transfer_to == NodeId{2} : node.core.is_checking_writes());
+        EXPECT_EQ(node.core.is_checking_writes(), !is_transfer);
+    }
+}
+
+// n3 responds, and lacks only a few bytes, so nothing but time shows that it must not lead or vote.
+TEST(RaftLeader, LagIsTheAgeOfTheOldestMissingCommit) {
+    SingleCore node({.members = make_config({1, 2}, {3})});
+    node.become_leader();
+    for (const uint64_t id : {2u, 3u}) node.ack_from(id);
+    constexpr int64_t kCommits = 1000;  // more than the leader remembers exactly
+    for (int64_t commit = 1; commit <= kCommits; ++commit) {
+        node.propose();
+        node.turn_and_sync();
+        node.ack_from(2);
+        node.tick_after(milliseconds(100));
+        node.receive(3, msg::AppendAck{node.core.term(), {}, 1, false, true});
+        ASSERT_EQ(node.core.status().followers[1].lag, milliseconds(100) * commit);
+        ASSERT_EQ(node.core.check_change(make_config({1, 2, 3})).has_value(), commit >= 10);
+    }
+    for (const int64_t missing : {900, 300, 5, 0}) {
+        node.receive(3, msg::AppendAck{node.core.term(), node.core.last() - static_cast<uint64_t>(missing), 1, false});
+        EXPECT_GE(node.core.status().followers[1].lag, milliseconds(100) * missing);
+        EXPECT_LE(node.core.status().followers[1].lag, milliseconds(107) * missing);
     }
 }
 

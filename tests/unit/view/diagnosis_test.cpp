@@ -719,17 +719,22 @@ TEST(Diagnosis, ReportsNewVotersWithoutMajority) {
     EXPECT_NE(findings.front().message.find("new voters; missing: member 4, member 5"), std::string::npos);
 }
 
-TEST(Diagnosis, ReportsLaggingFollower) {
-    MemberResponse leader = status_from(1, "leader");
-    leader.response->mutable_status()->set_last_index(50'000);
-    follower_status(leader, 0).set_match_index(50'000);
-    EXPECT_EQ(summarize_causes(diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
-              "follower_behind n3");
-    // A newly elected leader does not know the match index of n3 yet.
-    follower_status(leader, 1).set_match_index(0);
-    MemberResponse third = status_from(3, "follower");
-    third.response->mutable_status()->set_last_index(50'000);
-    EXPECT_EQ(summarize_causes(diagnose_responses({leader, status_from(2, "follower"), third})), "");
+TEST(Diagnosis, JudgesLagByTime) {
+    for (const auto& [lag_ms, is_n2_up, causes] : {std::tuple{9'999u, true, ""},
+                                                   {10'000u, true, "follower_behind n3"},
+                                                   {999u, false, "member_down n2"},
+                                                   {1'000u, false, "follower_behind n3!, member_down n2"}}) {
+        MemberResponse leader = status_from(1, "leader");
+        leader.response->mutable_status()->set_last_index(50'000);
+        leader.response->mutable_status()->set_election_timeout_ms(1'000);
+        follower_status(leader, 0).set_connected(is_n2_up);
+        follower_status(leader, 1).set_lag_ms(lag_ms);
+        const ClusterView view = build_cluster_view(
+            {leader, is_n2_up ? status_from(2, "follower") : failure_from(2), status_from(3, "follower")}, {});
+        EXPECT_EQ(summarize_causes(diagnose(view, {}, 0)), causes);
+        EXPECT_EQ(view.state == ClusterState::healthy, lag_ms == 9'999);
+        EXPECT_EQ(count_failures_tolerated(view), lag_ms == 9'999 ? 1u : 0u);
+    }
 }
 
 TEST(Diagnosis, ExplainsStateOfOneRecord) {
