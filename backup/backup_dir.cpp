@@ -258,12 +258,13 @@ Result<void> BackupDirWriter::write(ByteView bytes) {
     return {};
 }
 
-/// Fails without evidence that the cluster existed at the end of the previous backup. A trim can have removed the entry
-/// that check_backup_continues() compares, and the save would then delete the only copy of another history.
-Result<void> BackupDirWriter::check_not_created_again() const {
+/// Returns true if there is evidence that the cluster existed at the end of the previous backup. A trim can have
+/// removed the entry that check_backup_continues() compares, and that backup may then be the only copy of another
+/// history.
+bool BackupDirWriter::is_same_cluster_proven() const {
     const LogPoint& old_end = previous_->at;
     // A backup without entries of its own has nothing to lose, and one with the same end has already been compared.
-    if (old_end.index == genesis_index_ || old_end == manifest_->at) return {};
+    if (old_end.index == genesis_index_ || old_end == manifest_->at) return true;
 
     // A file with a boundary from the time of the previous backup proves the cluster's age. So does a member that has
     // been running since then.
@@ -272,17 +273,8 @@ Result<void> BackupDirWriter::check_not_created_again() const {
                point.timestamp_ms <= old_end.timestamp_ms;
     };
     for (size_t i = 0; i < manifest_->file_count(); ++i)
-        if (is_as_old(manifest_->file(i).before) || is_as_old(manifest_->file(i).end)) return {};
-    if (checks_.was_running_at(old_end.timestamp_ms)) return {};
-
-    return error(Errc::conflict,
-                 fmt::format("cannot confirm that {} contains a backup of this history: the log no longer has that "
-                             "backup's end, and no member is known to have been running since",
-                             dir_),
-                 fmt::format("retry if a member was unreachable or the save was interrupted; if the cluster was "
-                             "created again, choose a new directory; otherwise delete {} and save again, which "
-                             "replaces the backup",
-                             shell_quote(layout::current_file(dir_))));
+        if (is_as_old(manifest_->file(i).before) || is_as_old(manifest_->file(i).end)) return true;
+    return checks_.was_running_at(old_end.timestamp_ms);
 }
 
 /// Decides whether the save may proceed. The manifest is the first file, so nothing has been written yet.
@@ -292,7 +284,7 @@ Result<void> BackupDirWriter::accept_manifest() {
 
     TRY_VOID(check_cluster(manifest_->cluster_id));
     if (previous_) TRY_VOID(check_backup_continues(dir_, *previous_, *manifest_));
-    if (previous_) TRY_VOID(check_not_created_again());
+    is_unverified_ = previous_ && !is_same_cluster_proven();
 
     // Only the files that the directory lacks need space.
     uint64_t bytes = text_.size() + manifest_->state.bytes;
@@ -359,7 +351,7 @@ Result<void> BackupDirWriter::write_small_file(const std::string& name, const st
     return io::write_text_file(files_, dir_, name.c_str(), text);
 }
 
-/// Keeps the files of a backup whose CURRENT was deleted, which is the remedy if it is corrupt or cannot be continued.
+/// Keeps the files of a backup whose CURRENT was deleted, which is the remedy if it is corrupt.
 Result<void> BackupDirWriter::keep_unreferenced() {
     int err = 0;
     std::vector<std::string> names = files_.list(dir_, err);
@@ -404,10 +396,11 @@ Result<void> BackupDirWriter::keep_previous() {
 }
 
 Result<void> BackupDirWriter::add_generation(std::vector<std::string> names, const std::string& current_line) {
-    if (history_.keep == Duration{}) return {};
+    if (history_.keep == Duration{} && !is_unverified_) return {};
 
     names.emplace_back(kLabelName);
-    TRY(name, generations_.add(names, current_line, std::max(history_.own_time, history_.member_time)));
+    TRY(name, generations_.add(names, current_line, std::max(history_.own_time, history_.member_time),
+                               is_unverified_ ? kUnverifiedSuffix : ""));
     new_generation_ = name;
     return {};
 }

@@ -72,6 +72,7 @@ public:
     /// Which earlier backups the directory keeps.
     struct History {
         /// How long a backup stays after it was replaced; forever if not set. With 0, no earlier backup stays.
+        /// The limit does not apply to a generation with kUnverifiedSuffix.
         std::optional<Duration> keep{};
         /// The time by the clocks of this machine and of the member. A backup counts as replaced at the later time and
         /// expires by the earlier one, so that one wrong clock deletes nothing.
@@ -103,7 +104,7 @@ public:
     bool has_file(const std::string& name) const override { return archives_.contains(name); }
     Result<void> begin_file(std::string_view name, uint64_t bytes) override;
     /// Appends `bytes` to the current file. Fails with conflict, before modifying the directory, if the manifest
-    /// may belong to another cluster or history or is older than the previous backup. Other errors: damaged if the
+    /// belongs to another cluster or history or is older than the previous backup. Other errors: damaged if the
     /// member sent an invalid file; too_new; io.
     Result<void> write(ByteView bytes) override;
     /// Keeps the previous backup as a generation, durably switches to the new backup, and then removes the files and
@@ -121,7 +122,7 @@ public:
 
 private:
     Result<void> check_cluster(const ClusterId& cluster_id) const;
-    Result<void> check_not_created_again() const;
+    bool is_same_cluster_proven() const;
     Result<void> accept_manifest();
     Result<void> accept_genesis();
     Result<void> accept_data_file();
@@ -139,6 +140,7 @@ private:
     Generations generations_;
     std::string new_generation_;
     uint64_t deleted_generations_ = 0;
+    bool is_unverified_ = false;  // The previous backup may belong to an earlier cluster with the same ID.
     std::optional<BackupLabel> label_;
     std::optional<snapshot::SnapshotManifest> previous_, manifest_;
     Index genesis_index_{};  // of the previous backup

@@ -27,7 +27,8 @@ std::string format_generation_name(int64_t time_ms) {
     return fmt::format("{}{}Z", kGenerationPrefix, time);
 }
 
-std::optional<WallTime> parse_generation_name(const std::string& name) {
+std::optional<WallTime> parse_generation_name(std::string name) {
+    if (name.ends_with(kUnverifiedSuffix)) name.resize(name.size() - kUnverifiedSuffix.size());
     if (name.size() != format_generation_name(0).size()) return std::nullopt;
     const std::string time = name.substr(kGenerationPrefix.size());
     const Result<int64_t> time_ms =
@@ -52,12 +53,13 @@ Result<std::vector<std::string>> Generations::list() const {
 }
 
 Result<std::string> Generations::add(const std::vector<std::string>& names, const std::string& current_line,
-                                     WallTime now) {
+                                     WallTime now, std::string_view suffix) {
     constexpr int64_t kSecondMs = 1000;
     TRY(existing, list());
     int64_t time_ms = static_cast<int64_t>(raw(now)) + kSecondMs;
-    while (std::ranges::binary_search(existing, format_generation_name(time_ms))) time_ms += kSecondMs;
-    const std::string name = format_generation_name(time_ms), path = path_in(dir_, name);
+    const auto has_time = [&](const std::string& each) { return each.starts_with(format_generation_name(time_ms)); };
+    while (std::ranges::any_of(existing, has_time)) time_ms += kSecondMs;
+    const std::string name = format_generation_name(time_ms).append(suffix), path = path_in(dir_, name);
 
     // Durable: commit_staging_dir() syncs the links before the rename, and the rename before it returns.
     const std::string staging = io::staging_dir_path(path);
@@ -106,6 +108,7 @@ Result<uint64_t> Generations::remove_before(std::optional<WallTime> time) {
     uint64_t count = 0;
     for (const std::string& name : generations) {
         if (time && *parse_generation_name(name) >= *time) break;
+        if (name.ends_with(kUnverifiedSuffix)) continue;
         TRY(was_backup, remove(path_in(dir_, name)));
         count += was_backup;
     }

@@ -18,8 +18,12 @@ namespace raftd::backup {
 
 /// The file that marks a backup directory.
 inline constexpr const char* kLabelName = "BACKUP";
+/// Ends the name of a generation that may be the last backup of an earlier cluster with the same ID. No limit deletes
+/// such a generation.
+inline constexpr std::string_view kUnverifiedSuffix = "-unverified";
 
-/// Returns true if the last component of `path` has the form before-20261120T100000Z.
+/// Returns true if the last component of `path` has the form before-20261120T100000Z, with or without
+/// kUnverifiedSuffix.
 bool has_generation_name(const std::string& path);
 
 /// Creates, lists and deletes the generations of one backup directory.
@@ -30,13 +34,14 @@ public:
     /// Returns the names of the generations, oldest first. Errors: io.
     Result<std::vector<std::string>> list() const;
     /// Durably creates a generation from the directory's files `names`, and returns its name. The name has the first
-    /// unused second after `now`. Omits a file that is already missing. A crash leaves no partial generation.
-    /// If `names` lacks CURRENT, a nonempty `current_line` becomes its content. Errors: io.
-    Result<std::string> add(const std::vector<std::string>& names, const std::string& current_line, WallTime now);
+    /// unused second after `now`, and ends with `suffix`. Omits a file that is already missing. A crash leaves no
+    /// partial generation. If `names` lacks CURRENT, a nonempty `current_line` becomes its content. Errors: io.
+    Result<std::string> add(const std::vector<std::string>& names, const std::string& current_line, WallTime now,
+                            std::string_view suffix);
     /// Replaces the archive `name` with the directory's own in each generation that has it. Errors: io.
     Result<void> repair(const std::string& name);
     /// Deletes the generations that were replaced before `time`, or all of them without a time, and returns their
-    /// number. Leaves the files of other programs. Errors: io.
+    /// number. Leaves unverified generations and the files of other programs. Errors: io.
     Result<uint64_t> remove_before(std::optional<WallTime> time);
     /// Deletes what an interrupted add() has left behind. Errors: io.
     Result<void> remove_unfinished();

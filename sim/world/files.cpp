@@ -84,6 +84,7 @@ FileResult SimFiles::sync_dir(std::string_view path) {
 FileResult SimFiles::rename(std::string_view from, std::string_view to) {
     return check_power(storage_.rename(from, to));
 }
+FileResult SimFiles::link(std::string_view from, std::string_view to) { return check_power(storage_.link(from, to)); }
 FileResult SimFiles::remove(std::string_view path) { return check_power(storage_.remove(path)); }
 FileResult SimFiles::create_dir(std::string_view path) { return check_power(storage_.make_dir(path)); }
 FileResult SimFiles::size(FileId file) { return {0, inode(file).visible.size()}; }

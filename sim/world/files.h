@@ -22,6 +22,7 @@ public:
     io::FileResult sync(io::FileId file) override;
     io::FileResult sync_dir(std::string_view path) override;
     io::FileResult rename(std::string_view from, std::string_view to) override;
+    io::FileResult link(std::string_view from, std::string_view to) override;
     io::FileResult remove(std::string_view path) override;
     io::FileResult create_dir(std::string_view path) override;
     io::FileResult size(io::FileId file) override;

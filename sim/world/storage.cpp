@@ -288,6 +288,18 @@ int SimStorage::rename(std::string_view from, std::string_view to) {
     return 0;
 }
 
+int SimStorage::link(std::string_view from, std::string_view to) {
+    if (const int error = begin_call({DiskOp::open, to, 0, 0, true}).error) return error;
+    const auto found = visible_.find(from);
+    if (found == visible_.end() || !has_parent(to)) return ENOENT;
+    if (visible_.contains(to)) return EEXIST;
+
+    add_used(0, found->second->visible.size());
+    unsynced_names_.push_back({NameChange::create, std::string(to), {}, found->second});
+    apply(visible_, unsynced_names_.back());
+    return 0;
+}
+
 int SimStorage::remove(std::string_view path) {
     if (int error = begin_call({DiskOp::remove, path}).error) return error;
     auto found = visible_.find(path);

@@ -134,6 +134,8 @@ public:
     int sync(Inode& file);
     int sync_dir(std::string_view path);
     int rename(std::string_view from, std::string_view to);
+    /// Gives the file `from` the additional name `to`. The file uses space once for each name.
+    int link(std::string_view from, std::string_view to);
     int remove(std::string_view path);
     int make_dir(std::string_view path);
     /// Reloads the file from its durable contents unless it has unsynced writes. Returns 0 or an errno value.

@@ -361,10 +361,16 @@ TEST(BackupDir, RefusesNewerCorruptOrForeignLabel) {
     }
 }
 
+/// A file system without hard links, on which a generation consists of copies.
+struct FilesWithoutLinks : sim::SimFiles {
+    using SimFiles::SimFiles;
+    io::FileResult link(std::string_view, std::string_view) override { return {EPERM}; }
+};
+
 // Detects a missing sync, a removal before the switch, and leftovers that block the next save.
 TEST(BackupDir, PowerLossLeavesPreviousOrNewBackup) {
     const BackupContents previous = grown_backup_files(1, 0), next = grown_backup_files(1, 2);
-    for (const bool has_previous : {false, true}) {
+    for (const auto& [has_previous, has_links] : {std::pair(false, true), {true, true}, {true, false}}) {
         sim::SimStorage before = empty_backup_disk();
         if (has_previous) {
             sim::SimFiles files(before);
@@ -381,7 +387,9 @@ TEST(BackupDir, PowerLossLeavesPreviousOrNewBackup) {
                 return sim::DiskFault{0, number == crash_at};
             };
             {
-                sim::SimFiles failing(storage);
+                sim::SimFiles linking(storage);
+                FilesWithoutLinks copying(storage);
+                sim::SimFiles& failing = has_links ? linking : copying;
                 failing.set_in_job(true);  // after the power loss, calls fail instead of throwing in a destructor
                 is_saved = save_into_test_dir(failing, next).has_value();
             }
