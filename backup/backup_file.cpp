@@ -11,7 +11,7 @@ namespace raftd::backup {
 BackupFile::BackupFile(io::Files& files, std::string path, const std::string& unique_suffix, uint64_t mtime_s)
     : files_(&files),
       path_(std::move(path)),
-      temp_path_(path_ + "." + unique_suffix + ".unfinished"),
+      temp_path_(io::temporary_path(path_, "." + unique_suffix + ".unfinished")),
       tar_([this](ByteView bytes) { return write_bytes(bytes); }, mtime_s) {}
 
 BackupFile::BackupFile(WriteCallback callback, uint64_t mtime_s)

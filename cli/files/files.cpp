@@ -15,6 +15,7 @@
 #include "cli/framework/command.h"
 #include "conf/load.h"
 #include "io/asio/posix.h"
+#include "io/staging_dir.h"
 #include "snapshot/file_names.h"
 #include "wal/format.h"
 
@@ -211,7 +212,8 @@ Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
         return error(Errc::io, fmt::format("cannot write {}: the file is mounted read-only", file.string()),
                      "mount the file writable, or use a copy of it");
 
-    std::string temp_path = file.string() + ".tmp-XXXXXX";  // unique, so concurrent writers do not collide
+    // The name is unique, so concurrent writers do not collide.
+    std::string temp_path = io::temporary_path(file.string(), ".tmp-XXXXXX");
     struct stat old_stat {};
     int fd = -1, err = 0;
     bool exists = false;

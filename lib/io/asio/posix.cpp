@@ -167,11 +167,27 @@ int sync_all(int descriptor, std::string_view path) {
     return retry_on_eintr([&] { return ::fsync(descriptor); }) == 0 ? 0 : on_sync_failed("sync", path, errno);
 }
 
+/// Syncs the file system of `dir`. That is the only way to sync a directory that the user may write but not read, such
+/// as a drop box with mode 1733.
+static int sync_file_system(const Location& dir) {
+    const int descriptor = retry_on_eintr(
+        [&] { return ::openat(dir.directory, dir.name.c_str(), O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600); });
+    if (descriptor < 0 && errno != EOPNOTSUPP) return errno;
+    if (descriptor < 0) {
+        ::sync();  // NFS, for example, has no files without a name.
+        return 0;
+    }
+
+    const int error = ::syncfs(descriptor) == 0 ? 0 : on_sync_failed("sync", dir.path, errno);
+    ::close(descriptor);
+    return error;
+}
+
 int sync_dir(const Location& dir) {
     // Unlike a file, a directory may be a symbolic link, for example to a data directory on another disk.
     int descriptor = retry_on_eintr(
         [&] { return ::openat(dir.directory, dir.name.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC, 0); });
-    if (descriptor < 0) return errno;
+    if (descriptor < 0) return errno == EACCES ? sync_file_system(dir) : errno;
     const int error = sync_all(descriptor, dir.path);
     ::close(descriptor);
     return error;
