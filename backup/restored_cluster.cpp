@@ -151,6 +151,13 @@ Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, 
     return config_index;
 }
 
+/// Returns the content of layout::kOriginFile for a cluster that continues the log of `original`.
+std::string format_origin(const snapshot::Genesis& original) {
+    std::string text = to_hex(original.cluster_id) + "\n";
+    for (const ClusterId cluster : original.replaced_clusters) text += to_hex(cluster) + "\n";
+    return text;
+}
+
 std::string render_member_settings(const conf::MemberSpec& member, conf::NodeSettings settings) {
     settings.cluster = layout::kClusterFileFromMember;
     settings.name = member.name;
@@ -202,6 +209,7 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
                                      render_member_settings(member, cluster.settings)));
         TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
         TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id, retention));
+        TRY_VOID(io::write_text_file(files, data, layout::kOriginFile, format_origin(source.dir.genesis)));
 
         // All members must get the same genesis, or they would reject each other. Each member reads the archive with
         // the restore point again, and another process may have replaced that file.

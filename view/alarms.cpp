@@ -76,10 +76,10 @@ constexpr AlarmInfo kAlarms[] = {
     {AlarmKind::quorum_lost, "cannot form a quorum, because a majority of the voters have lost their volumes",
      "put the original volumes back, or accept the loss of recent records", nullptr, true},
     {AlarmKind::old_member,
-     "has found a member of the cluster that this one replaced in a recovery; that member may have acknowledged "
-     "records that this cluster lacks",
+     "has found a member of the cluster that this one was recovered or restored from; that member may have "
+     "acknowledged records that this cluster lacks",
      "make sure that all old members are stopped, and keep a copy of their data; then let them join with blank volumes "
-     "or raftctl member add. With verified=false, the caller keeps refusing this cluster's certificate, and does not "
+     "or raftctl member add. After a restore, or with verified=false, the old member does not "
      "stop by itself. The alarm ends when a new member has that address, an hour after the last contact, or at "
      "a restart. To keep the old cluster instead, follow \"Undo a recovery\" in recovery.md",
      nullptr, true},

@@ -1,6 +1,8 @@
 #include "view/backup.h"
 
 #include <algorithm>
+#include <map>
+#include <tuple>
 
 #include "base/format.h"
 #include "base/text.h"
@@ -23,42 +25,70 @@ std::string format_backup_point(const BackupProgress& progress) {
     return progress.is_behind() ? fmt::format("FAR BEHIND by {}, {}", lag, point) : point + ", lag " + lag;
 }
 
-}  // namespace
+/// What one member knows about the backup in one location.
+struct BackupReport {
+    const pb::Status& status;
+    const pb::Status::ContinuousBackup& backup;
+};
 
 // Every lag other than 0 is an upper bound, which an outdated report only makes larger. A lag of 0 means that the
 // backup has what this member knows to be committed, so it counts only if the member knows as much as the leader.
-std::optional<BackupProgress> find_backup_progress(const ClusterView& view) {
+BackupProgress combine_backup_reports(const ClusterView& view, const std::vector<BackupReport>& reports) {
     const bool has_commit = view.leader != nullptr && has_known_commit(*view.leader->status);
-    std::optional<BackupProgress> best;
+    BackupProgress best{.hint = kSaverHint};
     bool is_silent = true;
 
-    for (const MemberView& member : view.members) {
-        if (!member.status || !member.status->has_backup()) continue;
-        const pb::Status::ContinuousBackup& backup = member.status->backup();
-        if (!best) best = BackupProgress{.hint = kSaverHint};
+    for (const auto& [status, backup] : reports) {
         is_silent &= backup.is_silent();
 
-        if (!backup.problem().empty() && !best->is_failing()) {
-            best->problem = escape_unprintable(backup.problem());
-            best->hint = backup.hint().empty() ? kRetryHint : escape_unprintable(backup.hint());
+        if (!backup.problem().empty() && !best.is_failing()) {
+            best.problem = escape_unprintable(backup.problem());
+            best.hint = backup.hint().empty() ? kRetryHint : escape_unprintable(backup.hint());
         }
 
         if (!backup.has_lsn()) continue;
-        if (backup.lsn() > best->lsn ||
-            (backup.lsn() == best->lsn && backup.evidence_age_ms() < best->evidence_age_ms)) {
-            best->lsn = backup.lsn();
-            best->evidence_age_ms = backup.evidence_age_ms();
+        if (backup.lsn() > best.lsn || (backup.lsn() == best.lsn && backup.evidence_age_ms() < best.evidence_age_ms)) {
+            best.lsn = backup.lsn();
+            best.evidence_age_ms = backup.evidence_age_ms();
         }
 
         const uint64_t lag_ms = backup.lag_ms();
-        if (lag_ms != 0 || (has_commit && member.status->commit_index() >= view.leader->status->commit_index()))
-            best->lag_ms = std::min(best->lag_ms.value_or(lag_ms), lag_ms);
+        if (lag_ms != 0 || (has_commit && status.commit_index() >= view.leader->status->commit_index()))
+            best.lag_ms = std::min(best.lag_ms.value_or(lag_ms), lag_ms);
     }
 
-    if (best && !best->lsn && !best->is_failing())
-        best->problem = is_silent ? "no saver has reported for more than two minutes"
-                                  : "the saver is still saving a snapshot, or is stalled";
+    if (!best.lsn && !best.is_failing())
+        best.problem = is_silent ? "no saver has reported for more than two minutes"
+                                 : "the saver is still saving a snapshot, or is stalled";
     return best;
+}
+
+/// Returns a key that is larger for a backup in a worse state.
+auto rank_backup(const BackupProgress& progress) {
+    return std::tuple(!progress.lsn, progress.is_failing(), progress.is_behind(), ~progress.lsn.value_or(0),
+                      progress.lag_ms.value_or(UINT64_MAX));
+}
+
+}  // namespace
+
+std::optional<BackupProgress> find_backup_progress(const ClusterView& view) {
+    std::map<std::string, std::vector<BackupReport>> reports;  // by location
+    for (const MemberView& member : view.members) {
+        if (!member.status || !member.status->has_backup()) continue;
+        const pb::Status::ContinuousBackup& backup = member.status->backup();
+        if (backup.locations().empty()) reports[""].push_back({*member.status, backup});
+        for (const auto& each : backup.locations()) reports[each.location()].push_back({*member.status, each});
+    }
+
+    std::optional<BackupProgress> worst;
+    for (const auto& [location, of_location] : reports) {
+        BackupProgress progress = combine_backup_reports(view, of_location);
+        if (reports.size() > 1) progress.location = escape_unprintable(location);
+        if (!worst || rank_backup(progress) > rank_backup(*worst)) worst = std::move(progress);
+    }
+
+    if (worst && worst->is_failing() && !worst->location.empty()) worst->problem += " (" + worst->location + ")";
+    return worst;
 }
 
 const pb::BackupPoint* find_newer_backup(const ClusterView& view, std::pair<uint64_t, uint64_t> log_end) {
@@ -79,7 +109,8 @@ std::string format_backup_progress(const BackupProgress& progress) {
     if (!progress.lsn) return "FAILING, with no confirmed point to restore: " + progress.problem;
     const std::string point =
         fmt::format("{}, checked {} ago", format_backup_point(progress), format_backup_age(*progress.evidence_age_ms));
-    return progress.is_failing() ? fmt::format("FAILING, {}: {}", point, progress.problem) : point;
+    if (progress.is_failing()) return fmt::format("FAILING, {}: {}", point, progress.problem);
+    return progress.location.empty() ? point : fmt::format("{} ({})", point, progress.location);
 }
 
 }  // namespace raftd::view

@@ -72,6 +72,7 @@ Result<void> ClusterOrigin::report(const backup::SaverProgress& progress) {
     pb::EndBackup report;
     report.set_saver(saver_id_);
     report.set_hold(options_.hold);
+    report.set_location(options_.full_location);
     report.set_has_gap(progress.has_gap);
     if (progress.restorable) {
         report.mutable_followed()->set_index(raw(progress.restorable->end().index));

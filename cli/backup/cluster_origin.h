@@ -20,6 +20,7 @@ public:
         std::string node;             // the member to read from; empty selects any available member
         std::string hold;             // the name of a cursor that holds the unsaved records; empty for none
         uint64_t hold_bytes_max = 0;  // 0 for no limit
+        std::string full_location{};  // identifies the backup in the reports
     };
 
     ClusterOrigin(const Context& context, LocatedCluster cluster, Options options, std::string location)

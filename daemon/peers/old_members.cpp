@@ -1,6 +1,7 @@
 #include "daemon/peers/old_members.h"
 
 #include "base/alarm.h"
+#include "base/layout.h"
 #include "conf/units.h"
 
 namespace raftd::daemon {
@@ -9,6 +10,7 @@ namespace {
 // An old member usually stops after one contact, so the alarm must last until an operator has seen it.
 constexpr Duration kOldMemberAlarmTime = seconds(3600);
 constexpr size_t kOldMembersMax = 16;
+constexpr uint64_t kOriginBytesMax = 64 << 10;
 
 // A member dials a missing peer at least every 1.5 seconds. A port scanner or a mistaken curl must not page.
 constexpr Duration kRefusalWindow = seconds(20);
@@ -16,8 +18,18 @@ constexpr uint32_t kRefusalsMin = 5;
 
 }  // namespace
 
+OldMembers::OldMembers(const Context& context) : context_(context) {
+    // Only a restored member has the file, and its loss costs only the alarm.
+    (void)io::read_file(context.world.files, layout::join(context.dir.path, layout::kOriginFile), kOriginBytesMax,
+                        origin_);
+}
+
+bool OldMembers::is_predecessor(ClusterId cluster) const {
+    return context_.dir.genesis.replaces(cluster) || origin_.find(to_hex(cluster)) != std::string::npos;
+}
+
 void OldMembers::on_distrusted(const io::Distrusted& caller) {
-    if (!caller.cluster || !context_.dir.genesis.replaces(*caller.cluster)) return;
+    if (!caller.cluster || !is_predecessor(*caller.cluster)) return;
 
     if (context_.now >= refusals_since_ + kRefusalWindow) {
         refusals_since_ = context_.now;

@@ -1,6 +1,6 @@
-// Remembers where members of a cluster that a recovery has replaced were seen, for the alarm `old_member`
-// (docs/internals/design.md#replaced-clusters). With the cluster's own CA, only the host of such a member is known,
-// because nothing that it sends is read. Loop thread only. peers.cpp tells these members to stop.
+// Remembers where members of the cluster from which this one was recovered or restored were seen, for the alarm
+// `old_member` (docs/internals/design.md#replaced-clusters). With the cluster's own CA, only the host of such a member
+// is known, because nothing that it sends is read. Loop thread only. After a recovery, peers.cpp tells them to stop.
 #pragma once
 
 #include <map>
@@ -11,10 +11,14 @@
 
 namespace raftd::daemon {
 
-/// The recent contacts with members of replaced clusters.
+/// The recent contacts with members of earlier clusters.
 class OldMembers {
 public:
-    explicit OldMembers(const Context& context) : context_(context) {}
+    /// Reads the member's file layout::kOriginFile, which blocks.
+    explicit OldMembers(const Context& context);
+
+    /// Returns true if this cluster continues the log of `cluster`, so that the two would issue the same LSNs.
+    bool is_predecessor(ClusterId cluster) const;
 
     /// Raises the alarm for a member that has stated `address` as its peer address, or was reached there.
     void on_seen_at(const std::string& address) { raise("peer=" + address); }
@@ -36,6 +40,7 @@ private:
     bool raise(const std::string& detail);
 
     const Context& context_;
+    std::string origin_;                     // the content of layout::kOriginFile
     std::map<std::string, Instant> alarms_;  // the detail of each alarm, and when it ends
     Instant refusals_since_{};
     uint32_t refusals_ = 0;  // of this member's certificate, since `refusals_since_`

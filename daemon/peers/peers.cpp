@@ -415,8 +415,7 @@ void Peers::on_hello(Conn& conn, const io::Frame& frame) {
 
     if (faults_.is_active() && faults_.is_partitioned(remote->id, context_.now))
         return;  // the injected partition drops the Hello
-    if (remote->cluster_id && context_.dir.genesis.replaces(*remote->cluster_id))
-        return refuse_old_member(conn, *remote);
+    if (remote->cluster_id && old_members_.is_predecessor(*remote->cluster_id)) return refuse_old_member(conn, *remote);
     if (auto refusal = validate_hello(context_, *remote, conn.principal)) return refuse(conn, *refusal, remote->id);
     if (auto refusal = check_feature_level(context_, remote->id, {remote->feature_level, state_.feature_level()}))
         return refuse(conn, *refusal, remote->id);
@@ -697,7 +696,7 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
 
     if (proves_replacement(conn, *refusal)) stop_as_replaced(refusal->cluster_id);
     if (Peer* peer = find(conn.peer)) {
-        if (context_.dir.genesis.replaces(refusal->cluster_id)) old_members_.on_seen_at(peer->address);
+        if (old_members_.is_predecessor(refusal->cluster_id)) old_members_.on_seen_at(peer->address);
         peer->rejects_us = refusal->rejects_directory();
         if (peer->rejects_us && must_exit(*peer, *refusal))
             fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message, refusal->hint);
@@ -730,7 +729,12 @@ HandshakeError Peers::describe_replaced(ClusterId cluster) const {
 void Peers::refuse_old_member(Conn& conn, const HelloInfo& remote) {
     const bool has_address = remote.address.size() <= kAddressBytesMax && conf::parse_host_port(remote.address);
     old_members_.on_seen_at(has_address ? remote.address : "unknown");
-    refuse(conn, describe_replaced(*remote.cluster_id), remote.id);
+
+    // Only a recovery stops the old members. After a restore, validate_hello() refuses because the cluster differs.
+    const bool is_replaced = context_.dir.genesis.replaces(*remote.cluster_id);
+    refuse(conn,
+           is_replaced ? describe_replaced(*remote.cluster_id) : *validate_hello(context_, remote, conn.principal),
+           remote.id);
 }
 
 /// Answers a caller with a certificate of another cluster. Its key may have been stolen with a lost machine, so the
@@ -741,7 +745,7 @@ void Peers::refuse_foreign_key(const io::Opened& opened) {
     // authenticate() always refuses here, because the cluster differs.
     const HandshakeError refusal =
         is_old_member ? describe_replaced(caller.cluster) : *authenticate(context_, caller.member, caller);
-    if (is_old_member && old_members_.on_call_from(opened.peer))
+    if (old_members_.is_predecessor(caller.cluster) && old_members_.on_call_from(opened.peer))
         context_.log(LogLevel::warn, "peer_refused")("peer", raw(caller.member))("message", refusal.message)(
             "hint", refusal.hint);
 

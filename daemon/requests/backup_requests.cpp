@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <set>
 
 #include "base/check.h"
 #include "base/checksum.h"
@@ -107,12 +108,27 @@ void BackupRequests::on_report(const pb::EndBackup& report) {
     if (report.saver() == 0) return;
     if (report.has_gap()) gap_alarm_until_ = context_.now + kGapAlarmTime;
 
-    // A silent saver is remembered only until another one reports, which is usually its successor.
-    std::erase_if(savers_,
-                  [&](const Saver& each) { return each.id == report.saver() || !is_recent(each.reported_at); });
-    if (savers_.size() == kSaversMax) savers_.pop_front();
-    savers_.push_back({report.saver(), context_.now, sanitize_problem(report.problem()),
-                       sanitize_problem(report.hint()), report.hold()});
+    Saver saver{report.saver(),
+                context_.now,
+                sanitize_problem(report.problem()),
+                sanitize_problem(report.hint()),
+                report.hold(),
+                sanitize_problem(report.location()),
+                context_.now,
+                report.has_followed()};
+    for (const Saver& earlier : savers_) {
+        if (earlier.location != saver.location) continue;
+        saver.location_since = earlier.location_since;
+        saver.was_restorable |= earlier.was_restorable;
+    }
+    std::erase_if(savers_, [&](const Saver& earlier) { return is_superseded(earlier, saver); });
+
+    // A saver that keeps restarting must not displace the last report for another location.
+    if (savers_.size() == kSaversMax) {
+        const auto same = std::ranges::find(savers_, saver.location, &Saver::location);
+        savers_.erase(same != savers_.end() ? same : savers_.begin());
+    }
+    savers_.push_back(std::move(saver));
 
     // The saver's progress counts only if it has checked its bucket recently.
     if (report.followed().index() > furthest_point_.index()) furthest_point_ = report.followed();
@@ -125,6 +141,16 @@ void BackupRequests::on_report(const pb::EndBackup& report) {
     // ahead of this member.
     savers_.back().followed = {std::min(point.index(), raw(replica_.core().last())), complete_until_ms, point.lsn(),
                                context_.now - milliseconds(static_cast<int64_t>(report.evidence_age_ms()))};
+}
+
+/// Returns true if the report of `reporting` replaces that of `earlier`. A silent saver is remembered if it has kept a
+/// backup in another location at the same time as `reporting`, because that backup is now falling behind.
+bool BackupRequests::is_superseded(const Saver& earlier, const Saver& reporting) const {
+    if (earlier.id == reporting.id) return true;
+    if (is_recent(earlier.reported_at)) return false;
+    if (earlier.location.empty() || earlier.location == reporting.location) return true;
+    if (!earlier.hold.empty() && earlier.hold == reporting.hold) return true;
+    return !earlier.was_restorable || earlier.reported_at < reporting.location_since;
 }
 
 /// Returns true if this member leads, and has committed an entry of its term.
@@ -146,13 +172,29 @@ void BackupRequests::add_alarms(std::vector<std::string>& alarms) const {
 
 void BackupRequests::fill_status(pb::Status& status) const {
     if (savers_.empty()) return;
-    pb::Status::ContinuousBackup& backup = *status.mutable_backup();
-    backup.set_is_silent(!is_recent(savers_.back().reported_at));
+    pb::Status::ContinuousBackup backup = describe_savers(std::nullopt);
+
+    // A backup without progress is no cause for concern while the log has no records.
+    const bool has_nothing_to_save = context_.committed.lsn_next <= Lsn{1};
+    if (!backup.has_lsn() && backup.problem().empty() && has_nothing_to_save) return;
+
     if (furthest_point_.index() != 0) *backup.mutable_end() = furthest_point_;
+    std::set<std::string> locations;
+    for (const Saver& saver : savers_)
+        if (locations.insert(saver.location).second) *backup.add_locations() = describe_savers(saver.location);
+    *status.mutable_backup() = std::move(backup);
+}
+
+/// Combines the reports of the savers with `location`, or of all savers.
+pb::Status::ContinuousBackup BackupRequests::describe_savers(const std::optional<std::string>& location) const {
+    pb::Status::ContinuousBackup backup;
+    backup.set_location(location.value_or(""));
 
     // Report the problem of any saver that is still active, and the progress of the one that is furthest.
     const Saver* best = nullptr;
     for (const Saver& saver : savers_) {
+        if (location && saver.location != *location) continue;
+        backup.set_is_silent(!is_recent(saver.reported_at));  // The last saver is the most recent one.
         if (!saver.problem.empty() && is_recent(saver.reported_at)) {
             backup.set_problem(saver.problem);
             backup.set_hint(saver.hint);
@@ -160,21 +202,18 @@ void BackupRequests::fill_status(pb::Status& status) const {
         if (!saver.followed || !is_recent(saver.followed->checked_at)) continue;
         if (best == nullptr || saver.followed->index >= best->followed->index) best = &saver;
     }
-
-    // A backup without progress is no cause for concern while the log has no records.
-    const bool has_nothing_to_save = context_.committed.lsn_next <= Lsn{1};
-    if (best == nullptr && backup.problem().empty() && has_nothing_to_save) status.clear_backup();
-    if (best == nullptr) return;
+    if (best == nullptr) return backup;
 
     const Followed& point = *best->followed;
     backup.set_lsn(point.lsn);
     backup.set_evidence_age_ms(count_millis(context_.now - point.checked_at));
 
-    if (point.index >= raw(context_.committed.index)) return;
+    if (point.index >= raw(context_.committed.index)) return backup;
     // The time since the last report keeps a wall clock that was set back from hiding the lag.
     const auto now_ms = raw(context_.wall_time());
     backup.set_lag_ms(
         std::max(now_ms - std::min(now_ms, point.time_ms), count_millis(context_.now - best->reported_at)));
+    return backup;
 }
 
 void BackupRequests::handle_read_entries(const Requester& from, const pb::Request& request) {

@@ -118,6 +118,9 @@ private:
         Instant reported_at{};
         std::string problem, hint;
         std::string hold;  // the name of its cursor, or empty
+        std::string location;
+        Instant location_since{};     // when the first saver with this location reported
+        bool was_restorable = false;  // a saver with this location has reported a point
         std::optional<Followed> followed{};
     };
     void begin(const Requester& from, const pb::BeginBackup& params);
@@ -126,6 +129,8 @@ private:
     bool is_recent(Instant time) const { return context_.now - time < kReportLifetime; }
     bool has_current_commit() const;
     bool was_removed(const Saver& saver) const;
+    bool is_superseded(const Saver& earlier, const Saver& reporting) const;
+    pb::Status::ContinuousBackup describe_savers(const std::optional<std::string>& location) const;
     void on_manifest_encoded(Backup& backup, Job& job);
     void enqueue(uint64_t id, const ClientConn& conn, const FileRead& read);
     void read_next(uint64_t id, Backup& backup);
