@@ -10,9 +10,12 @@ raftd_add_library(raftd_backup_format PCH raftd_fmt_pch
 
 raftd_add_library(raftd_backup PCH raftd_proto_pch
     SOURCES
+        aws_ini.cpp
+        aws_profile.cpp
         backup_dir.cpp
         backup_file.cpp
         bucket_checker.cpp
+        bucket_expiry.cpp
         bucket_layout.cpp
         bucket_reader.cpp
         bucket_saver.cpp

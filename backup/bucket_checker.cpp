@@ -21,6 +21,13 @@ std::span<const BackupObject* const> pop_batch(std::span<const BackupObject* con
     return batch;
 }
 
+Error discarded_upload_error(const Bucket& bucket, const std::string& name, bool exists) {
+    return error(Errc::unavailable,
+                 fmt::format("the server has accepted {}/{}, but returns {} for it", bucket.location(), name,
+                             exists ? "other content" : "nothing"),
+                 "check AWS_ENDPOINT_URL, and any proxy in front of the server");
+}
+
 }  // namespace
 
 Result<BucketCatalog> BucketChecker::load(uint64_t history) {
@@ -31,7 +38,7 @@ Result<BucketCatalog> BucketChecker::load(uint64_t history) {
 }
 
 // Nothing here calls `keep_up_`, because the log would then grow beyond the listing.
-Result<LogPoint> BucketChecker::adopt(const BucketCatalog& catalog, const SavedSnapshot& snapshot) {
+Result<BucketChecker::Adoption> BucketChecker::adopt(const BucketCatalog& catalog, const SavedSnapshot& snapshot) {
     TRY(log, BucketCatalog(bucket_, history_).list_log(snapshot.object.after));
     std::erase_if(log, [&](const BackupObject& object) { return lost_.contains(object.info.name); });
     std::vector<const BackupObject*> objects = follow_log(log, snapshot.object.after);
@@ -39,18 +46,17 @@ Result<LogPoint> BucketChecker::adopt(const BucketCatalog& catalog, const SavedS
 
     // The writer of the last object may have been killed before it could read that object back.
     for (; !objects.empty(); objects.pop_back()) {
-        TRY(contents, fetch_objects(bucket_, std::array{objects.back()}));
-        const auto entries = contents.front() ? decompress_entries(*objects.back(), *contents.front()) : std::nullopt;
-        if (!entries) continue;
-        for (EntryCursor cursor(as_bytes(*entries)); const EntryHeader* header = cursor.next();)
-            end = point_after(*header);
+        TRY(last, read_log_end(*objects.back()));
+        if (!last) continue;
+        end = *last;
         break;
     }
+    const Adoption adoption{end, find_loss(catalog, snapshot.object, end.index)};
 
     // A snapshot that lacks a part, or the log that completes it, is no restorable point.
     if (end.index < snapshot.object.last || catalog.find_missing(snapshot.manifest.parts) != nullptr) {
         point_.reset();
-        return end;
+        return adoption;
     }
 
     // The evidence is issued only after the point has passed a check.
@@ -60,7 +66,31 @@ Result<LogPoint> BucketChecker::adopt(const BucketCatalog& catalog, const SavedS
     std::ranges::sort(point.needed, NameOrder());
     TRY_VOID(check(point));
     point_ = std::move(point);
+    return adoption;
+}
+
+Result<std::optional<LogPoint>> BucketChecker::read_log_end(const BackupObject& object) {
+    TRY(contents, fetch_objects(bucket_, std::array{&object}));
+    const auto entries = contents.front() ? decompress_entries(object, *contents.front()) : std::nullopt;
+    std::optional<LogPoint> end;
+    if (!entries) return end;
+    for (EntryCursor cursor(as_bytes(*entries)); const EntryHeader* header = cursor.next();) end = point_after(*header);
     return end;
+}
+
+/// Returns an object that the evidence rests on and that is gone, given the newest `manifest` and the `end` of its log.
+/// Expiry deletes only what precedes a manifest. An object that a read has found lost was reported then.
+std::optional<Error> BucketChecker::find_loss(const BucketCatalog& catalog, const BackupObject& manifest,
+                                              Index end) const {
+    if (!point_) return std::nullopt;
+    for (const BackupObject& object : point_->needed) {
+        const bool is_lost_log = object.kind == BackupObject::Kind::log && object.last > end;
+        const bool is_lost_manifest = object.kind == BackupObject::Kind::manifest && object.after >= manifest.after &&
+                                      (object.after > manifest.after || !is_listed(catalog.manifests(), object));
+        if ((is_lost_log || is_lost_manifest) && !lost_.contains(object.info.name))
+            return lost_object_error(bucket_, object, catalog.manifests());
+    }
+    return std::nullopt;
 }
 
 Result<void> BucketChecker::check() {
@@ -270,22 +300,34 @@ Result<void> BucketChecker::read_in_batches(std::span<const BackupObject* const>
 }
 
 Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
-    TRY_VOID(bucket_.put(objects));
+    // A bucket that forbids overwriting refuses an object that an earlier attempt or another saver has stored. Each
+    // refusal aborts the other uploads, so those are repeated as long as that makes progress.
+    for (std::vector<Bucket::Upload> rest;; objects = rest) {
+        const Result<void> stored = bucket_.put(objects);
+        if (!stored && !is_refusal(stored.error())) return stored;
 
-    // A server or proxy can acknowledge what it has not stored, so only a read proves the upload (design.md#evidence).
-    std::vector<ObjectInfo> infos;
-    for (const Bucket::Upload& object : objects) infos.push_back({object.name, object.content.size()});
-    TRY(contents, bucket_.get(infos));
-    for (size_t i = 0; i < objects.size(); ++i) {
-        if (contents[i] != objects[i].content)
-            return error(Errc::unavailable,
-                         fmt::format("the server has accepted {}/{}, but returns {} for it", bucket_.location(),
-                                     objects[i].name, contents[i] ? "other content" : "nothing"),
-                         "check AWS_ENDPOINT_URL, and any proxy in front of the server");
-        lost_.erase(objects[i].name);
-        intact_.insert(objects[i].name);
+        // A server or proxy can acknowledge what it has not stored, so only a read proves the upload
+        // (design.md#evidence).
+        std::vector<ObjectInfo> infos;
+        for (const Bucket::Upload& object : objects) infos.push_back({object.name, object.content.size()});
+        const auto contents = bucket_.get(infos);
+        if (!contents) return stored ? contents.error() : stored.error();
+
+        std::vector<Bucket::Upload> missing;
+        for (size_t i = 0; i < objects.size(); ++i) {
+            if ((*contents)[i] != objects[i].content) {
+                if (stored) return discarded_upload_error(bucket_, objects[i].name, (*contents)[i].has_value());
+                missing.push_back(objects[i]);
+                continue;
+            }
+            lost_.erase(objects[i].name);
+            intact_.insert(objects[i].name);
+        }
+
+        if (missing.empty()) return {};
+        if (missing.size() == objects.size()) return stored;
+        rest = std::move(missing);
     }
-    return {};
 }
 
 Result<void> BucketChecker::store_log(const BackupObject& object, std::string content, const LogPoint& end) {

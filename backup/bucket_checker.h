@@ -72,9 +72,16 @@ public:
     /// Lists the backup of the cluster whose genesis has the hash `history`, and marks the lost parts as corrupt. Must
     /// precede all other calls. Errors: conflict if the bucket has a backup of another cluster.
     Result<BucketCatalog> load(uint64_t history);
-    /// Returns the end of the log that continues `snapshot`, and replaces the evidence with that for this point. There
-    /// is no evidence afterward if the snapshot is incomplete. Errors: as for check().
-    Result<LogPoint> adopt(const BucketCatalog& catalog, const SavedSnapshot& snapshot);
+    /// What adopt() has found.
+    struct Adoption {
+        LogPoint end;                 // of the log that continues the snapshot
+        std::optional<Error> loss{};  // an object of the previous evidence that has disappeared without expiring
+    };
+    /// Replaces the evidence with that for the end of the log that continues `snapshot`. There is no evidence afterward
+    /// if the snapshot is incomplete. Errors: as for check().
+    Result<Adoption> adopt(const BucketCatalog& catalog, const SavedSnapshot& snapshot);
+    /// Returns the end of the log object `object`, or std::nullopt if that object is lost.
+    Result<std::optional<LogPoint>> read_log_end(const BackupObject& object);
     /// Renews the evidence, if there is any, at a bounded cost. Errors: damaged if the point lacks an object; conflict.
     Result<void> check();
     /// Continues the rotation for about `bytes_max`, and skips the objects that this process has read. Requires
@@ -92,7 +99,8 @@ public:
     bool needs_snapshot_before(Index index) const { return point_ && point_->log_start < index; }
     std::optional<PointEvidence> evidence() const { return point_ ? std::optional(point_->evidence) : std::nullopt; }
 
-    /// Uploads `objects` and reads them back. Errors: unavailable if the bucket returns anything else.
+    /// Uploads `objects` and reads them back. A refusal is no error if the bucket already has the same content. Errors:
+    /// unavailable if the bucket returns anything else.
     Result<void> store(std::span<const Bucket::Upload> objects);
     /// Stores the log object `object`, which ends at `end`. Extends the evidence if the object continues its point.
     Result<void> store_log(const BackupObject& object, std::string content, const LogPoint& end);
@@ -120,6 +128,7 @@ private:
     /// Maps the description of a problem to the listed object that has revealed the problem.
     using Findings = std::map<std::string, BackupObject>;
 
+    std::optional<Error> find_loss(const BucketCatalog& catalog, const BackupObject& manifest, Index end) const;
     Result<void> check(Point& point);
     Result<void> check_listing(BackupObject::Kind kind, Index after, std::span<const BackupObject> needed);
     Result<void> read_sample(const std::vector<BackupObject>& needed);

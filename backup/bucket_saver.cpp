@@ -7,9 +7,7 @@
 #include "base/features.h"
 #include "base/format.h"
 #include "base/layout.h"
-#include "base/shell_quote.h"
 #include "snapshot/file_names.h"
-#include "state/clock_history.h"
 
 namespace raftd::backup {
 namespace {
@@ -20,7 +18,6 @@ constexpr Duration kRetryDelayMax = seconds(600), kUrgentRetryDelayMax = seconds
 constexpr uint32_t kShorterLogsMax = 3;  // A deposed leader has a shorter log only for an election timeout.
 constexpr int kRepairsMax = 2;           // A bucket that keeps losing objects must not make a single save run forever.
 constexpr uint64_t kObjectNameBytesMax = 1024;
-constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // The rest waits for the next round.
 
 uint64_t to_millis(Duration duration) { return static_cast<uint64_t>(duration.ms()); }
 
@@ -64,7 +61,7 @@ public:
         const bool is_expected = !snapshot_ || snapshot_->needs_file(name) || name == snapshot_->genesis_name;
         if (!is_expected || bytes > snapshot::backup_file_bytes_max(name) || files_.contains(name_))
             return invalid_download_error(name_);
-        saver_.totals_.fetched_archives += snapshot::is_archive_name(name);
+        saver_.fetched_archives_ += snapshot::is_archive_name(name);
         return {};
     }
 
@@ -363,11 +360,18 @@ Result<BucketSaver::Contents> BucketSaver::try_load() {
     TRY_VOID(find_newest(contents));
 
     if (!contents.newest) {
-        if (checker_.evidence()) start_over();  // The backup was deleted.
+        if (checker_.evidence()) {
+            warn_of_repair(error(Errc::damaged, bucket_.location() + " has lost all of its snapshots"));
+            start_over();
+        }
+        TRY_VOID(check_later_log(contents.catalog, Index{member_.snapshot_index()}));
         return contents;
     }
 
-    TRY(end, checker_.adopt(contents.catalog, *contents.newest));
+    TRY(adoption, checker_.adopt(contents.catalog, *contents.newest));
+    const LogPoint end = adoption.end;
+    if (adoption.loss) warn_of_repair(*adoption.loss);
+    TRY_VOID(check_later_log(contents.catalog, end.index));
 
     // Adoption serves as the first check. If it also postponed the later ones, frequent maintenance would prevent them.
     if (!position_) check_due_at_ = clock_.now() + options_.check_interval;
@@ -414,6 +418,28 @@ Result<void> BucketSaver::find_newest(Contents& contents) {
 
     if (const BackupObject* part = catalog.find_missing(newest->manifest.parts))
         contents.damage = lost_object_error(bucket_, *part, catalog.parts());
+    return {};
+}
+
+/// Examines the log objects after the entry `after`, up to which the saver relies on the bucket. A restore has to reach
+/// the furthest of them, so that one must belong to this history. A cluster that was created again from the same
+/// cluster file has the same genesis, and only the chain tells the objects of the two apart.
+Result<void> BucketSaver::check_later_log(const BucketCatalog& catalog, Index after) {
+    TRY(later, BucketCatalog(bucket_, member_.genesis()).list_log(after));
+    if (later.empty()) return {};
+    const BackupObject& furthest = *std::ranges::max_element(later, {}, &BackupObject::last);
+    TRY(end, furthest.is_cold() ? std::optional<LogPoint>() : checker_.read_log_end(furthest));
+
+    if (const Result<pb::LogEntries> log = end ? read_after(*end) : pb::LogEntries(); !log) {
+        start_over();
+        Error failure = log.error();
+        if (failure.code == Errc::conflict) failure.message += " (in the object " + furthest.info.name + ")";
+        return failure;
+    }
+
+    // A process without evidence learns of a lost log object only from the gap that it has left.
+    const std::string gap = position_ || catalog.manifests().empty() ? "" : catalog.find_log_gap(later, after);
+    if (!gap.empty()) warn_of_repair(error(Errc::damaged, gap));
     return {};
 }
 
@@ -473,7 +499,7 @@ Result<void> BucketSaver::save_entries() {
         std::string content = compress_entries(entries);
         object.set_content(content);
         TRY_VOID(checker_.store_log(object, std::move(content), end));
-        totals_.written_bytes += object.info.bytes;
+        written_bytes_ += object.info.bytes;
         position_ = end;
         log_bytes_ += entries.size();
     }
@@ -654,148 +680,21 @@ Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
     return save_log_until(complete_at);
 }
 
-// No snapshot from the base on, listed or not, needs the deleted entries. See find_expired_parts() for the files.
+/// A single save has succeeded even if expired objects remain.
 Result<void> BucketSaver::delete_expired() {
     if (!options_.keep) return {};
 
-    TRY(catalog, checker_.load(member_.genesis()));
-    TRY(expiry, find_expiry(catalog));
-    if (!expiry) return {};
-    const Index base = expiry->base.object.after;
-    CHECK_LE(expiry->bound.object.last, base);
-
-    // Until load() has adopted the base, the next check would report the deleted objects as lost.
-    if (checker_.needs_snapshot_before(base)) return {};
-
-    // Manifests go first and in order, so that an interruption leaves none without its parts or its successor.
-    std::vector<std::string> manifests;
-    for (const BackupObject& manifest : catalog.manifests())
-        if (manifest.after < base) manifests.push_back(manifest.info.name);
-
-    TRY(parts, find_expired_parts(catalog, *expiry));
-    for (const BackupObject& part : expiry->bound.manifest.parts) CHECK(!parts.contains(part.info.name));
-    std::vector<std::string> others(parts.begin(), parts.end());
-    TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
-    for (const BackupObject& object : log)
-        if (object.last <= base) others.push_back(object.info.name);
-    if (manifests.empty() && others.empty()) return {};
-
-    // The marker is stored before the manifest that follows its gap, so it must be read after the listing.
-    TRY(is_suspended, has_unverified_gap(bucket_));
-    if (is_suspended && is_following_)
-        return error(
-            Errc::unavailable, describe_unverified_gap(bucket_),
-            shell_join({"raftctl", "snapshot", "inspect", bucket_.location()}) + " lists the restorable periods");
-    if (is_suspended) {
-        origin_.warn(describe_unverified_gap(bucket_));
-        return {};
-    }
-
-    // Nothing is deleted until the base has been read back, because no older snapshot will remain.
-    TRY(evidence, checker_.read_base(catalog, expiry->base));
-    TRY_VOID(remove(evidence, manifests, 1));
-    TRY_VOID(remove(evidence, others, kDeletionsPerCall));
-
-    std::set<std::string> deleted(manifests.begin(), manifests.end());
-    deleted.insert(others.begin(), others.end());
-    return check_deleted(deleted, base);
-}
-
-/// Reports the objects in `names` that the bucket still has, and no longer counts them as deleted. All of them begin
-/// before `base`.
-Result<void> BucketSaver::check_deleted(const std::set<std::string>& names, Index base) {
-    TRY(catalog, checker_.load(member_.genesis()));
-    TRY(log, catalog.list_log(Index{}, base, kDeletionsMax));
-
-    std::vector<ObjectInfo> listed;
-    for (const std::vector<BackupObject>* objects : {&catalog.manifests(), &catalog.parts(), &std::as_const(log)})
-        for (const BackupObject& object : *objects)
-            if (names.contains(object.info.name)) listed.push_back({object.info.name, 1});
-    if (listed.empty()) return {};
-
-    // A listing may be outdated, so only a read shows that an object exists.
-    TRY(contents, bucket_.get(std::span(listed).first(std::min(listed.size(), kDeletionsPerCall))));
-    if (std::ranges::none_of(contents, [](const auto& content) { return content.has_value(); })) return {};
-
-    totals_.deleted_objects -= listed.size();
-    const Error failure =
-        error(Errc::unavailable,
-              fmt::format("{} still has expired objects, although the server has accepted their deletion",
-                          bucket_.location()),
-              "check the server, and any proxy in front of it; erased records may remain in the bucket");
-    if (is_following_) return failure;
-    origin_.warn(failure.message + "; " + failure.hint);
-    return {};
-}
-
-/// Returns the parts of the earlier snapshots' files that the bound lacks. Unless the members clean their files, no
-/// later snapshot has such a file, whatever the listing omits. Otherwise a slower member may still have offered it, and
-/// a saver that did not know of the bound has then reused its parts.
-Result<std::set<std::string>> BucketSaver::find_expired_parts(BucketCatalog& catalog, const Expiry& expiry) {
-    std::set<std::string> expired;
-    const auto files = expiry.bound.manifest.files();
-    for (const BackupObject& part : catalog.parts())
-        if (part.after < expiry.bound.object.after && !files.contains(part.file())) expired.insert(part.info.name);
-
-    if (member_.round() == 0) return expired;
-    for (const BackupObject& object : catalog.manifests()) {
-        if (object.after < expiry.base.object.after || expired.empty()) continue;
-        const Result<SavedSnapshot> saved = catalog.read_snapshot(object);
-        if (!saved && saved.error().code != Errc::damaged) return saved.error();
-        if (!saved) continue;
-        for (const BackupObject& part : saved->manifest.parts) expired.erase(part.info.name);
-        TRY_VOID(keep_up());
-    }
-    return expired;
-}
-
-/// Finds the *base*, which is the newest complete backup that is older than the period to keep, and the *bound*, which
-/// is the newest manifest that is complete at or before the base's snapshot. That is the base itself unless the base is
-/// pruned. A file of an earlier snapshot that the bound lacks was gone from the cluster by the base's snapshot.
-Result<std::optional<BucketSaver::Expiry>> BucketSaver::find_expiry(BucketCatalog& catalog) {
-    // Either clock may be wrong, and the earlier time deletes less. The member knows by how much the clocks have
-    // jumped.
-    state::ClockHistory clocks;
-    if (!clocks.decode(member_.clock_history())) return error(Errc::damaged, "the member's clock history is invalid");
-    const WallTime now = std::min(WallTime{member_.trusted_time_ms()}, clock_.wall());
-    const LogTime cutoff = clocks.expired_before(now, to_millis(*options_.keep));
-
-    // Search from the newest manifest backward, first for the base and then for the bound.
-    std::optional<SavedSnapshot> base;
-    for (size_t i = catalog.manifests().size(); i-- > 0;) {
-        const BackupObject& object = catalog.manifests()[i];
-        if (base ? object.last > base->object.after : LogTime{object.time_ms} >= cutoff) continue;
-
-        Result<SavedSnapshot> saved = catalog.read_snapshot(object);
-        if (!saved && saved.error().code != Errc::damaged) return saved.error();
-        if (!saved || catalog.find_missing(saved->manifest.parts) != nullptr) continue;
-        if (base || object.last == object.after) return std::optional(Expiry{base.value_or(*saved), *saved});
-        TRY(log, checker_.find_completing_log(catalog, object));
-        if (log) base = std::move(*saved);
-    }
-    return std::optional<Expiry>();
-}
-
-/// Deletes objects that begin before `base`. No other function deletes anything.
-Result<void> BucketSaver::remove(const BaseEvidence& base, std::span<const std::string> names, size_t count_per_call) {
-    for (const std::string& name : names) {
-        const BackupObject object = parse_object({name, 1}).value();
-        CHECK(object.after < base.index());
-        CHECK_IMPLIES(object.kind == BackupObject::Kind::log, object.last <= base.index());
-    }
-
-    for (size_t count = 0; !names.empty(); names = names.subspan(count)) {
-        count = std::min(names.size(), count_per_call);
-        TRY_VOID(bucket_.remove(names.first(count)));
-        totals_.deleted_objects += count;
-        TRY_VOID(keep_up());
-    }
+    // The member's response is copied, because keep_up() replaces it.
+    TRY(obstacle, expiry_.run_round(*options_.keep, pb::LogEntries(member_), clock_.wall()));
+    if (obstacle.message.empty()) return {};
+    if (is_following_) return error(Errc::unavailable, obstacle.message, obstacle.hint);
+    origin_.warn(obstacle.message + "; " + obstacle.hint);
     return {};
 }
 
 Result<void> BucketSaver::put(std::span<const Bucket::Upload> objects) {
     TRY_VOID(checker_.store(objects));
-    for (const Bucket::Upload& object : objects) totals_.written_bytes += object.content.size();
+    for (const Bucket::Upload& object : objects) written_bytes_ += object.content.size();
     return {};
 }
 

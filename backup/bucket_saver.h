@@ -6,9 +6,7 @@
 // All calls block. Not thread-safe. Read next: backup/bucket_reader.h.
 #pragma once
 
-#include <set>
-
-#include "backup/bucket_checker.h"
+#include "backup/bucket_expiry.h"
 #include "client/backup_fetcher.h"
 #include "io/clock.h"
 
@@ -83,9 +81,12 @@ struct SaverOptions {
 class BucketSaver {
 public:
     BucketSaver(Bucket& bucket, BackupOrigin& origin, io::Clock& clock, const SaverOptions& options)
-        : bucket_(bucket), origin_(origin), clock_(clock), options_(options), checker_(bucket, clock, [this] {
-              return keep_up();
-          }) {}
+        : bucket_(bucket),
+          origin_(origin),
+          clock_(clock),
+          options_(options),
+          checker_(bucket, clock, [this] { return keep_up(); }),
+          expiry_(bucket, checker_, [this] { return keep_up(); }) {}
     BucketSaver(const BucketSaver&) = delete;
 
     /// What save() has done.
@@ -109,7 +110,7 @@ public:
     struct Totals {
         uint64_t fetched_archives = 0, written_bytes = 0, deleted_objects = 0;
     };
-    const Totals& totals() const { return totals_; }
+    Totals totals() const { return {fetched_archives_, written_bytes_, expiry_.deleted_objects()}; }
 
 private:
     class SnapshotUpload;
@@ -118,10 +119,6 @@ private:
         BucketCatalog catalog;
         std::optional<SavedSnapshot> newest{};
         std::optional<Error> damage{};  // This is what the last snapshot in the bucket lacks.
-    };
-    /// What may be deleted. See find_expiry().
-    struct Expiry {
-        SavedSnapshot base, bound;
     };
     /// The parts of follow() that can fail independently, with the most important one first.
     enum class Task : uint8_t { check, log, snapshot, expiry, report };
@@ -144,6 +141,7 @@ private:
     Result<Contents> load();
     Result<Contents> try_load();
     Result<void> find_newest(Contents& contents);
+    Result<void> check_later_log(const BucketCatalog& catalog, Index after);
     Result<pb::LogEntries> read_after(LogPoint& point);
     void advance_log();
     Result<void> save_entries();
@@ -157,10 +155,6 @@ private:
     Result<void> mark_gap_unless_verified();
     Result<void> prepare_log(const LogPoint& at, Index complete_at);
     Result<void> delete_expired();
-    Result<void> check_deleted(const std::set<std::string>& names, Index base);
-    Result<std::optional<Expiry>> find_expiry(BucketCatalog& catalog);
-    Result<std::set<std::string>> find_expired_parts(BucketCatalog& catalog, const Expiry& expiry);
-    Result<void> remove(const BaseEvidence& base, std::span<const std::string> names, size_t count_per_call);
     Result<void> put(std::span<const Bucket::Upload> objects);
 
     Bucket& bucket_;
@@ -168,6 +162,7 @@ private:
     io::Clock& clock_;
     const SaverOptions options_;
     BucketChecker checker_;
+    BucketExpiry expiry_;
     bool is_following_ = false;
     pb::LogEntries member_;  // This is the latest response, without its entries.
 
@@ -187,7 +182,7 @@ private:
     Instant failed_at_{};  // This is the time of the last failure of load() or maintain().
     Duration retry_delay_{};
     bool has_cold_objects_ = false;  // This is true if the last load() has listed a cold part or manifest.
-    Totals totals_;
+    uint64_t fetched_archives_ = 0, written_bytes_ = 0;
 };
 
 }  // namespace raftd::backup

@@ -11,6 +11,7 @@
 #include <algorithm>
 #include <ctime>
 #include <list>
+#include <random>
 #include <set>
 
 #include "backup/s3_credentials.h"
@@ -73,6 +74,25 @@ void set_common_options(CURL* easy, const S3Config& config) {
     set(CURLOPT_CAPATH, static_cast<const char*>(nullptr));
 }
 
+/// Returns a hint that names the variable from which libcurl takes the proxy for `url`, or "" if there is none. The
+/// variable's value may have a password.
+std::string find_proxy_hint(std::string_view url) {
+    // libcurl ignores HTTP_PROXY, which a request can set for a CGI program.
+    const bool is_secure = url.starts_with("https");
+    for (const char* name :
+         {is_secure ? "https_proxy" : "http_proxy", is_secure ? "HTTPS_PROXY" : "all_proxy", "all_proxy", "ALL_PROXY"})
+        if (!variable_or(name).empty())
+            return fmt::format("check the proxy in {}, or add the server to no_proxy", name);
+    return {};
+}
+
+/// Returns the status with which a proxy has refused to connect `easy` to the server, or 0.
+long find_tunnel_refusal(CURL* easy) {
+    long status = 0;
+    libcurl().easy_getinfo(easy, CURLINFO_HTTP_CONNECTCODE, &status);
+    return status >= 300 ? status : 0;
+}
+
 /// Sends `request` to a provider of credentials, waits for the response, and returns its body. Errors: unavailable.
 Result<std::string> send_credential_request(S3Process& process, const S3Config& config, Duration timeout,
                                             const CredentialRequest& request) {
@@ -82,6 +102,7 @@ Result<std::string> send_credential_request(S3Process& process, const S3Config& 
         return static_cast<std::string*>(body)->append(data, bytes).size() <= kS3ErrorBytesMax ? bytes : 0;
     };
     const curl_xferinfo_callback must_abort = [](void* owner, auto...) -> int {
+        static_cast<S3Process*>(owner)->notify_watchdog();
         return static_cast<S3Process*>(owner)->is_interrupted();
     };
 
@@ -105,24 +126,28 @@ Result<std::string> send_credential_request(S3Process& process, const S3Config& 
 
     const CURLcode outcome = libcurl().easy_perform(easy);
     libcurl().easy_getinfo(easy, CURLINFO_RESPONSE_CODE, &status);
+    const long refusal = find_tunnel_refusal(easy);
     libcurl().easy_cleanup(easy);
     libcurl().slist_free_all(headers);
 
-    if (outcome != CURLE_OK) return error(Errc::unavailable, libcurl().easy_strerror(outcome));
+    // A failure without an error code of STS may come from the proxy.
+    const std::string hint = request.can_use_proxy ? find_proxy_hint(request.url) : "";
+    if (refusal != 0) return error(Errc::unavailable, fmt::format("the proxy returned status {}", refusal), hint);
+    if (outcome != CURLE_OK) return error(Errc::unavailable, libcurl().easy_strerror(outcome), hint);
     if (status == 200) return response;
     // The response may quote the token, so only the well-known codes of STS are printed.
     for (const char* code : {"AccessDenied", "ExpiredTokenException", "InvalidIdentityToken", "ValidationError"})
         if (xml_text(response, "Code") == code)
             return error(Errc::unavailable, fmt::format("status {} {}", status, code));
-    return error(Errc::unavailable, fmt::format("status {}", status));
+    return error(Errc::unavailable, fmt::format("status {}", status), xml_text(response, "Code").empty() ? hint : "");
 }
 
 /// A request and, once it has succeeded, its result.
 struct S3Request {
     S3RequestHead head;
-    std::string key;                // For a listing, this is the prefix of the keys.
-    std::string_view body;          // The caller owns these bytes.
-    size_t response_bytes_max = 0;  // The rest of a successful response is discarded.
+    std::string key;                               // For a listing, this is the prefix of the keys.
+    std::string_view body;                         // The caller owns these bytes.
+    size_t response_bytes_max = kS3ErrorBytesMax;  // The rest of a successful response is discarded.
     bool is_done = false;
     std::optional<std::string> content;  // This is the object's content, if the object exists.
     S3Page page;
@@ -170,7 +195,7 @@ struct S3Transfer {
         set(CURLOPT_BUFFERSIZE, 256L << 10);  // Larger buffers need fewer system calls.
         set(CURLOPT_UPLOAD_BUFFERSIZE, 256L << 10);
 
-        const long stall_seconds = stall.ns / seconds(1).ns;
+        const long stall_seconds = std::max<long>(stall.ns / seconds(1).ns, 1);  // 0 would disable the limit
         set(CURLOPT_CONNECTTIMEOUT, stall_seconds);
         set(CURLOPT_LOW_SPEED_TIME, stall_seconds);
         set(CURLOPT_LOW_SPEED_LIMIT, 1024L);  // The unit is bytes per second.
@@ -227,11 +252,11 @@ public:
     ~S3Bucket() override { libcurl().multi_cleanup(multi_); }
 
     const std::string& location() const override { return config_.location; }
+    std::string full_location() const override { return config_.location + " at " + config_.host; }
 
     // A server reveals only after an upload whether it encrypts, so an object without any data goes first.
     Result<void> put(std::span<const Upload> objects) override {
-        if (is_encryption_in_doubt_)
-            TRY_VOID(upload(std::array{Upload{kS3EncryptionTestName, "This object tests the option --sse.\n"}}));
+        if (is_encryption_in_doubt_) TRY_VOID(test_encryption());
         is_encryption_in_doubt_ = false;
 
         const Result<void> result = upload(objects);
@@ -303,6 +328,18 @@ private:
         if (has_cold_objects_ || std::ranges::none_of(request.page.objects, is_cold)) return std::move(request.page);
         has_cold_objects_ = true;
         return fetch_page(directory, query);
+    }
+
+    /// Uploads an object without any data, and fails unless the server confirms its encryption.
+    Result<void> test_encryption() {
+        Upload test{kS3EncryptionTestName, "This object tests the option --sse.\n"};
+        const uint64_t unconfirmed_before = unconfirmed_uploads_;
+        const Result<void> result = upload({&test, 1});
+        if (result || !is_refusal(result.error()) || unconfirmed_uploads_ != unconfirmed_before) return result;
+
+        // The bucket may forbid overwriting the previous test, which proves nothing about new objects.
+        test.name += fmt::format("-{:08x}", std::random_device()());
+        return upload({&test, 1});
     }
 
     Result<void> upload(std::span<const Upload> objects) {
@@ -397,14 +434,16 @@ private:
     Result<void> finish(S3Transfer& transfer, CURLcode outcome) {
         S3Request& request = transfer.request;
         const long status = transfer.status();
-        const std::string code = status >= 300 ? xml_text(transfer.response, "Code") : "";
+        // An error can come with status 200, except in place of an object's content.
+        const bool is_download = request.head.method == "GET" && !request.is_listing();
+        const bool is_error = status >= 300 || (!is_download && transfer.response.find("<Error") != std::string::npos);
+        const std::string code = is_error ? xml_text(transfer.response, "Code") : "";
         // A server that rejects an upload may close the connection, so its response takes precedence.
         if (outcome != CURLE_OK && !transfer.is_cut && code.empty()) return connection_error(transfer, outcome);
 
-        const bool is_download = request.head.method == "GET" && !request.is_listing();
         const bool is_missing = status == 404 && code == "NoSuchKey";
-        const bool is_accepted = status == 200 || status == 201 || status == 204;
-        if (request.is_listing() && status == 200) {
+        const bool is_accepted = !is_error && (status == 200 || status == 201 || status == 204);
+        if (request.is_listing() && status == 200 && code.empty()) {
             std::optional<S3Page> page = parse_s3_page(transfer.response, request.key);
             if (!page || transfer.is_cut)
                 return request_error(request, Errc::unavailable, "returned an invalid listing");
@@ -421,6 +460,7 @@ private:
                    transfer.header(kS3EncryptionHeader) != storage_.encryption) {
             // The upload has succeeded, but only the response shows whether the server has encrypted the object.
             is_encryption_in_doubt_ = true;
+            ++unconfirmed_uploads_;
             return request_error(request, Errc::bad_input, "stored the object without confirming its encryption",
                                  "enable encryption in the server and delete the object, or omit --sse");
         }
@@ -434,6 +474,10 @@ private:
         const std::string what =
             fmt::format("failed: {}", details.empty() ? libcurl().easy_strerror(outcome) : details);
 
+        const std::string proxy_hint = find_proxy_hint(config_.scheme);
+        if (const long status = find_tunnel_refusal(transfer.easy); status != 0)
+            return request_error(transfer.request, is_temporary_s3_error(status, "") ? Errc::unavailable : Errc::denied,
+                                 fmt::format("failed: the proxy returned status {}", status), proxy_hint);
         if (outcome == CURLE_PEER_FAILED_VERIFICATION || outcome == CURLE_SSL_CACERT_BADFILE)
             return request_error(
                 transfer.request, Errc::bad_input, what,
@@ -444,8 +488,12 @@ private:
         if (may_quote_proxy)
             return request_error(transfer.request, Errc::unavailable, "failed: the proxy is invalid or unknown",
                                  "check http_proxy, https_proxy and all_proxy");
+
+        std::string hint = "check the network, the server, AWS_ENDPOINT_URL and AWS_REGION";
+        if (!proxy_hint.empty()) hint = proxy_hint + "; " + hint;
+        if (outcome == CURLE_OPERATION_TIMEDOUT) hint += "; for a slow server, raise --timeout";
         return request_error(transfer.request, outcome == CURLE_URL_MALFORMAT ? Errc::bad_input : Errc::unavailable,
-                             what, "check the network, the server, AWS_ENDPOINT_URL and AWS_REGION");
+                             what, hint);
     }
 
     /// Converts a failed response with the S3 error `code` to an error: unavailable if a retry may succeed, and
@@ -459,10 +507,8 @@ private:
             return request_error(transfer.request, errc, what, hint);
         };
 
-        const bool is_busy = status >= 500 || status == 429 || code == "OperationAborted";
-        const bool has_timed_out = status == 408 || code == "RequestTimeout";
-        const bool is_garbled = code == "BadDigest" || code == "XAmzContentSHA256Mismatch" || code == "IncompleteBody";
-        if (is_busy || has_timed_out || is_garbled) return fail_with(Errc::unavailable, "");
+        const std::string proxy_hint = code.empty() ? find_proxy_hint(config_.scheme) : "";
+        if (is_temporary_s3_error(status, code)) return fail_with(Errc::unavailable, proxy_hint);
 
         if (code == "RequestTimeTooSkewed") return fail_with(Errc::denied, "correct the clock of this machine");
         if (code == "InvalidObjectState") {
@@ -478,8 +524,14 @@ private:
         if (region.empty()) region = xml_text(transfer.response, "Region");
         if (!region.empty() && region != config_.region)
             return fail_with(errc, "set AWS_REGION=" + strip_credentials(region));
+        if (code.empty()) {
+            what += " without an S3 error code, so a proxy or another server may have responded";
+            return fail_with(
+                errc, proxy_hint.empty() ? "check AWS_ENDPOINT_URL, and any proxy in front of the server" : proxy_hint);
+        }
         if (transfer.request.head.method == "PUT" && storage_ != S3Storage{})
             return fail_with(errc, "check --sse, --storage-class, and the permissions for the bucket and the KMS key");
+        if (status == 501) return fail_with(errc, "use a server that supports this request of the S3 API");
         if (errc == Errc::denied)
             return fail_with(
                 errc, "check the access key, AWS_REGION, and that the key may list, get, put and delete objects");
@@ -513,6 +565,7 @@ private:
     CredentialCache credentials_;
     bool is_encryption_in_doubt_ = !storage_.encryption.empty();  // The server has yet to confirm it, or has failed to.
     std::set<std::string> unencrypted_;  // These objects may have been stored without the requested encryption.
+    uint64_t unconfirmed_uploads_ = 0;   // The server has stored this many objects without that confirmation.
     bool has_cold_objects_ = false;      // A listing has shown such an object.
     CURLM* const multi_ = libcurl().multi_init();
 };

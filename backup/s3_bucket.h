@@ -2,6 +2,7 @@
 // come from the standard AWS environment variables and files. Read next: backup/s3_protocol.h.
 #pragma once
 
+#include <algorithm>
 #include <memory>
 
 #include "backup/bucket.h"
@@ -12,9 +13,15 @@ namespace raftd::backup {
 
 /// The time limits of each call of an S3 bucket.
 struct S3Timeouts {
-    Duration stall = seconds(8);         // An attempt fails if it transfers almost nothing for this long.
-    Duration retry = seconds(15);        // A call stops retrying if no request has succeeded for this long.
-    Duration credentials = seconds(20);  // An attempt to obtain credentials fails after this long.
+    Duration stall{};        // An attempt fails if it transfers almost nothing for this long.
+    Duration retry{};        // A call stops retrying if no request has succeeded for this long.
+    Duration credentials{};  // An attempt to obtain credentials fails after this long.
+
+    /// Returns the limits for a user who waits for `timeout` without progress.
+    static S3Timeouts from_timeout(Duration timeout) {
+        timeout = std::min(timeout, seconds(86'400));  // libcurl rejects much longer limits
+        return {timeout, timeout + timeout / 2, std::max(timeout * 2, seconds(20))};
+    }
 };
 
 /// How the server stores new objects. An empty field selects the bucket's default.
@@ -33,7 +40,7 @@ struct S3Storage {
 /// If `storage` requests encryption, nothing is uploaded until the server has confirmed it for a test object. An upload
 /// without that confirmation fails and repeats the test, and get() returns its objects as empty until they are
 /// uploaded again.
-Result<std::unique_ptr<Bucket>> open_s3_bucket(S3Process& process, std::string_view location, S3Storage storage = {},
-                                               S3Timeouts timeouts = {});
+Result<std::unique_ptr<Bucket>> open_s3_bucket(S3Process& process, std::string_view location, S3Storage storage,
+                                               S3Timeouts timeouts);
 
 }  // namespace raftd::backup

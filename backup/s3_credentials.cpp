@@ -5,6 +5,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/format.h"
+#include "base/shell_quote.h"
 #include "base/text.h"
 #include "conf/load.h"
 #include "view/location.h"
@@ -49,7 +50,7 @@ Result<std::string> read_token_file(const std::string& path) {
     return error(Errc::unavailable, "the token file is missing or unreadable");
 }
 
-Result<S3Credentials> fetch_for_web_identity(AwsProfile& profile, const std::string& region,
+Result<S3Credentials> fetch_for_web_identity(const AwsProfile& profile, const std::string& region,
                                              const CredentialSender& send) {
     const std::string role = variable_or("AWS_ROLE_ARN", profile["role_arn"]);
     const std::string file = variable_or("AWS_WEB_IDENTITY_TOKEN_FILE", profile["web_identity_token_file"]);
@@ -97,6 +98,44 @@ Result<S3Credentials> fetch_from_container(const std::string& url, const Credent
     return parse_credentials(body, json_text, "Token");
 }
 
+/// Returns the key in the `settings` of one file, or std::nullopt. A key is never combined from both files.
+std::optional<S3Credentials> find_stored_key(AwsSettings settings) {
+    if (!settings.contains("aws_access_key_id") && !settings.contains("aws_secret_access_key")) return std::nullopt;
+    const char* token = settings.contains("aws_security_token") ? "aws_security_token" : "aws_session_token";
+    return S3Credentials{settings["aws_access_key_id"], settings["aws_secret_access_key"], settings[token]};
+}
+
+/// Fails if the SDKs would obtain the credentials of `profile` from a source that is not built in.
+Result<void> check_profile_is_supported(const AwsProfile& profile) {
+    // A web identity takes precedence over single sign-on, but not over a role that the profile assumes.
+    const bool assumes_role = !profile["role_arn"].empty() && profile["web_identity_token_file"].empty();
+    if (!assumes_role && !variable_or("AWS_WEB_IDENTITY_TOKEN_FILE").empty()) return {};
+
+    for (const char* name : {"source_profile", "credential_source", "sso_session", "sso_start_url", "sso_account_id",
+                             "sso_role_name", "login_session", "mfa_serial", "external_id", "duration_seconds"})
+        if (!profile[name].empty())
+            return error(Errc::bad_input, fmt::format("the setting {} of the AWS profile is not supported", name),
+                         "set AWS_PROFILE to a new profile with: credential_process = " +
+                             shell_join({"aws", "configure", "export-credentials", "--profile", profile.name}));
+    return {};
+}
+
+/// Fails if botocore would prefer a key in a file of its predecessors to the container's role.
+Result<void> check_no_legacy_key() {
+    const std::string boto = variable_or("BOTO_CONFIG");
+    std::vector<std::string> paths{variable_or("AWS_CREDENTIAL_FILE"), boto};
+    if (boto.empty()) paths.insert(paths.end(), {"/etc/boto.cfg", "~/.boto"});
+
+    for (const std::string& path : paths) {
+        const Result<std::string> content = conf::read_text_file(expand_aws_path(path));
+        const std::string text = content ? "\n" + to_lower(*content) : "";
+        if (text.find("\naws_access_key_id") != text.npos || text.find("\nawsaccesskeyid") != text.npos)
+            return error(Errc::bad_input, fmt::format("the key in {} is not supported", path),
+                         "move that key to ~/.aws/credentials, or delete it");
+    }
+    return {};
+}
+
 /// Adds the name of the source and a hint to an error.
 Result<S3Credentials> explain(const Result<S3Credentials>& fetched, const char* source, const char* hint) {
     if (fetched) return fetched;
@@ -111,34 +150,30 @@ Result<S3Credentials> fetch_s3_credentials(S3Process& process, const std::string
                                            Duration timeout) {
     // The first source that is configured is the only one that is tried. Falling back, or skipping an unsupported
     // setting, would access the bucket under an identity that the operator did not choose (design.md#aws-credentials).
-    S3Credentials key{variable_or("AWS_ACCESS_KEY_ID"), variable_or("AWS_SECRET_ACCESS_KEY"),
-                      variable_or("AWS_SESSION_TOKEN")};
+    const S3Credentials key{variable_or("AWS_ACCESS_KEY_ID"), variable_or("AWS_SECRET_ACCESS_KEY"),
+                            variable_or("AWS_SECURITY_TOKEN", variable_or("AWS_SESSION_TOKEN"))};
     if (!key.id.empty() || !key.secret.empty())
         return explain(check_key(key, Errc::bad_input), "variables", "check AWS_ACCESS_KEY_ID and its secret");
 
     TRY(profile, read_aws_profile());
-    const bool has_token_variable = !variable_or("AWS_WEB_IDENTITY_TOKEN_FILE").empty();
-    for (const char* name : {"source_profile", "credential_source", "sso_session", "sso_start_url", "login_session",
-                             "mfa_serial", "external_id", "duration_seconds"})
-        if (!has_token_variable && !profile[name].empty())
-            return error(Errc::bad_input, fmt::format("the setting {} of the AWS profile is not supported", name),
-                         "set AWS_PROFILE to a new profile with: credential_process = aws configure "
-                         "export-credentials --profile " +
-                             variable_or("AWS_PROFILE", "default"));
+    TRY_VOID(check_profile_is_supported(profile));
 
+    const bool has_token_variable = !variable_or("AWS_WEB_IDENTITY_TOKEN_FILE").empty();
     const bool has_role = !variable_or("AWS_ROLE_ARN", profile["role_arn"]).empty();
     if (has_token_variable || has_role || !profile["web_identity_token_file"].empty())
         return explain(fetch_for_web_identity(profile, region, send), "STS",
                        "check AWS_WEB_IDENTITY_TOKEN_FILE, AWS_ROLE_ARN, the role's trust policy and the network");
 
-    key = {profile["aws_access_key_id"], profile["aws_secret_access_key"], profile["aws_session_token"]};
-    if (!key.id.empty() || !key.secret.empty())
-        return explain(check_key(key, Errc::bad_input), "the profile", "check aws_access_key_id and its secret");
-
-    if (!profile["credential_process"].empty())
+    // A process comes after the key in the credentials file, but before the key in the configuration file.
+    std::optional<S3Credentials> stored = find_stored_key(profile.credentials);
+    if (!stored && !profile["credential_process"].empty())
         return explain(fetch_from_process(process, profile["credential_process"], timeout), "credential_process",
                        "to see the command's messages, run it as the same user");
+    if (!stored) stored = find_stored_key(profile.config);
+    if (stored)
+        return explain(check_key(*stored, Errc::bad_input), "the profile", "check aws_access_key_id and its secret");
 
+    TRY_VOID(check_no_legacy_key());
     const std::string path = variable_or("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     const std::string url =
         path.empty() ? variable_or("AWS_CONTAINER_CREDENTIALS_FULL_URI") : "http://169.254.170.2" + path;

@@ -7,10 +7,7 @@
 
 #include <algorithm>
 #include <charconv>
-#include <cstdlib>
 #include <ctime>
-#include <filesystem>
-#include <fstream>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -20,47 +17,13 @@
 namespace raftd::backup {
 namespace {
 
-/// Adds the settings of a section of an AWS file to `profile`. A nested setting gets a name such as s3.endpoint_url.
-Result<void> read_aws_section(const std::filesystem::path& path, const std::string& section, AwsProfile& profile) {
-    if (std::error_code ignored; !std::filesystem::exists(path, ignored)) return {};
-
-    std::ifstream file(path);
-    std::string current, parent;
-    size_t parent_indent = 0;
-    for (std::string line; std::getline(file, line);) {
-        const std::string text = strip_blanks(line);
-        if (text.starts_with('[')) {
-            current = strip_blanks(text.substr(1, text.find(']') - 1));
-            parent.clear();
-        }
-
-        const size_t equals = text.find('='), indent = line.find_first_not_of(" \t");
-        if (current != section || equals == text.npos) continue;
-        const bool is_comment = text[0] == '#' || text[0] == ';';
-        if (is_comment) continue;
-
-        // A setting without a value opens a group, to which the settings that are indented further belong.
-        const std::string name = strip_blanks(text.substr(0, equals)), value = strip_blanks(text.substr(equals + 1));
-        if (!parent.empty() && indent > parent_indent) {
-            profile[parent + name] = value;
-            continue;
-        }
-        profile[name] = value;
-        parent = value.empty() ? name + "." : "";
-        parent_indent = indent;
-    }
-
-    if (!file.eof()) return os_error(Errc::bad_input, "cannot read " + path.string(), errno);
-    return {};
-}
-
 /// Sets the scheme, the host and the path of `config`.
-Result<void> locate_s3_endpoint(S3Config& config, const std::string& bucket, AwsProfile& profile) {
+Result<void> locate_s3_endpoint(S3Config& config, const std::string& bucket, const AwsProfile& profile) {
     TRY(url, find_custom_endpoint("s3", "AWS_ENDPOINT_URL_S3", profile));
 
     // The wildcard certificates of AWS do not cover a bucket name that contains a dot.
     const bool is_label = bucket.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == bucket.npos;
-    const std::string& style = profile["s3.addressing_style"];
+    const std::string style = profile["s3.addressing_style"];
     const bool is_virtual = style == "virtual" || (style != "path" && url.empty() && is_label);
 
     if (url.empty()) url = aws_endpoint("s3", config.region);
@@ -123,57 +86,6 @@ std::string_view parse_cold_class(std::string_view entry) {
 
 }  // namespace
 
-std::string strip_blanks(std::string_view text) {
-    const size_t first = text.find_first_not_of(" \t\r\n");
-    return first == text.npos ? "" : std::string(text.substr(first, text.find_last_not_of(" \t\r\n") + 1 - first));
-}
-
-std::string variable_or(const char* name, const std::string& fallback) {
-    const char* value = std::getenv(name);
-    return value && !strip_blanks(value).empty() ? strip_blanks(value) : fallback;
-}
-
-Result<AwsProfile> read_aws_profile() {
-    const std::string name = variable_or("AWS_PROFILE", "default"), dir = variable_or("HOME") + "/.aws/";
-    const std::string config_file = variable_or("AWS_CONFIG_FILE", dir + "config");
-
-    // The default profile may be called [default] or [profile default]. Later sections override earlier ones.
-    AwsProfile profile;
-    if (name == "default") TRY_VOID(read_aws_section(config_file, name, profile));
-    TRY_VOID(read_aws_section(config_file, "profile " + name, profile));
-    TRY_VOID(read_aws_section(variable_or("AWS_SHARED_CREDENTIALS_FILE", dir + "credentials"), name, profile));
-    if (profile.empty() && name != "default")
-        return error(Errc::bad_input, "the AWS profile " + name + " does not exist", "check AWS_PROFILE");
-
-    if (profile.contains("services"))
-        TRY_VOID(read_aws_section(config_file, "services " + profile["services"], profile));
-    return profile;
-}
-
-Result<std::string> find_custom_endpoint(const std::string& service, const char* variable, AwsProfile& profile) {
-    std::string url = profile[profile.contains(service + ".endpoint_url") ? service + ".endpoint_url" : "endpoint_url"];
-    url = variable_or(variable, variable_or("AWS_ENDPOINT_URL", url));
-
-    for (const std::string& variant :
-         {variable_or("AWS_USE_FIPS_ENDPOINT", profile["use_fips_endpoint"]),
-          variable_or("AWS_USE_DUALSTACK_ENDPOINT", profile["use_dualstack_endpoint"]),
-          profile[service + ".use_dualstack_endpoint"], profile[service + ".use_accelerate_endpoint"]})
-        if (url.empty() && to_lower(variant) == "true")
-            return error(Errc::bad_input, "the settings for FIPS, dual-stack and accelerated endpoints are unsupported",
-                         fmt::format("set {} to the URL of that endpoint", variable));
-    if (url.empty()) return url;
-
-    while (url.ends_with('/')) url.pop_back();
-    if (!(url.starts_with("http://") || url.starts_with("https://")) || encode_uri(url, ":/[]") != url)
-        return error(Errc::bad_input, "the endpoint is not a URL of the form http[s]://HOST[:PORT][/PATH]",
-                     fmt::format("check AWS_ENDPOINT_URL and {}; the URL must not contain credentials", variable));
-    return url;
-}
-
-std::string aws_endpoint(const char* service, const std::string& region) {
-    return fmt::format("https://{}.{}.amazonaws.com{}", service, region, region.starts_with("cn-") ? ".cn" : "");
-}
-
 Result<S3Config> load_s3_config(std::string_view location) {
     S3Config config;
     while (location.ends_with('/')) location.remove_suffix(1);
@@ -194,8 +106,7 @@ Result<S3Config> load_s3_config(std::string_view location) {
 
     TRY(profile, read_aws_profile());
     config.ca_bundle = variable_or("AWS_CA_BUNDLE", profile["ca_bundle"]);
-    config.region = variable_or("AWS_REGION", variable_or("AWS_DEFAULT_REGION", profile["region"]));
-    if (config.region.empty()) config.region = "us-east-1";
+    config.region = find_aws_region(profile);
     if (encode_uri(config.region) != config.region)
         return error(Errc::bad_input, "'" + config.region + "' is not the name of a region", "check AWS_REGION");
     TRY_VOID(locate_s3_endpoint(config, bucket, profile));
@@ -269,6 +180,37 @@ std::string xml_text(std::string_view xml, std::string_view name) {
         if (is_reference) i += length + 1;
     }
     return text;
+}
+
+bool is_temporary_s3_error(long status, std::string_view code) {
+    // The AWS SDKs retry these codes with any status. They stand for throttling, a timeout or a garbled upload.
+    static constexpr std::string_view kCodes[] = {"BandwidthLimitExceeded",
+                                                  "EC2ThrottledException",
+                                                  "LimitExceededException",
+                                                  "PriorRequestNotComplete",
+                                                  "ProvisionedThroughputExceededException",
+                                                  "RequestLimitExceeded",
+                                                  "RequestThrottled",
+                                                  "RequestThrottledException",
+                                                  "SlowDown",
+                                                  "ThrottledException",
+                                                  "Throttling",
+                                                  "ThrottlingException",
+                                                  "TooManyRequestsException",
+                                                  "TransactionInProgressException",
+                                                  "OperationAborted",
+                                                  "RequestTimeout",
+                                                  "RequestTimeoutException",
+                                                  "BadDigest",
+                                                  "IncompleteBody",
+                                                  "XAmzContentSHA256Mismatch"};
+    if (std::ranges::count(kCodes, code) != 0) return true;
+
+    // S3 reports an internal error with status 200 if it has already sent that status. The statuses 501 and 505 mean
+    // that the server lacks a feature.
+    if (status == 200) return !code.empty();
+    if (status >= 500) return status != 501 && status != 505;
+    return status == 408 || status == 429;
 }
 
 std::optional<S3Page> parse_s3_page(std::string_view xml, std::string_view prefix) {

@@ -5,6 +5,7 @@
 
 #include <map>
 
+#include "backup/aws_profile.h"
 #include "backup/bucket.h"
 
 namespace raftd::backup {
@@ -25,18 +26,6 @@ struct S3Config {
     std::string region, ca_bundle;
 };
 
-/// Returns `text` without leading and trailing white space.
-std::string strip_blanks(std::string_view text);
-/// Returns the value of the environment variable `name`, or `fallback` if the variable is unset or blank.
-std::string variable_or(const char* name, const std::string& fallback = {});
-/// The settings of a profile by name, such as region or s3.endpoint_url.
-using AwsProfile = std::map<std::string, std::string>;
-/// Reads the profile that AWS_PROFILE selects. Errors: bad_input.
-Result<AwsProfile> read_aws_profile();
-/// Returns the URL that `variable`, AWS_ENDPOINT_URL or `profile` sets for `service`, or "". Errors: bad_input.
-Result<std::string> find_custom_endpoint(const std::string& service, const char* variable, AwsProfile& profile);
-/// Returns the URL of Amazon's own `service`, such as s3, in `region`.
-std::string aws_endpoint(const char* service, const std::string& region);
 /// Reads the configuration for `location` from the AWS_* environment variables and from the AWS credentials and
 /// configuration files, in that order of precedence. Errors: bad_input.
 Result<S3Config> load_s3_config(std::string_view location);
@@ -60,6 +49,9 @@ std::map<std::string, std::string> sign_s3_request(S3RequestHead head, const S3C
 
 /// Returns the text of the first element `name` in `xml` with its character references replaced, or an empty string.
 std::string xml_text(std::string_view xml, std::string_view name);
+
+/// Returns true if a request that has failed with the HTTP `status` and the S3 error `code` may succeed later.
+bool is_temporary_s3_error(long status, std::string_view code);
 
 /// One response to ListObjectsV2.
 struct S3Page {

@@ -28,9 +28,10 @@ backup::S3Process& this_s3_process() {
     return process;
 }
 
-Result<std::unique_ptr<backup::Bucket>> open_bucket(std::string_view location, backup::S3Storage storage,
-                                                    backup::S3Timeouts timeouts) {
-    return backup::open_s3_bucket(this_s3_process(), location, std::move(storage), timeouts);
+Result<std::unique_ptr<backup::Bucket>> open_bucket(std::string_view location, Duration timeout,
+                                                    backup::S3Storage storage) {
+    return backup::open_s3_bucket(this_s3_process(), location, std::move(storage),
+                                  backup::S3Timeouts::from_timeout(timeout));
 }
 
 }  // namespace raftd::cli

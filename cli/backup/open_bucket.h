@@ -9,7 +9,7 @@ namespace raftd::cli {
 backup::S3Process& this_s3_process();
 
 /// Calls backup::open_s3_bucket() for this process.
-Result<std::unique_ptr<backup::Bucket>> open_bucket(std::string_view location, backup::S3Storage storage = {},
-                                                    backup::S3Timeouts timeouts = {});
+Result<std::unique_ptr<backup::Bucket>> open_bucket(std::string_view location, Duration timeout,
+                                                    backup::S3Storage storage = {});
 
 }  // namespace raftd::cli

@@ -29,12 +29,21 @@ uint32_t find_original_base_port(const backup::RestoreSource& source) {
     return ports.empty() ? 0 : *ports.begin();
 }
 
-Result<void> check_no_later_backup(const std::string& location) {
+std::optional<std::string> find_original_loopback_host(const backup::RestoreSource& source) {
+    for (const auto& [id, member] : source.config.infos) {
+        if (!conf::is_loopback(member.peer)) continue;
+        const int err = probe_listen_errno(member.peer);
+        if (err != EADDRNOTAVAIL && err != EAFNOSUPPORT) return conf::parse_host_port(member.peer).value().host;
+    }
+    return std::nullopt;
+}
+
+Result<void> check_no_later_backup(const std::string& location, Duration timeout) {
     if (!backup::is_bucket_location(location))
         return error(Errc::bad_input,
                      fmt::format("invalid value `{}` for --unless-saved: expected s3://BUCKET/PREFIX", location));
 
-    TRY(bucket, open_bucket(location));
+    TRY(bucket, open_bucket(location, timeout));
     backup::BucketCatalog catalog(*bucket, std::nullopt);
     using Kind = backup::BackupObject::Kind;
     for (const Kind kind : {Kind::manifest, Kind::part}) {

@@ -249,7 +249,7 @@ Result<void> verify_bucket(const Context& context, backup::BucketReader& reader)
 
 /// Reports what the backup in the bucket at `location` contains, and the periods that it can restore.
 Result<Report> inspect_bucket(const Context& context, const std::string& location, bool verify_contents) {
-    TRY(bucket, open_bucket(location));
+    TRY(bucket, open_bucket(location, context.timeout));
     TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
 

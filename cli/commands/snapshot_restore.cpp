@@ -104,7 +104,8 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
     // Otherwise, the members get free ports as in `init`, and gateways unless the original member had none.
     InitialMembers initial;
     initial.voters = options.nodes;
-    if (former_http == conf::kListenerOff) initial.http_host.clear();
+    initial.host = find_original_loopback_host(source).value_or(initial.host);
+    initial.http_host = former_http == conf::kListenerOff ? "" : initial.host;
     initial.base_port = options.base_port;
     initial.parent_directory = directory.parent_path().string();
     // The new cluster may take over the original's ports if the original is lost or the user chose the ports.
@@ -328,7 +329,7 @@ public:
     /// Errors: failed if interrupted; io.
     Result<void> fill(const std::string& dir) {
         // The file is unlinked at once, and remains usable through `file_`.
-        const std::string path = fmt::format("{}.{}.unfinished", dir, to_hex(random_number()));
+        const std::string path = io::temporary_path(dir, fmt::format(".{}.unfinished", to_hex(random_number())));
         int err = 0;
         file_ = OwnerFiles::open(path, io::OpenMode::create_new, err);
         if (file_ == io::kNoFile) return file_error("create", path, err);
@@ -752,7 +753,7 @@ Result<Report> execute_restore(const Context& context, const RestoreOptions& opt
 Result<Report> restore_from_bucket(const Context& context, const RestoreOptions& options) {
     if (options.dir.empty() && !options.recover) return error(Errc::bad_input, "the directory name is empty");
 
-    TRY(bucket, open_bucket(options.from));
+    TRY(bucket, open_bucket(options.from, context.timeout));
     TRY(reader, backup::BucketReader::open(*bucket));
     reader->on_progress = [&](uint64_t bytes) { print_progress(context, "downloaded " + format_bytes(bytes)); };
 
@@ -786,7 +787,7 @@ Result<Report> snapshot_restore(const Context& context, const RestoreOptions& gi
         return error(Errc::bad_input, "the new cluster needs a local directory, not an S3 location",
                      "raftctl snapshot restore s3://BUCKET/PREFIX DIR");
 
-    if (!given.unless_saved.empty()) TRY_VOID(check_no_later_backup(given.unless_saved));
+    if (!given.unless_saved.empty()) TRY_VOID(check_no_later_backup(given.unless_saved, context.timeout));
 
     // The source may be given as a member's name, and the target as a symbolic link.
     RestoreOptions options = given;

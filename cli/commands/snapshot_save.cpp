@@ -84,7 +84,10 @@ Report report_backup_dir(const std::string& path, const pb::BackupStarted& info,
     if (writer.deleted_generations() != 0)
         text += ", deleted " + format_count(writer.deleted_generations(), "earlier backup");
     if (!previous.empty()) text += "\nkept the previous backup as " + previous;
-    if (!previous.empty() && !has_limit) text += "; only --keep deletes earlier backups";
+    if (previous.ends_with(backup::kUnverifiedSuffix))
+        text += "; --keep never deletes it, because the cluster may have been created again since";
+    else if (!previous.empty() && !has_limit)
+        text += "; only --keep deletes earlier backups";
     return Report(json).summary(text + "\n");
 }
 
@@ -203,9 +206,11 @@ void warn_of_older_damage(const std::vector<std::string>& damage, const std::str
 }
 
 Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
-    TRY(bucket, open_bucket(options.dir, options.storage));
+    TRY(bucket, open_bucket(options.dir, context.timeout, options.storage));
     const std::unique_ptr<client::Runner> runner = client::make_asio_runner({});
-    ClusterOrigin origin(context, cluster, {options.node, options.hold, options.hold_bytes_max}, bucket->location());
+    ClusterOrigin origin(context, cluster,
+                         {options.node, options.hold, options.hold_bytes_max, bucket->full_location()},
+                         bucket->location());
     backup::BucketSaver saver(*bucket, origin, runner->clock(), {.keep = options.keep});
 
     if (options.follow) {

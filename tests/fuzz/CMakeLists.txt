@@ -28,7 +28,7 @@ if(RAFTD_FUZZ)
         SOURCES ${sources}
         LINK raftd_snapshot raftd_proto raftd_io fmt::fmt)
     raftd_add_library(raftd_bucket_layout EXCLUDE_FROM_ALL PCH raftd_fmt_pch
-        SOURCES ${PROJECT_SOURCE_DIR}/backup/bucket_layout.cpp
+        SOURCES ${PROJECT_SOURCE_DIR}/backup/aws_ini.cpp ${PROJECT_SOURCE_DIR}/backup/bucket_layout.cpp
         LINK raftd_backup_format PkgConfig::ZSTD fmt::fmt)
     add_library(raftd_http_parser STATIC EXCLUDE_FROM_ALL ${PROJECT_SOURCE_DIR}/lib/io/asio/http_parser.cpp)
     target_link_libraries(raftd_http_parser PUBLIC raftd_io Boost::headers)

@@ -1,5 +1,7 @@
 // Fuzzes the parsers of a backup in a bucket. The input is used as the name of an object, as the entries and the
-// content of a log object, and as a manifest. The content of an object is stored under its correct hash.
+// content of a log object, as a manifest, and as a file of AWS settings. The content of an object is stored under its
+// correct hash.
+#include "backup/aws_ini.h"
 #include "backup/bucket_layout.h"
 #include "tests/fuzz/require.h"
 #include "tests/support/sim_bucket.h"
@@ -12,6 +14,15 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         require(object->after <= object->last || object->kind == backup::BackupObject::Kind::part);
         require(object->info.bytes <= snapshot::kManifestBytesMax + 1 && input.ends_with(object->hash()));
         require(input.find("..") == input.npos && input.find('\n') == input.npos);
+    }
+
+    const auto sections = backup::parse_aws_ini(input);
+    for (const auto& section : sections ? *sections : std::vector<backup::AwsSection>()) {
+        require(backup::split_section_name(section.name).size() <= section.name.size());
+        for (const auto& [name, value] : section.settings) {
+            require(!name.empty() && name.find_first_of("=:\n") == name.npos);
+            require(!backup::parse_nested_settings(value) || value.empty() || value[0] == '\n');
+        }
     }
 
     backup::BackupObject object{.kind = backup::BackupObject::Kind::log, .lsn_next = Lsn{1}};

@@ -16,6 +16,7 @@
 #include "backup/s3_credentials.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/random.h"
 #include "cli/backup/open_bucket.h"
 #include "cli/files/shell.h"
 #include "cli/framework/command.h"
@@ -116,6 +117,11 @@ std::string page_of(const std::vector<std::string>& keys, const std::string& tok
 /// None of these time limits is reached, however slow the machine is.
 constexpr S3Timeouts kPatient{seconds(900), seconds(900), seconds(900)};
 
+Result<std::unique_ptr<Bucket>> open_at(std::string_view location, S3Storage storage = {},
+                                        S3Timeouts timeouts = kPatient) {
+    return open_s3_bucket(this_s3_process(), location, std::move(storage), timeouts);
+}
+
 class S3 : public testing::Test {
 protected:
     S3() {
@@ -138,7 +144,7 @@ protected:
         return fetch_s3_credentials(this_s3_process(), "r", nullptr, seconds(900));
     }
     static std::unique_ptr<Bucket> open(S3Timeouts timeouts = kPatient) {
-        return open_bucket("s3://bucket/a b", {}, timeouts).value();
+        return open_at("s3://bucket/a b", {}, timeouts).value();
     }
     static std::unique_ptr<Bucket> open_with_one_retry() { return open({seconds(900), {}, seconds(900)}); }
     static Result<void> put_one(Bucket& bucket) { return bucket.put(std::vector<Bucket::Upload>{{"x+y", "abc"}}); }
@@ -204,6 +210,69 @@ TEST_F(S3, VariablesOverrideTheProfile) {
     EXPECT_FALSE(load_s3_config("s3://b"));
 }
 
+// The results are those of botocore 1.43, except that botocore fails for a byte order mark. Where the result is an
+// error, botocore fails too, or ignores a part of what the user wrote.
+TEST_F(S3, ProfileIsThatOfBotocoreOrAnError) {
+    const std::string key = "aws_access_key_id=C\naws_secret_access_key=hunter2\n",
+                      two = "[default]\nregion=d\n[profile p]\nregion=p\n" + key;
+    const std::tuple<std::string, std::map<std::string, std::string>, std::string> cases[] = {
+        {two, {{"AWS_DEFAULT_PROFILE", "p"}}, "p C"},
+        {two, {{"AWS_DEFAULT_PROFILE", "p"}, {"AWS_PROFILE", "default"}}, "different profiles"},
+        {two, {{"AWS_CONFIG_FILE", "~/$D/${F}"}, {"D", ".aws"}, {"F", "config"}}, "d FILEKEY"},
+        {two, {{"AWS_CONFIG_FILE", "~/none"}}, "is missing"},
+        {two, {{"AWS_SHARED_CREDENTIALS_FILE", "~/none"}}, "is missing"},
+        {two, {{"AWS_CONFIG_FILE", "/dev/null"}}, "us-east-1 FILEKEY"},
+        {"\xef\xbb\xbf[default] # x\r  REGION: r\r; y\r", {}, "r FILEKEY"},
+        {"[profile  \"my 'prod\"]\n" + key + "[DEFAULT]\nregion=r", {{"AWS_PROFILE", "my 'prod"}}, "r C"},
+        {"[profile default]\nregion=r\n[default]\noutput=json", {}, "us-east-1 FILEKEY"},
+        {"[default]\naws_session_token=T\nregion=aws-global", {}, "us-east-1 FILEKEY"},
+        {"[ default ]\nregion=r", {}, "spaces around"},
+        {"[default]\noutput=json\n region=r", {}, "indented line"},
+        {"[default]\nregion=a\nRegion=b", {}, "line 3 repeats"},
+        {"[default]\n[default]", {}, "line 2 repeats"},
+        {"region=r", {}, "line 1 precedes"},
+        {"[default]\nhunter2", {}, "line 2 is neither"},
+        {"[default]\nservices=s", {}, "does not exist"},
+        {"[default]\ns3=\n endpoint_url=http://a.test", {}, "ignore an endpoint_url"},
+        {"[default]\nrole_arn=r\nsource_profile=p", {{"AWS_WEB_IDENTITY_TOKEN_FILE", "t"}}, "source_profile"},
+        {"[profile p]\ncredential_process=exit 3\n" + key, {{"AWS_PROFILE", "p"}}, "credential_process"},
+        {"[profile p]\n" + key + "aws_security_token=T", {{"AWS_PROFILE", "p"}}, "us-east-1 CT"},
+        {"[Credentials]\n" + key,
+         {{"BOTO_CONFIG", "~/.aws/config"}, {"AWS_SHARED_CREDENTIALS_FILE", "/dev/null"}},
+         "not supported"}};
+    const auto describe = [&]() -> Result<std::string> {
+        TRY(config, load_s3_config("s3://b"));
+        TRY(found, fetch_offline());
+        return config.region + " " + found.id + found.token;
+    };
+    for (const auto& [config, variables, expected] : cases) {
+        write("config", config);
+        for (const auto& [name, value] : variables) set(name.c_str(), value);
+        const Result<std::string> result = describe();
+        const std::string message = result ? "" : result.error().message;
+        EXPECT_TRUE(result ? *result == expected : has(message, expected) && !has(message, "hunter2"))
+            << config << "\n"
+            << (result ? *result : message);
+        for (const auto& [name, value] : variables) ::unsetenv(name.c_str());
+    }
+}
+
+TEST_F(S3, SettingsSurviveAnySpelling) {
+    Random random(1);
+    const auto pick = [&](std::vector<std::string> texts) { return texts[random.below(texts.size())]; };
+    for (int run = 0; run < 300; ++run) {
+        const auto end = [&] {
+            return pick({"", " \t"}) + pick({"\n", "\r\n", "\r"}) + pick({"", "\n", " # a=b\n", ";[c]\n"});
+        };
+        const std::string indent = pick({"", "  "}), value = pick({"", "a=b", "http://h # i", "[j]"});
+        const std::string text = pick({"", "#\n"}) + "[s]" + end() + indent + pick({"key", "KEY "}) +
+                                 pick({"=", ": "}) + value + end() + indent + "s3 =" + end() + indent + "\tk = v" +
+                                 end();
+        EXPECT_EQ(parse_aws_ini(text).value(), (std::vector<AwsSection>{{"s", {{"key", value}, {"s3", "\nk = v"}}}}))
+            << text;
+    }
+}
+
 TEST_F(S3, AddressingStyleDependsOnTheEndpointAndTheBucket) {
     EXPECT_EQ(url_of("s3://b/p"), "https://b.s3.us-east-1.amazonaws.com");
     EXPECT_EQ(url_of("s3://b.c/p"), "https://s3.us-east-1.amazonaws.com/b.c");
@@ -218,11 +287,15 @@ TEST_F(S3, AddressingStyleDependsOnTheEndpointAndTheBucket) {
     EXPECT_EQ(url_of("s3://b"), "http://[::1]:9000/base/b");
     set("AWS_ENDPOINT_URL_S3", "https://s");
     EXPECT_EQ(url_of("s3://b"), "https://s/b");
+    set("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "True");
+    set("AWS_REGION", "eusc-de-east-1");
+    EXPECT_EQ(url_of("s3://b"), "https://b.s3.eusc-de-east-1.amazonaws.eu");
+    EXPECT_EQ(aws_endpoint("sts", "us-isob-east-1"), "https://sts.us-isob-east-1.sc2s.sgov.gov");
 }
 
 TEST_F(S3, InvalidConfigurationIsRefusedWithoutPrintingSecrets) {
     const auto expect_refused = [](const char* location) {
-        const auto bucket = open_bucket(location);
+        const auto bucket = open_at(location);
         ASSERT_FALSE(bucket) << location;
         EXPECT_EQ(bucket.error().code, Errc::bad_input);
         EXPECT_FALSE(has(bucket.error().message + bucket.error().hint, "hunter2")) << bucket.error().message;
@@ -235,8 +308,8 @@ TEST_F(S3, InvalidConfigurationIsRefusedWithoutPrintingSecrets) {
         expect_refused("s3://b");
     }
     set("AWS_ENDPOINT_URL", "");
-    set("AWS_SHARED_CREDENTIALS_FILE", home_ + "/none");
-    EXPECT_PRED2(has, open_bucket("s3://b").error().hint, "instance roles");
+    set("AWS_SHARED_CREDENTIALS_FILE", "/dev/null");
+    EXPECT_PRED2(has, open_at("s3://b").error().hint, "instance roles");
     set("AWS_ACCESS_KEY_ID", "hunter2\r\nheader: x");
     set("AWS_SECRET_ACCESS_KEY", "hunter2");
     expect_refused("s3://b");
@@ -309,8 +382,9 @@ TEST_F(S3, ObjectIsColdUnlessItsClassOrATemporaryCopyIsReadable) {
 
 TEST_F(S3, UploadIsRetriedUntilItSucceeds) {
     write("credentials", "[default]\naws_access_key_id=K\naws_secret_access_key=S\naws_session_token=T\n");
-    for (const std::string& failure : {response(500), response(429), refusal(400, "RequestTimeout"),
-                                       refusal(400, "BadDigest"), std::string("HTTP/1.1 2")}) {
+    for (const std::string& failure :
+         {response(500), response(429), refusal(400, "RequestTimeout"), refusal(400, "BadDigest"),
+          refusal(400, "ThrottlingException"), refusal(200, "InternalError"), std::string("HTTP/1.1 2")}) {
         ScriptedServer server({failure, response(200)});
         EXPECT_TRUE(put_one(*open()));
         ASSERT_EQ(server.requests().size(), 2u) << failure;
@@ -362,6 +436,8 @@ TEST_F(S3, RefusalIsNotRetriedAndHasAHint) {
     for (const auto& [answer, code, part] : std::vector<std::tuple<std::string, Errc, std::string>>{
              {refusal(403, "AccessDenied", "<Message>FILEKEY hunter2\n</Message>"), Errc::denied,
               "403 AccessDenied: ******* *******\\x0a"},
+             {refusal(501, "NotImplemented"), Errc::bad_input, "supports this request"},
+             {response(403, "<html>"), Errc::denied, "any proxy"},
              {refusal(403, "RequestTimeTooSkewed"), Errc::denied, "clock"},
              {refusal(403, "InvalidObjectState"), Errc::denied, "lifecycle rules"},
              {refusal(400, "ExpiredToken"), Errc::denied, "AWS_SESSION_TOKEN"},
@@ -386,7 +462,7 @@ TEST_F(S3, RotatedCredentialsAreUsedAfterARefusal) {
 
 TEST_F(S3, StorageOptionsAreSignedForUploads) {
     ScriptedServer server({response(200, "", "X-Amz-Server-Side-Encryption: aws:kms\r\n")});
-    const auto bucket = open_bucket("s3://b", {"aws:kms", "alias/k", "GLACIER_IR"}, kPatient).value();
+    const auto bucket = open_at("s3://b", {"aws:kms", "alias/k", "GLACIER_IR"}).value();
     EXPECT_TRUE(put_one(*bucket));
     for (const char* part : {"-encryption: aws:kms\r\n", "-kms-key-id: alias/k\r\n", "-class: GLACIER_IR\r\n",
                              "-encryption;x-amz-server-side-encryption-aws-kms-key-id;x-amz-storage-class,Signature="})
@@ -402,7 +478,7 @@ TEST_F(S3, DataIsUploadedAndUsedOnlyWithConfirmedEncryption) {
     const std::string other = response(200, "", "X-Amz-Server-Side-Encryption: AES256\r\n"),
                       plain = response(200, "abc");
     ScriptedServer server({plain, other, confirmed, plain, plain, plain, confirmed});
-    const auto bucket = open_bucket("s3://b", {"aws:kms"}, kPatient).value();
+    const auto bucket = open_at("s3://b", {"aws:kms"}).value();
     const std::vector<Bucket::Upload> objects{{"x", "abc"}};
     for (const char* name : {"encryption-test", "encryption-test", "x", "encryption-test"}) {
         EXPECT_PRED2(has, bucket->put(objects).error().message, "without confirming its encryption");
@@ -422,6 +498,17 @@ TEST_F(S3, InvalidProxyIsNotQuoted) {
         const Error failure = put_one(*open_with_one_retry()).error();
         EXPECT_FALSE(has(failure.message, "hunter2")) << failure.message;
         EXPECT_PRED2(has, failure.hint, "http_proxy");
+    }
+}
+
+TEST_F(S3, RefusalByAProxyNamesItsVariable) {
+    for (const std::string scheme : {"http", "https"}) {
+        const ScriptedServer proxy({response(403, "<html>")});
+        set((scheme + "_proxy").c_str(), std::getenv("AWS_ENDPOINT_URL"));
+        set("AWS_ENDPOINT_URL", scheme + "://127.0.0.1:1");
+        const Error failure = put_one(*open_with_one_retry()).error();
+        EXPECT_EQ(failure.code, Errc::denied) << failure.message;
+        EXPECT_PRED2(has, failure.hint, "the proxy in " + scheme + "_proxy");
     }
 }
 
@@ -519,16 +606,16 @@ TEST_F(S3Sources, UnsupportedSettingIsRefusedInsteadOfUsingAnotherIdentity) {
     write("credentials", "[default]\naws_access_key_id = FILE\naws_secret_access_key = hunter2\n");
     for (const char* name : {"source_profile", "credential_source", "sso_session", "sso_start_url", "mfa_serial"}) {
         write("config", fmt::format("[default]\n{} = hunter2\n", name));
-        expect_error(open_bucket("s3://b"), Errc::bad_input, "export-credentials --profile default");
+        expect_error(open_at("s3://b"), Errc::bad_input, "export-credentials --profile default");
     }
     for (const char* name : {"role_arn", "web_identity_token_file"}) {
         write("config", fmt::format("[default]\n{} = x\n", name));
-        expect_error(open_bucket("s3://b"), Errc::bad_input, "both a role and a token file");
+        expect_error(open_at("s3://b"), Errc::bad_input, "both a role and a token file");
     }
     write("config", "[default]\nuse_fips_endpoint = True\n");
-    expect_error(open_bucket("s3://b"), Errc::bad_input, "set AWS_ENDPOINT_URL_S3");
+    expect_error(open_at("s3://b"), Errc::bad_input, "set AWS_ENDPOINT_URL_S3");
     set("AWS_ENDPOINT_URL_S3", "https://fips.test");
-    EXPECT_TRUE(open_bucket("s3://b"));
+    EXPECT_TRUE(open_at("s3://b"));
 }
 
 TEST_F(S3Sources, ContainerTokenIsSentOnlyToTrustedHosts) {

@@ -168,6 +168,22 @@ TEST_F(BackupRequestsTest, RemembersABackupThatIsAheadOfItsLog) {
     EXPECT_EQ(status().backup().end().ShortDebugString(), "index: 5000 lsn: 4942 term: 9");
 }
 
+TEST_F(BackupRequestsTest, RemembersASilentLocationUnlessItHasASuccessor) {
+    const auto report_after_silence = [&](const std::string& fields) {
+        harness.run_for(daemon::BackupRequests::kReportLifetime + seconds(1));
+        rpc("end_backup { followed { lsn: 1 } " + fields + " }");
+        std::string text;
+        const pb::Status current = status();
+        for (const auto& each : current.backup().locations()) text += each.location();
+        return text;
+    };
+    rpc("end_backup { saver: 1 location: 'a' followed { lsn: 1 } }");
+    rpc("end_backup { saver: 2 location: 'b' followed { lsn: 1 } }");
+    rpc("end_backup { saver: 3 location: 'mistyped' problem: 'no such bucket' }");
+    EXPECT_EQ(report_after_silence("saver: 4 location: 'a'"), "ba");
+    EXPECT_EQ(report_after_silence("saver: 5 location: 'c'"), "c");
+}
+
 TEST_F(BackupRequestsTest, ForgetsASilentSaverOnlyWhenItsOwnHoldIsDeleted) {
     const auto change_cursor = [&](const std::string& fields) {
         ASSERT_FALSE(rpc("change_cursor { " + fields + " }").has_error());
