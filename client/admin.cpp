@@ -146,17 +146,10 @@ Result<std::vector<BatchInfo>> Admin::last_batches() {
         const auto scope = impl_->use_check.enter();
         return impl_->session.appender().producer().info();
     }();
-    TRY(response,
-        impl_->call_leader(query_producer_request({}, info.id, info.last_sequence, proto::kProducerInFlightMax)));
-    std::vector<BatchInfo> batches;
-    if (response.batch) batches.push_back(*response.batch);
-    batches.insert(batches.end(), response.earlier_batches.begin(), response.earlier_batches.end());
-    return batches;
+    return impl_->query_batches(info.id, info.last_sequence, proto::kProducerInFlightMax);
 }
 
-Result<SequenceStatus> Admin::resolve(std::string_view producer, uint64_t sequence) {
-    return impl_->resolve_by_sequence(producer, sequence);
-}
+Result<std::vector<SequenceStatus>> Admin::resolve(const BatchRange& batches) { return impl_->resolve(batches, false); }
 
 void Admin::omit_topic_names() { impl_->with_topic_names = false; }
 

@@ -57,6 +57,13 @@ struct TrimEstimate {
     uint64_t time_ms = 0;          // the log's clock (Unix milliseconds), which determines record ages
 };
 
+/// Identifies consecutive batches of one producer.
+struct BatchRange {
+    std::string producer;          // an ID if it is a number, and otherwise a name
+    uint64_t first = 0, last = 0;  // sequence numbers, inclusive
+    uint32_t epoch = 0;            // in which a named producer has sent the batches, or 0; requires an ID
+};
+
 /// Why a tail has ended.
 struct TailEnding {
     /// Unlike the error of Tail::next(), has no hint for programmers, and is also set if the tail started directly
@@ -126,16 +133,13 @@ public:
     /// Returns the latest batches that the cluster remembers for the client's producer, newest first, as of
     /// the time when the producer was opened. The producer must be open.
     Result<std::vector<BatchInfo>> last_batches();
-    /// Determines whether the batch that `producer` sent under `sequence` was committed, typically on behalf
-    /// of another process. `producer` is treated as an ID if it is a number, and otherwise as a name.
-    ///
-    /// If a named producer has continued to append, it may have reused the sequence number, and the result
-    /// then describes the later batch. An anonymous producer is fenced if necessary to make the result final,
-    /// so none of its outstanding batches can be committed afterwards.
+    /// Returns the outcome of each of the `batches`, which another process has sent. Fences that process if this is
+    /// necessary to make the outcomes final, unless the producer is named and `batches` has no epoch. In that case,
+    /// each outcome describes whichever batch has the number.
     ///
     /// Fails with `not_found` if no producer with that name has ever appended, and with `bad_input` if the
     /// number is the name of a producer but not an ID.
-    Result<SequenceStatus> resolve(std::string_view producer, uint64_t sequence);
+    Result<std::vector<SequenceStatus>> resolve(const BatchRange& batches);
 
     // Reads.
 

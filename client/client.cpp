@@ -1,5 +1,7 @@
 // Client: its event loop, appends, and the resolution of unknown outcomes.
+#include <algorithm>
 #include <charconv>
+#include <ranges>
 #include <utility>
 
 #include "base/record_metadata.h"
@@ -126,25 +128,43 @@ uint64_t parse_producer_id(std::string_view text) {
     return parse_error == std::errc() && end == text.data() + text.size() ? id : 0;
 }
 
-/// Resolves the entire batch `id`, which contains the append with `ticket`.
-Result<Resolution> resolve_batch(Client::Impl& impl, Ticket ticket, const BatchId& id) {
-    const client::Appender::InDoubtBatch* in_doubt = [&] {
-        const auto scope = impl.use_check.enter();
-        return impl.session.appender().find_in_doubt(raw(ticket));
-    }();
-    if (in_doubt == nullptr) return impl.resolve_by_sequence(std::to_string(id.producer), id.sequence);
+/// Returns what the cluster states about the producer of `batches`, and about their epoch.
+Result<client::LeaderResponse> query_sender(Client::Impl& impl, const client::BatchRange& batches) {
+    const std::string& name = batches.producer;
+    const uint64_t id = parse_producer_id(name);
+    // The epochs of a name start at 1 again after an eviction.
+    if (id == 0 && batches.epoch != 0)
+        return error(Errc::bad_input, "an epoch requires the producer's ID, not its name");
 
-    // A named producer reuses the sequence number of a batch that was not committed. The checksum tells whether the
-    // batch that has the number now is this one.
-    TRY(response, impl.call_leader(client::query_producer_request({}, id.producer, id.sequence)));
-    const bool has_other_body = response.batch && response.batch->body_checksum != in_doubt->body_checksum;
-    if (in_doubt->is_committed == false || has_other_body) return Resolution{ResolutionStatus::aborted};
+    TRY(response, impl.call_leader(client::query_producer_request(id == 0 ? name : "", id, 0, 0, batches.epoch)));
+    if (response.producer.id != 0 || batches.epoch != 0) return response;
 
-    const Resolution resolution = client::resolve_sequence(response, id.sequence);
-    if (response.batch) return resolution;
-    if (in_doubt->is_committed == true) return Resolution{ResolutionStatus::committed};
-    // Another process may have used the sequence number, and there is no checksum left to compare.
-    return resolution.status == ResolutionStatus::committed ? Resolution{ResolutionStatus::forgotten} : resolution;
+    // A number is taken as an ID, but it may have been meant as a name. In that case, tell the user the ID.
+    if (id != 0) {
+        TRY(named, impl.call_leader(client::query_producer_request(name, 0, 0)));
+        if (named.producer.id != 0)
+            return error(
+                Errc::bad_input,
+                "no producer has ID " + name + "; the producer with that name has ID " +
+                    std::to_string(named.producer.id),
+                "raftctl append --resolve " + std::to_string(named.producer.id) + ":" + std::to_string(batches.first));
+    } else if (response.producer.records == 0 && !response.producer.is_uncertain) {
+        return error(Errc::not_found, "no producer named " + name + " has ever appended a record");
+    }
+    return response;
+}
+
+/// Ends the epoch in which `sender` can still commit `batches`, and sets their epoch. Returns a newer query_sender().
+Result<client::LeaderResponse> fence_sender(Client::Impl& impl, client::BatchRange& batches, uint64_t sender) {
+    Result<client::LeaderResponse> opened = impl.call_leader(client::open_producer_request({}, sender, batches.epoch));
+    if (!opened && (opened.error().code == Errc::not_found || opened.error().code == Errc::unknown))
+        return query_sender(impl, batches);
+    if (!opened || opened->fenced) return opened;
+
+    // A successful reopening states the end of the previous epoch at every feature level.
+    batches.epoch = opened->producer.epoch - 1;
+    opened->epoch_end = opened->producer.last_sequence;
+    return opened;
 }
 
 }  // namespace
@@ -381,47 +401,48 @@ Result<Resolution> Client::resolve(const AppendResult& unknown) {
     if (unknown.outcome != Outcome::unknown || !unknown.id || unknown.id->producer == 0)
         return error(Errc::bad_input,
                      "an append can be resolved only if its outcome is unknown and it was sent by a producer");
-    TRY(resolution, resolve_batch(*impl_, unknown.ticket, *unknown.id));
+    const BatchId& id = *unknown.id;
+    TRY(resolutions, impl_->resolve({std::to_string(id.producer), id.sequence, id.sequence, id.epoch}, true));
 
     // The cluster knows only the entire batch, in which the records of other appends may come first.
-    if (resolution.first_lsn) resolution.first_lsn = *resolution.first_lsn + unknown.id->offset;
-    if (resolution.first_position) resolution.first_position = *resolution.first_position + unknown.id->offset;
+    Resolution resolution = resolutions.front();
+    if (resolution.first_lsn) resolution.first_lsn = *resolution.first_lsn + id.offset;
+    if (resolution.first_position) resolution.first_position = *resolution.first_position + id.offset;
     return resolution;
 }
 
-Result<SequenceStatus> Client::Impl::resolve_by_sequence(std::string_view producer, uint64_t sequence) {
-    const std::string name(producer);
-    const uint64_t id = parse_producer_id(producer);
-    TRY(response, call_leader(client::query_producer_request(id == 0 ? name : "", id, sequence)));
+Result<std::vector<SequenceStatus>> Client::Impl::resolve(client::BatchRange batches, bool is_sender) {
+    TRY(sender, query_sender(*this, batches));
+    const auto status_of = [&](uint64_t sequence) { return client::resolve_sequence(sender, sequence, batches.epoch); };
 
-    // A number is taken as an ID, but it may have been meant as a name. In that case, tell the user the ID.
-    if (response.producer.id == 0 && id != 0) {
-        TRY(named, call_leader(client::query_producer_request(name, 0, 0)));
-        if (named.producer.id != 0)
-            return error(
-                Errc::bad_input,
-                "no producer has ID " + name + "; the producer with that name has ID " +
-                    std::to_string(named.producer.id),
-                "raftctl append --resolve " + std::to_string(named.producer.id) + ":" + std::to_string(sequence));
-    } else if (response.producer.id == 0 && response.producer.records == 0 && !response.producer.is_uncertain) {
-        return error(Errc::not_found, "no producer named " + name + " has ever appended a record");
+    // Reopening the producer makes a pending result final. Without an epoch, that could fence a later user of a name.
+    const bool may_fence = sender.producer.name.empty() || (batches.epoch != 0 && !is_sender);
+    if (may_fence && status_of(batches.last).status == ResolutionStatus::pending) {
+        TRY(fenced, fence_sender(*this, batches, sender.producer.id));
+        sender = std::move(fenced);
     }
 
-    SequenceStatus resolution = client::resolve_sequence(response, sequence);
-    // The sender of a pending batch can still commit it, unless the producer is reopened, which makes the result final.
-    // That is done only for an anonymous producer. Another process may be using a named one, and a query must not fence
-    // that process.
-    if (resolution.status != ResolutionStatus::pending || !resolution.producer.name.empty()) return resolution;
-    TRY(opened, call_leader(client::open_producer_request({}, resolution.producer.id, 0)));
-    if (sequence > opened.producer.last_sequence) {
-        resolution = client::resolve_sequence(opened, sequence);
-        resolution.status = ResolutionStatus::aborted;
-        return resolution;
-    }
+    // The committed batches come first, and one query returns the results that the cluster still has.
+    std::vector<SequenceStatus> resolutions;
+    for (uint64_t offset = 0; offset <= batches.last - batches.first; ++offset)
+        resolutions.push_back(status_of(batches.first + offset));
+    auto count =
+        static_cast<uint32_t>(std::ranges::count(resolutions, ResolutionStatus::committed, &Resolution::status));
+    if (count == 0 || sender.producer.id == 0) return resolutions;
 
-    // The batch was committed between the query and the reopening.
-    TRY(final_response, call_leader(client::query_producer_request({}, resolution.producer.id, sequence)));
-    return client::resolve_sequence(final_response, sequence);
+    TRY(results, query_batches(sender.producer.id, batches.first + count - 1, count));
+    for (const client::BatchInfo& result : results | std::views::take(count)) {
+        --count;
+        sender.batch = result;
+        resolutions[count] = status_of(batches.first + count);
+    }
+    return resolutions;
+}
+
+Result<std::vector<client::BatchInfo>> Client::Impl::query_batches(uint64_t producer, uint64_t last, uint32_t count) {
+    TRY(response, call_leader(client::query_producer_request({}, producer, last, count - 1)));
+    if (response.batch) response.earlier_batches.insert(response.earlier_batches.begin(), *response.batch);
+    return std::move(response.earlier_batches);
 }
 
 }  // namespace raftd

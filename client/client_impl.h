@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "client/admin.h"
 #include "client/lookups.h"
 #include "client/runner.h"
 #include "client/session/session.h"
@@ -107,8 +108,10 @@ struct Client::Impl {
     void poll(Duration wait);
     /// Blocks for at most `wait` until a handshake with any member has completed.
     Result<void> connect(Duration wait);
-    /// Implements client::Admin::resolve().
-    Result<client::SequenceStatus> resolve_by_sequence(std::string_view producer, uint64_t sequence);
+    /// Implements client::Admin::resolve(). If `is_sender` is true, a named producer is not fenced.
+    Result<std::vector<client::SequenceStatus>> resolve(client::BatchRange batches, bool is_sender);
+    /// Returns the remembered results among the `count` batches of `producer` that end with `last`, newest first.
+    Result<std::vector<client::BatchInfo>> query_batches(uint64_t producer, uint64_t last, uint32_t count);
     /// Sends a serialized request to the leader and waits for the response with wait_for_leader(). See
     /// LeaderCall::start() for `accept_any`.
     Result<client::LeaderResponse> call_leader(std::string request, bool accept_any = false);

@@ -1,7 +1,8 @@
-// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST][@CLUSTER[.EPOCH]]` looks up batches whose outcome was unknown.
+// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST][@CLUSTER][/EPOCH]` looks up batches whose outcome was unknown.
 // Sequence numbers are reused by the next run of a named producer, and by a restored or recovered cluster. The suffix
-// therefore names the sender's session.
+// therefore names the sender's cluster and epoch.
 #include <charconv>
+#include <ranges>
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
@@ -12,23 +13,15 @@ namespace {
 using client::SequenceStatus;
 
 constexpr size_t kClusterDigits = 8;
+constexpr uint64_t kRangeBatchesMax = 65'536;  // the limit of --in-flight
 
 /// Returns the start of the ID of the cluster to which `admin` is connected.
 std::string abbreviate_cluster(const client::Admin& admin) {
     return to_hex(admin.cluster().id.value_or(ClusterId{})).substr(0, kClusterDigits);
 }
 
-struct SequenceRange {
-    std::string producer;
-    uint64_t first = 0, last = 0;  // sequence numbers, inclusive
-    std::string cluster;           // the start of the ID of the sender's cluster; empty to accept any cluster
-    uint32_t epoch = 0;            // at which the sender opened a named producer; 0 to accept any sender's batches
-};
-
-struct ResolvedBatch {
-    uint64_t sequence;
-    SequenceStatus status;
-    bool is_contested = false;  // a batch has this number, but another process may have sent it
+struct SequenceRange : client::BatchRange {
+    std::string cluster;  // the start of the ID of the sender's cluster; empty to accept any cluster
 };
 
 std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
@@ -49,13 +42,13 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
     }
 
     if (pos != end && *pos == '@') {
-        const char* cluster_end = std::find(pos, end, '.');
+        const char* cluster_end = std::find(pos, end, '/');
         range.cluster.assign(pos + 1, cluster_end);
         if (range.cluster.size() != kClusterDigits) return std::nullopt;
         pos = cluster_end;
     }
 
-    if (pos != end && *pos == '.' && !range.cluster.empty()) {
+    if (pos != end && *pos == '/') {
         auto [epoch_pos, epoch_ec] = std::from_chars(pos + 1, end, range.epoch);
         if (epoch_ec != std::errc() || range.epoch == 0) return std::nullopt;
         pos = epoch_pos;
@@ -77,31 +70,27 @@ std::string format_committed_lsns(const SequenceStatus& resolution) {
            (resolution.first_position ? ", " + range("position", raw(*resolution.first_position)) : "");
 }
 
-std::string format_resolution(const ResolvedBatch& batch) {
-    if (batch.is_contested)
-        return "forgotten: the producer was opened again, so another batch may have taken this number (" +
-               format_committed_lsns(batch.status) + ")";
-
-    switch (batch.status.status) {
-        case ResolutionStatus::committed: return format_committed_lsns(batch.status);
+std::string format_resolution(const SequenceStatus& batch) {
+    switch (batch.status) {
+        case ResolutionStatus::committed: return format_committed_lsns(batch);
         case ResolutionStatus::aborted: return "aborted: the batch is not in the log and never will be";
         case ResolutionStatus::pending:
             return "pending: the batch is not in the log, but a process that uses this producer can still "
                    "send it";
         case ResolutionStatus::forgotten:
-            return "forgotten: the producer is closed or has expired and can no longer append; it is unknown "
-                   "whether the batch was committed";
+            return "forgotten: the cluster no longer knows whether the batch was committed, but it cannot be "
+                   "committed later";
     }
     return "?";
 }
 
 /// Returns the outcome of the command: unknown if that of any batch is, and otherwise `not_found` if any was aborted.
-Errc combined_outcome(const std::vector<ResolvedBatch>& resolutions) {
+Errc combined_outcome(const std::vector<SequenceStatus>& resolutions) {
     Errc outcome = Errc::ok;
-    for (const ResolvedBatch& batch : resolutions) {
-        if (batch.status.status == ResolutionStatus::aborted)
+    for (const SequenceStatus& batch : resolutions) {
+        if (batch.status == ResolutionStatus::aborted)
             outcome = Errc::not_found;
-        else if (batch.status.status != ResolutionStatus::committed)
+        else if (batch.status != ResolutionStatus::committed)
             return Errc::unknown;
     }
     return outcome;
@@ -118,23 +107,18 @@ Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Seq
     return json;
 }
 
-Report report_resolutions(const SequenceRange& range, const std::vector<ResolvedBatch>& batches) {
-    const auto batch_to_json = [&](const ResolvedBatch& batch) {
-        return resolution_to_json(range, batch.sequence, batch.status);
-    };
+Report report_resolutions(const SequenceRange& range, const std::vector<SequenceStatus>& batches) {
+    const auto offsets = std::views::iota(size_t{0}, batches.size());
+    const auto batch_to_json = [&](size_t at) { return resolution_to_json(range, range.first + at, batches[at]); };
     const bool is_single = range.first == range.last;
-    Report report =
-        is_single ? Report(batch_to_json(batches.front())) : Report::list("batches", batches, batch_to_json);
-    for (const ResolvedBatch& batch : batches)
-        report.line("{}{}", is_single ? "" : std::to_string(batch.sequence) + "  ", format_resolution(batch));
+    Report report = is_single ? Report(batch_to_json(0)) : Report::list("batches", offsets, batch_to_json);
+    for (const size_t at : offsets)
+        report.line("{}{}", is_single ? "" : std::to_string(range.first + at) + "  ", format_resolution(batches[at]));
 
-    // Only the records can show who sent a contested batch.
-    if (const ResolvedBatch& first = batches.front(); first.is_contested && first.status.first_lsn)
-        report.hint(fmt::format("compare the input with `raftctl tail --from {}`", *first.status.first_lsn));
-
-    // Only a process that uses the producer can settle a pending batch. --resume would, but it fails if the producer
-    // has an earlier input.
-    if (const SequenceStatus& last = batches.back().status; last.status == ResolutionStatus::pending)
+    // Without an epoch, only a process that opens the name can settle a pending batch. --resume would, but it fails if
+    // the producer has an earlier input.
+    const SequenceStatus& last = batches.back();
+    if (last.status == ResolutionStatus::pending && range.epoch == 0 && !last.producer.name.empty())
         report.hint(
             fmt::format("fence the sender with `raftctl append --producer {} </dev/null`; if the batch is "
                         "still pending afterward, it was not committed",
@@ -145,16 +129,19 @@ Report report_resolutions(const SequenceRange& range, const std::vector<Resolved
 }  // namespace
 
 std::string session_suffix(const client::Admin& admin, uint32_t epoch) {
-    return "@" + abbreviate_cluster(admin) + (epoch == 0 ? "" : fmt::format(".{}", epoch));
+    return "@" + abbreviate_cluster(admin) + (epoch == 0 ? "" : fmt::format("/{}", epoch));
 }
 
 Result<Report> append_resolve(const Context& context, const std::string& argument) {
     auto range = parse_sequence_range(argument);
     if (!range)
-        return error(
-            Errc::bad_input,
-            fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE, such as job:42 or 17:42-45", argument),
-            "raftctl append --resolve 17:42");
+        return error(Errc::bad_input,
+                     fmt::format("invalid batch `{}`: expected PRODUCER:SEQUENCE[-LAST][@CLUSTER][/EPOCH], such as "
+                                 "job:42 or 17:42-45/3; remove a suffix .EPOCH, or use --resume",
+                                 argument),
+                     "raftctl append --resolve 17:42");
+    if (range->last - range->first >= kRangeBatchesMax)
+        return error(Errc::bad_input, fmt::format("a range can have at most {} batches", kRangeBatchesMax));
 
     TRY(connection, connect(context));
     if (!range->cluster.empty() && range->cluster != abbreviate_cluster(connection.admin))
@@ -162,16 +149,7 @@ Result<Report> append_resolve(const Context& context, const std::string& argumen
                      "look for the records with `raftctl tail`, or omit the @ suffix if this cluster was recovered "
                      "from that one and no client has appended to it");
 
-    std::vector<ResolvedBatch> batches;
-    for (uint64_t sequence = range->first; sequence <= range->last; ++sequence) {
-        TRY(status, connection.admin.resolve(range->producer, sequence));
-
-        // The next run of a named producer reuses the number of a batch that was not committed.
-        const bool was_reopened = range->epoch != 0 && status.producer.epoch != range->epoch;
-        const bool is_contested = was_reopened && status.status == ResolutionStatus::committed;
-        if (is_contested) status.status = ResolutionStatus::forgotten;
-        batches.push_back({sequence, std::move(status), is_contested});
-    }
+    TRY(batches, connection.admin.resolve(*range));
     return report_resolutions(*range, batches);
 }
 

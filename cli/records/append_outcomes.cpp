@@ -87,7 +87,8 @@ void AppendOutcomes::collect() {
 
 void AppendOutcomes::on_failed(const AppendResult& result) {
     const BatchId id = result.id.value_or(BatchId{});
-    if (result.outcome == Outcome::unknown) in_doubt_.add(result.count, id.producer, id.sequence, id.sequence);
+    if (result.outcome == Outcome::unknown)
+        in_doubt_.add({result.count, id.producer, id.sequence, id.sequence, id.epoch});
     // A failed condition reports where the log or the topic actually ends.
     if (result.next_lsn) observed_ = as_position(*result.next_lsn);
     if (result.next_position) observed_ = *result.next_position;
@@ -169,8 +170,7 @@ ExitCode AppendOutcomes::finish() {
     // outcome.
     admin_.cancel_unsent();
     collect();
-    client::UnresolvedAppends unresolved = admin_.unresolved();
-    in_doubt_.add(unresolved.records, unresolved.producer, unresolved.first_sequence, unresolved.last_sequence);
+    in_doubt_.add(admin_.unresolved());
 
     // Report only the most serious problem. An unknown outcome comes first, because the user must resolve it before
     // appending the same records again.
@@ -222,7 +222,7 @@ ExitCode AppendOutcomes::fail_unknown() {
     else if (in_doubt_.first != 0)
         failure.hint = fmt::format("raftctl append --resolve {}:{}{}{}", in_doubt_.producer, in_doubt_.first,
                                    in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last),
-                                   session_suffix(admin_, named_producer_.epoch()));
+                                   session_suffix(admin_, in_doubt_.epoch));
     return fail(context_, explain_failure(failure));
 }
 

@@ -15,13 +15,15 @@ std::string session_suffix(const client::Admin& admin, uint32_t epoch);
 /// The range of a producer's sequence numbers whose outcome is unknown.
 struct InDoubtRange {
     uint64_t records = 0, producer = 0, first = 0, last = 0;
-    void add(uint64_t count, uint64_t producer_id, uint64_t from, uint64_t to) {
-        records += count;
+    uint32_t epoch = 0;  // the latest one, which also resolves the batches of earlier ones, because those are committed
+    void add(const client::UnresolvedAppends& added) {
+        records += added.records;
         // Without a producer, a batch has no sequence number.
-        if (from == 0) return;
-        producer = producer_id;
-        first = first == 0 ? from : std::min(first, from);
-        last = std::max(last, to);
+        if (added.first_sequence == 0) return;
+        producer = added.producer;
+        first = first == 0 ? added.first_sequence : std::min(first, added.first_sequence);
+        last = std::max(last, added.last_sequence);
+        epoch = std::max(epoch, added.epoch);
     }
 };
 

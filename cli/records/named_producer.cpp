@@ -10,7 +10,6 @@ namespace raftd::cli {
 Result<void> NamedProducer::open(const Scope& topic) {
     const auto info = client_.open_producer();
     if (!info) return explain_failure(info.error(), fmt::format("cannot open producer {}: ", options_.producer));
-    epoch_ = info->epoch;
 
     // A job that is run again reads its file from the start. A pipe or an argument usually has new records instead.
     is_resuming_ = options_.resume || (info->records > 0 && std::ranges::any_of(options_.files, is_regular_input));

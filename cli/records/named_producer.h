@@ -19,8 +19,6 @@ public:
     /// Opens the producer of --producer, which fences its previous owner. `topic` is the scope of --topic, and has no
     /// ID if the topic is missing.
     Result<void> open(const Scope& topic);
-    /// Returns the epoch at which this run has opened the producer, or 0.
-    uint32_t epoch() const { return epoch_; }
     /// Returns true if this run skips what the producer has appended.
     bool is_resuming() const { return is_resuming_; }
     /// Returns true if an earlier run has met the condition of --expect-lsn or --expect-position.
@@ -53,7 +51,6 @@ private:
     const AppendFlags& options_;
     Client& client_;
     client::Admin& admin_;
-    uint32_t epoch_ = 0;
     bool is_resuming_ = false, can_resume_ = false, has_met_condition_ = false;
     ResumeSkipper skipper_;
     uint64_t resumed_records_ = 0;  // with --atomic, what the producer has appended

@@ -215,11 +215,6 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
         report_refused_topic(pending.batch, pending.result);
     }
 
-    // A named producer may give this sequence number to another batch, so resolving this one later needs its checksum.
-    if (outcome == Outcome::unknown && producer_.is_named())
-        in_doubt_.emplace(pending.result.ticket, InDoubtBatch{pending.sequence(), pending.batch.body_checksum(),
-                                                              pending.result.ticket + pending.absorbed});
-
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
 
@@ -280,7 +275,7 @@ void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant no
 
         if (!run_ended) {
             pending.is_in_doubt = true;
-            producer_.mark_in_doubt(pending.sequence(), pending.batch.body_checksum());
+            producer_.mark_in_doubt(pending.sequence());
         }
         pending.state = State::deferred;
         --run_.in_flight;
@@ -338,17 +333,14 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
 
     // The batch may be in a log, but its sequence number makes it safe to send again.
     pending.is_in_doubt = true;
-    producer_.mark_in_doubt(pending.sequence(), pending.batch.body_checksum());
+    producer_.mark_in_doubt(pending.sequence());
     defer(pending, {item.stream, AppendCode::unknown, 0, 0, 0}, leader, now);
 }
 
 void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
     switch (item.code) {
-        case AppendCode::fenced:
-            producer_.on_fenced(item.lsn_first, now);
-            stall(pending);
-            return back_off(now, {});
         case AppendCode::expired: drain().has_producer_expired = true; return stall(pending);
+        case AppendCode::fenced:  // Only the response to a reopening shows whether the session may continue.
         case AppendCode::out_of_order:
             producer_.require_reopen();
             stall(pending);
@@ -380,8 +372,6 @@ void Appender::on_no_topic(Pending& pending, const proto::AppendResponseItem& it
 }
 
 void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
-    producer_.mark_committed(pending.sequence());
-
     const bool forgotten = item.code == AppendCode::repeated_forgotten;
     pending.result.first_lsn = Lsn{forgotten ? 0 : item.lsn_first};
     pending.result.term = Term{item.term};
@@ -511,10 +501,7 @@ void Appender::renumber(uint64_t from) {
 // Producer state changes, timeouts and sending.
 
 bool Appender::on_response(const io::Frame& frame, Instant now) {
-    const uint64_t committed_max = producer_.committed_max();
     if (producer_.on_frame(frame, now)) {
-        // Verifying many batches can take longer than the timeout.
-        if (producer_.committed_max() > committed_max) progress_at_ = now;
         if (producer_.take_opened()) on_producer_opened(now);
         if (producer_.state() == Producer::State::not_found) on_producer_expired(now);
         return true;
@@ -522,13 +509,7 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
 
     // Otherwise the frame may answer the query of resolve_fenced(), which concerns the oldest batch in doubt.
     if (!query_.on_frame(frame, now)) return false;
-    auto response = query_.take_response();
-    if (!response || producer_.state() != Producer::State::fenced) return true;
-    for (Pending& pending : window_)
-        if (pending.state != State::done && pending.is_in_doubt) {
-            on_resolution(pending, *response, now);
-            break;
-        }
+    if (const auto response = query_.take_response()) on_resolution(window_[next_unsent_], *response, now);
     skip_done();
     return true;
 }
@@ -537,11 +518,6 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
 /// committed, so batches above the last committed sequence number get new numbers. The others are resent to
 /// obtain their results.
 void Appender::on_producer_opened(Instant now) {
-    // A batch that was reported as unknown is committed if its sequence number is used. The producer would not have
-    // opened if another session had used that number.
-    for (auto& [ticket, entry] : in_doubt_)
-        if (!entry.is_committed) entry.is_committed = entry.sequence <= producer_.info().last_sequence;
-
     for (Pending& pending : window_) {
         if (pending.state != State::queued || pending.sequence() == 0) continue;
         pending.is_in_doubt = pending.sequence() <= producer_.info().last_sequence;
@@ -571,45 +547,34 @@ void Appender::on_producer_expired(Instant now) {
     producer_.expire();
 }
 
-/// Handles a fenced producer: queries the outcome of each batch that may be in the log, one at a time. A named
-/// producer refuses the other batches first, because they would hold up the outcomes of those after them.
+/// Handles a fenced producer: queries the outcome of each batch that may be in the log, one at a time. Refuses the
+/// other batches first, because they would hold up the outcomes of those after them.
 void Appender::resolve_fenced(Instant now) {
-    if (producer_.is_named()) refuse_unsent(producer_.terminal_error(), now);
+    refuse_unsent(producer_.terminal_error(), now);
+    if (!has_unsent()) return;
 
-    auto in_doubt = std::find_if(window_.begin(), window_.end(), [](const Pending& pending) {
-        return pending.state != State::done && pending.is_in_doubt;
-    });
-    if (in_doubt == window_.end() && producer_.is_named()) return;
-    if (in_doubt == window_.end()) return on_producer_expired(now);  // send the rest under a new anonymous producer
-
-    if (!query_.is_active()) query_.start(query_producer_request({}, producer_.id(), in_doubt->sequence()));
+    const AppendReceipt& oldest = window_[next_unsent_].result;
+    if (!query_.is_active())
+        query_.start(query_producer_request({}, oldest.producer, oldest.sequence, 0, oldest.epoch));
     query_.run(now);
 }
 
 void Appender::on_resolution(Pending& pending, const LeaderResponse& response, Instant now) {
-    // Another session may have sent an equal batch. That is harmless only if the previous batch is committed, because
-    // the caller would otherwise miss the gap.
-    const bool is_equal = response.batch && response.batch->body_checksum == pending.batch.body_checksum();
-    const bool follows_committed = pending.sequence() <= producer_.committed_max() + 1;
-    if (is_equal && follows_committed) {
-        producer_.mark_committed(pending.sequence());
-        pending.result.first_lsn = response.batch->first_lsn;
-        pending.result.first_position = response.batch->first_position;
-        pending.result.term = response.batch->term;
-        pending.result.timestamp_ms = response.batch->timestamp_ms;
-        pending.result.is_duplicate = true;
-        return finish(pending, Outcome::committed, now);
+    const ResolutionStatus status = resolve_sequence(response, pending.sequence(), pending.result.epoch).status;
+    if (status == ResolutionStatus::aborted) return refuse(pending, producer_.terminal_error(), now);
+    if (status != ResolutionStatus::committed) {
+        pending.result.error =
+            make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
+        return finish(pending, Outcome::unknown, now);
     }
 
-    // The batch can never be committed if another batch has its sequence number, or if that number was still unused
-    // when the producer was fenced.
-    const bool is_replaced = response.batch && !is_equal;
-    bool is_aborted = !response.error && response.producer.id == producer_.id() &&
-                      (is_replaced || pending.sequence() > response.producer.last_sequence);
-    if (is_aborted) return refuse(pending, producer_.terminal_error(), now);
-
-    pending.result.error = make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
-    finish(pending, Outcome::unknown, now);
+    const BatchInfo batch = response.batch.value_or(BatchInfo{});
+    pending.result.first_lsn = batch.first_lsn;
+    pending.result.first_position = batch.first_position;
+    pending.result.term = batch.term;
+    pending.result.timestamp_ms = batch.timestamp_ms;
+    pending.result.is_duplicate = true;
+    finish(pending, Outcome::committed, now);
 }
 
 /// Returns true if batches can be sent, because the producer is open or none is needed. Otherwise starts
@@ -621,11 +586,7 @@ bool Appender::ensure_producer(Instant now) {
         case Producer::State::not_found:
         case Producer::State::unopened: producer_.request_open(now); break;
         case Producer::State::opening: break;
-        case Producer::State::fenced:
-            resolve_fenced(now);
-            if (producer_.state() != Producer::State::unopened) return false;
-            producer_.request_open(now);
-            break;
+        case Producer::State::fenced: resolve_fenced(now); return false;
         case Producer::State::expired:
         case Producer::State::refused: refuse_unsent(producer_.terminal_error(), now); return false;
     }

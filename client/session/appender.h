@@ -14,7 +14,6 @@
 #pragma once
 
 #include <deque>
-#include <map>
 
 #include "base/backoff.h"
 #include "client/batch.h"
@@ -101,21 +100,6 @@ public:
     uint64_t bytes() const { return bytes_; }
     /// Returns a summary of the batches that may have reached a leader but have no outcome yet.
     UnresolvedAppends unresolved() const;
-    /// Identifies a named producer's batch whose outcome was unknown. The sequence number alone is not
-    /// enough, because a named producer reuses the number of a batch that was not committed.
-    struct InDoubtBatch {
-        uint64_t sequence, body_checksum;
-        uint64_t last_ticket;                // ticket of the last append combined into the batch
-        std::optional<bool> is_committed{};  // set once this session has reopened the producer
-    };
-    /// Returns the record of the batch with `ticket`, or nullptr unless its outcome was unknown and the
-    /// producer is named.
-    const InDoubtBatch* find_in_doubt(uint64_t ticket) const {
-        auto it = in_doubt_.upper_bound(ticket);
-        if (it == in_doubt_.begin()) return nullptr;
-        --it;
-        return it->second.last_ticket >= ticket ? &it->second : nullptr;
-    }
     uint32_t in_flight() const { return run_.in_flight; }
     /// Returns how many times a batch was requeued to be sent again.
     uint64_t resent_count() const { return resent_count_; }
@@ -240,9 +224,8 @@ private:
     uint64_t seen_term_ = 0;            // the latest term with a known leader
     TopicId deleted_topic_ = kNoTopic;  // from the latest `no_topic` response
 
-    std::shared_ptr<const Error> halt_error_;    // set once SessionOptions::stop_on_failure refuses all new batches
-    bool had_unknown_ = false;                   // the caller may still resolve a batch, so the producer stays open
-    std::map<uint64_t, InDoubtBatch> in_doubt_;  // by first ticket
+    std::shared_ptr<const Error> halt_error_;  // set once SessionOptions::stop_on_failure refuses all new batches
+    bool had_unknown_ = false;                 // the caller may still resolve a batch, so the producer stays open
     uint64_t resent_count_ = 0;
 
     std::vector<Slice> send_buffers_;

@@ -130,7 +130,6 @@ void LeaderCall::start(std::string request, bool accept_any) {
 }
 
 void LeaderCall::record_lost_attempt() {
-    ++lost_attempts_;
     // Only a change can take effect, and not if its precondition is the empty one, which the leader always refuses.
     is_in_doubt_ |= properties_.is_command && !properties_.is_read_only && !awaits_precondition_;
 }

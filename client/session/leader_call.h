@@ -83,9 +83,6 @@ public:
     bool has_response() const { return response_.has_value(); }
     /// Returns the response and ends the request, or returns std::nullopt if no response has arrived.
     std::optional<LeaderResponse> take_response();
-    /// Returns and resets the number of attempts that were sent without a definite response. Only a producer
-    /// needs this number, because each attempt to open it may have raised its epoch.
-    uint32_t take_lost_attempts() { return std::exchange(lost_attempts_, 0); }
     /// Returns when the latest attempt was sent.
     Instant sent_at() const { return sent_at_; }
     /// Returns the error of the latest failed attempt, or nullptr if no attempt has failed.
@@ -121,7 +118,7 @@ private:
     bool may_retry_ = true;
     std::optional<LeaderResponse> response_;
     io::ConnId conn_ = io::kNoConn;  // connection of the in-flight attempt
-    uint32_t stream_ = 0, lost_attempts_ = 0;
+    uint32_t stream_ = 0;
     Instant sent_at_{};
     Instant retry_at_ = kDistantPast;
     Backoff backoff_;

@@ -5,12 +5,10 @@
 // A sequence number is reused only if no delayed frame or log can still commit the original batch under the
 // current epoch.
 //
-// After a lost open request, a named producer cannot tell its own epoch from that of another session, which may have
-// the same input. It therefore continues only once it has verified the checksum of each batch that was committed
-// without its knowledge. See client/session/appender.h for the caller.
+// A named producer opens its name once, and appends only in an epoch that a successful open has returned to it. Its
+// holder makes a reopening safe to repeat. Nobody else appends as an anonymous producer, so it continues in any epoch.
+// See client/session/appender.h for the caller.
 #pragma once
-
-#include <map>
 
 #include "client/session/leader_call.h"
 
@@ -24,9 +22,9 @@ class Producer {
 public:
     enum class State : uint8_t {
         unopened,  // must be opened or reopened before the next batch
-        opening,   // the open request, or a query that must precede it, is in flight
+        opening,   // the open request is in flight
         open,
-        fenced,     // another session has opened the producer, so this session cannot send
+        fenced,     // another session has opened this named producer, so this session cannot send
         not_found,  // reopening failed with not_found; the caller must call expire()
         expired,    // the cluster has dropped this named producer
         refused,    // the cluster refused the open request, for example for an invalid name
@@ -59,19 +57,13 @@ public:
     /// Client::resolve() describe a different batch, so the caller switches to a new producer with expire().
     /// Always returns false for a named producer, which cannot switch.
     bool would_reuse_sequence() const { return !is_named() && next_sequence_ <= reported_unknown_max_; }
-    /// Records that this session's batches up to `sequence` are committed.
-    void mark_committed(uint64_t sequence);
-    uint64_t committed_max() const { return committed_max_; }
-    /// Records that a delayed frame or a log may still contain the batch with `sequence` and `body_checksum`.
-    void mark_in_doubt(uint64_t sequence, uint64_t body_checksum) { in_doubt_[sequence] = body_checksum; }
-    bool is_in_doubt(uint64_t sequence) const { return in_doubt_.lower_bound(sequence) != in_doubt_.end(); }
+    /// Records that a delayed frame or a log may still contain the batch with `sequence`.
+    void mark_in_doubt(uint64_t sequence) { in_doubt_max_ = std::max(in_doubt_max_, sequence); }
+    /// Returns true if `sequence` or a later number was marked as in doubt in this epoch.
+    bool is_in_doubt(uint64_t sequence) const { return sequence <= in_doubt_max_; }
     /// Requires the producer to be reopened, because it is no longer known which sequence numbers were
     /// committed.
     void require_reopen();
-    /// Handles a report that the producer's epoch is now `current_epoch`. If this session's own
-    /// unacknowledged open requests can explain that epoch, the producer must be reopened. Otherwise it is
-    /// fenced.
-    void on_fenced(uint64_t current_epoch, Instant now);
     /// Abandons the current producer ID. A named producer becomes expired, and an anonymous producer
     /// registers again under a new ID.
     void expire();
@@ -94,21 +86,15 @@ public:
 
 private:
     void on_open_response(const LeaderResponse& response, Instant now);
-    void on_query_response(const LeaderResponse& response, Instant now);
 
     const SessionOptions& options_;
     LeaderCall call_;
     State state_ = State::unopened;
     ProducerInfo info_;
     uint64_t next_sequence_ = 1;
-    uint64_t committed_max_ = 0;         // as far as this session knows
-    uint64_t unverified_max_ = 0;        // the batches after `committed_max_` up to this one may be another session's
-    uint64_t queried_sequence_ = 0;      // the batch that `call_` asks for, or 0 if it opens the producer
+    uint32_t holder_ = 0;                // from the last successful open
+    uint64_t in_doubt_max_ = 0;          // since the last successful open
     uint64_t reported_unknown_max_ = 0;  // for the current producer ID
-    uint64_t unacknowledged_opens_ = 0;  // our open requests that may take effect without a response
-    Instant unacknowledged_until_{};     // after this, a new epoch is attributed to another session
-    std::map<uint64_t, uint64_t> in_doubt_;  // body checksums by sequence number, since the last successful open
-    bool is_contested_ = false;              // another session may have had an epoch since the last successful open
     bool just_opened_ = false;
     Instant retry_at_ = kDistantPast;  // backoff after an invalid response
     std::shared_ptr<const Error> terminal_error_;

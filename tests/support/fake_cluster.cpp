@@ -234,6 +234,31 @@ void FakeCluster::receive(io::ConnId conn, Slice frame) {
     }
 }
 
+static void describe_producer(const FakeLog& log, const FakeProducer& producer, const pb::Request& request,
+                              pb::ProducerResponse& out) {
+    out.set_id(producer.id);
+    out.set_epoch(producer.epoch);
+    out.set_last_sequence(producer.last);
+    out.set_records(producer.records);
+    out.set_name(producer.name);
+
+    const pb::QueryProducer& query = request.query_producer();
+    for (uint64_t back = 0; back <= query.before() && producer.batches.contains(query.sequence() - back); ++back) {
+        const EntryHeader& header = producer.batches.at(query.sequence() - back);
+        pb::SequenceInfo& info = back == 0 ? *out.mutable_sequence() : *out.add_before();
+        info.set_lsn_first(header.lsn_first);
+        info.set_record_count(header.record_count);
+        info.set_term(header.term);
+        info.set_timestamp_ms(header.timestamp_ms);
+        info.set_body_checksum(header.body_checksum);
+    }
+
+    if (!log.keeps_epochs || producer.name.empty()) return;
+    out.set_holder(producer.holder);
+    const auto end = producer.epoch_ends.find(std::max(query.epoch(), request.open_producer().epoch()));
+    if (end != producer.epoch_ends.end()) out.set_epoch_end(end->second);
+}
+
 void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
     pb::Request request;
     pb::Response response;
@@ -271,8 +296,8 @@ void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, B
         const auto& open = request.open_producer();
         producer = to.log->find_producer(open.name(), open.id());
         bool fenced = producer != nullptr && open.epoch() != 0 && open.epoch() != producer->epoch;
-        if (!fenced) producer = to.log->open_producer(open.name(), open.id());
-        response.mutable_producer()->set_fenced(fenced);
+        if (!fenced) producer = to.log->open_producer(open.name(), open.id(), open.holder());
+        response.mutable_producer()->set_fenced(fenced && open.holder() != producer->holder);
         if (producer == nullptr) {
             response.mutable_error()->set_code(static_cast<uint32_t>(Errc::not_found));
             response.mutable_error()->set_message("no such producer");
@@ -288,23 +313,8 @@ void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, B
         const auto& query = request.query_producer();
         producer = to.log->find_producer(query.name(), query.id());
         response.mutable_producer();
-        if (producer != nullptr && producer->batches.contains(query.sequence())) {
-            const EntryHeader& header = producer->batches.at(query.sequence());
-            auto& info = *response.mutable_producer()->mutable_sequence();
-            info.set_lsn_first(header.lsn_first);
-            info.set_record_count(header.record_count);
-            info.set_term(header.term);
-            info.set_timestamp_ms(header.timestamp_ms);
-            info.set_body_checksum(header.body_checksum);
-        }
     }
-    if (producer != nullptr) {
-        response.mutable_producer()->set_id(producer->id);
-        response.mutable_producer()->set_epoch(producer->epoch);
-        response.mutable_producer()->set_last_sequence(producer->last);
-        response.mutable_producer()->set_records(producer->records);
-        response.mutable_producer()->set_name(producer->name);
-    }
+    if (producer != nullptr) describe_producer(*to.log, *producer, request, *response.mutable_producer());
     if (request.has_open_producer() && to.next_open_unknown) {
         to.next_open_unknown = false;
         response.mutable_error()->set_code(static_cast<uint32_t>(Errc::unknown));

@@ -74,7 +74,7 @@ FakeProducer* FakeLog::find_producer(const std::string& name, uint64_t id) {
     return nullptr;
 }
 
-FakeProducer* FakeLog::open_producer(const std::string& name, uint64_t id) {
+FakeProducer* FakeLog::open_producer(const std::string& name, uint64_t id, uint32_t holder) {
     FakeProducer* producer = find_producer(name, id);
     if (producer == nullptr && id != 0) return nullptr;
     EntryHeader draft = make_batch_header(0, {});
@@ -84,7 +84,9 @@ FakeProducer* FakeLog::open_producer(const std::string& name, uint64_t id) {
         producers[index] = {index, 1, 0, 0, name, {}};
         return &producers[index];
     }
+    producer->epoch_ends[producer->epoch] = producer->last;
     ++producer->epoch;
+    producer->holder = holder != 0 ? holder : producer->epoch;
     return producer;
 }
 

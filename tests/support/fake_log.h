@@ -16,11 +16,14 @@ struct FakeProducer {
     uint64_t last = 0, records = 0;
     std::string name;
     std::map<uint64_t, EntryHeader> batches;  // by sequence
+    uint32_t holder = 1;
+    std::map<uint32_t, uint64_t> epoch_ends{};
 };
 
 struct FakeLog {
     std::map<uint64_t, FakeProducer> producers;
     std::vector<std::vector<std::byte>> entries;
+    bool keeps_epochs = true;                  // as at feature level 6
     std::vector<LogPoint> points{LogPoint{}};  // points[i] is the point after entry i
     const LogPoint& end() const { return points.back(); }
     /// Appends one entry and returns its final header.
@@ -35,7 +38,7 @@ struct FakeLog {
     /// batch is fenced, and otherwise to the previous last sequence number.
     proto::AppendCode add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header, uint64_t& value);
     /// Creates the producer or increments its epoch. Returns nullptr if `id` is nonzero and unknown.
-    FakeProducer* open_producer(const std::string& name, uint64_t id);
+    FakeProducer* open_producer(const std::string& name, uint64_t id, uint32_t holder = 0);
     FakeProducer* find_producer(const std::string& name, uint64_t id);
     std::vector<std::string> records() const;
 };

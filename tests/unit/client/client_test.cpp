@@ -417,7 +417,7 @@ TEST_F(ClientResolve, NextBatchIsNotMistakenForLostBatch) {
     EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
 }
 
-// The lost batch is remembered under its first ticket only. The next batch has the same number and the same bytes.
+// The next batch has the same number and the same bytes.
 TEST_F(ClientResolve, EveryAppendOfALostCombinedBatchIsAborted) {
     Client client = open_named();
     EXPECT_TRUE(client.submit("tick"));
@@ -440,12 +440,9 @@ TEST_F(ClientResolve, EveryAppendOfALostCombinedBatchIsAborted) {
 TEST_F(ClientResolve, BatchOfAnotherProcessIsNotMistakenForLostBatch) {
     Client client = open_named();
     const AppendResult lost = append_with_unknown_outcome(client, false);
-    EXPECT_EQ(open_named().append("tock").id.value().sequence, lost.id.value().sequence);
+    EXPECT_EQ(open_named().append("tick").id.value().sequence, lost.id.value().sequence);
     EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
-    forget_responses();
-    EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
-    cluster.member(1).next_open_unknown = true;  // the client mistakes the other open for its own
-    EXPECT_EQ(client.append("more").outcome, Outcome::refused);
+    cluster.log().producers.begin()->second.epoch_ends.clear();
     EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
 }
 
@@ -456,6 +453,26 @@ TEST_F(ClientResolve, FindsCommittedBatch) {
     EXPECT_EQ(client.append("tick").first_lsn, Lsn{3});
     forget_responses();
     EXPECT_EQ(client.resolve(committed).value().status, Status::committed);
+}
+
+// Another process ends the sender's epoch with one entry, and must not fence a later user of the name.
+TEST_F(ClientResolve, RangeIsSettledByOneReopeningOfItsEpoch) {
+    for (const bool keeps_epochs : {true, false}) {
+        cluster.log() = {};
+        cluster.log().keeps_epochs = keeps_epochs;
+        Client sender = open_named();
+        const BatchId id = append_with_unknown_outcome(sender, true).id.value();
+        Client other = open();
+        const BatchRange range{std::to_string(id.producer), 1, 1024, id.epoch};
+        const size_t entries = cluster.log().entries.size();
+
+        const std::vector<SequenceStatus> found = Admin(other).resolve(range).value();
+        EXPECT_EQ(std::tuple(found[0].first_lsn, found[1].first_lsn), std::tuple(Lsn{1}, Lsn{2}));
+        EXPECT_EQ(std::ranges::count(found, Status::aborted, &Resolution::status), 1022);
+        EXPECT_EQ(Admin(other).resolve(range).value()[1].status, keeps_epochs ? Status::committed : Status::forgotten);
+        EXPECT_EQ(cluster.log().entries.size(), entries + 1);
+        EXPECT_EQ(Admin(other).resolve({"orders", 1, 1, id.epoch}).error().code, Errc::bad_input);
+    }
 }
 
 TEST_F(ClientResolve, UnnamedProducerResolvesImmediately) {

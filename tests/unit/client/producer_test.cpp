@@ -363,22 +363,6 @@ TEST_F(ClientProducer, DuplicateWithEvictedResultIsCommitted) {
     EXPECT_TRUE(writer->results[1].is_duplicate);
 }
 
-// An open whose response was lost also increments the epoch. The session must not treat that as a takeover.
-TEST_F(ClientProducer, LostOpenResponseDoesNotFenceSession) {
-    start_named("job");
-    writer->submit("r1");
-    ASSERT_TRUE(writer->wait_for(1));
-    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
-    cluster.member(1).drops_responses = true;
-    writer->submit("r2");
-    ASSERT_TRUE(cluster.run_until([&] { return cluster.member(1).opens == 2; }));
-    cluster.disconnect(1);
-    cluster.set_leader(2);
-    ASSERT_TRUE(writer->wait_for(2));
-    EXPECT_EQ(writer->results[1].outcome, Outcome::committed);
-    EXPECT_EQ(only_producer().epoch, 3u);  // incremented by the lost open and by its retry
-}
-
 // An open that was committed even though its leader stepped down must not fence the session either.
 TEST_F(ClientProducer, OpenWithUnknownOutcomeDoesNotFenceSession) {
     start();
@@ -389,11 +373,11 @@ TEST_F(ClientProducer, OpenWithUnknownOutcomeDoesNotFenceSession) {
     writer->submit_many(2, 3);
     ASSERT_TRUE(writer->wait_for(3));
     EXPECT_EQ(writer->count(Outcome::committed), 3u);
-    EXPECT_EQ(only_producer().epoch, 3u);
+    EXPECT_EQ(only_producer().epoch, 2u);
 }
 
-// An unnamed session does not depend on a specific producer, so it opens a new one.
-TEST_F(ClientProducer, FencedUnnamedSessionOpensNewProducer) {
+// Nobody else appends as an unnamed producer, so the new epoch is the session's own.
+TEST_F(ClientProducer, FencedUnnamedSessionContinues) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -402,7 +386,7 @@ TEST_F(ClientProducer, FencedUnnamedSessionOpensNewProducer) {
     ASSERT_TRUE(writer->wait_for(4));
     EXPECT_EQ(writer->count(Outcome::committed), 4u);
     EXPECT_EQ(cluster.log().records(), record_range(1, 4));
-    EXPECT_EQ(cluster.log().producers.size(), 2u);
+    EXPECT_EQ(only_producer().epoch, 2u);
 }
 
 // The session learns of the expiry only when it reopens the producer. Batches that may be committed are
