@@ -64,7 +64,7 @@ class S3Server:
         self.environment = {
             "AWS_ENDPOINT_URL": f"{self.scheme}://{host}:{port}", "AWS_REGION": self.region,
             "AWS_ACCESS_KEY_ID": self.key_id, "AWS_SECRET_ACCESS_KEY": self.secret, "no_proxy": host,
-            "AWS_CONFIG_FILE": str(self.dir / "none"), "AWS_SHARED_CREDENTIALS_FILE": str(self.dir / "none")}
+            "AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull}
 
     def __enter__(self):
         try:

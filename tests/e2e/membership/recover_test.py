@@ -325,7 +325,7 @@ class OldMembers(unittest.TestCase):
                 new_id = cluster.status()["cluster_id"]
                 until(lambda: all(new_id in (original / old / "raftd.log").read_text() for old in ("n1", "n2")),
                       "the original has dialed the copy")
-                self.assertEqual("old_member" in cluster.run("status").stdout, name == "drill")
+                self.assertIn("old_member", cluster.run("status").stdout)
                 cluster.run("stop")
                 cluster.dir = original
                 cluster.run("append", name)
@@ -350,6 +350,27 @@ class OldMembers(unittest.TestCase):
             restored = cluster.run("snapshot", "restore", "n2", "../restored", "--yes")
             self.assertIn("the new cluster keeps the name demo", restored.stderr)
             self.assertEqual(list((cluster.work / "restored").glob("*/tls")), [])
+
+    @long_tier
+    def test_members_that_return_after_a_restore_raise_the_alarm(self):
+        for flags in [], ["--tls"]:
+            with self.subTest(flags), Cluster(3, gateways=0, flags=flags) as cluster:
+                cluster.run("append", "one")
+                cluster.run("snapshot", "save", "../backup.tar")
+                cluster.run("stop")
+                restored = cluster.work / "restored"
+                cluster.run("snapshot", "restore", "../backup.tar", restored, "--nodes", 1, "--base-port", BASE_PORT)
+                if flags:
+                    raftctl("tls", "init", cwd=restored)
+                raftctl("start", cwd=restored)
+                try:
+                    raftctl("status", "--check", cwd=restored)
+                    cluster.run("start", "n2", "n3", check=False)  # The new n1 may deny its query.
+                    until(lambda cwd=restored: "old_member" in raftctl("status", cwd=cwd).stdout, "the alarm")
+                    raftctl("status", "--check", cwd=restored, check=10)
+                    self.assertTrue(cluster.alive("n2") and cluster.alive("n3"))
+                finally:
+                    raftctl("stop", cwd=restored)
 
     @long_tier
     def test_members_that_cannot_be_stopped_raise_the_alarm(self):

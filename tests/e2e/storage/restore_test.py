@@ -4,12 +4,15 @@ corrupt derived data nor the files of other programs prevent a backup or a resto
 import json
 import os
 import shlex
+import socket
 import struct
+import tomllib
 import unittest
 
 from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
 from tests.harness.corruption import archives, flip
 from tests.harness.helpers import document
+from tests.harness.tiers import long_tier
 
 RECOVER = ("recover", "--force-new-cluster", "n1/data")
 
@@ -224,6 +227,48 @@ class ForeignFiles(unittest.TestCase):
                 (cluster.work / "other/n2/data" / name).mkdir(parents=True)
             cluster.run("member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}", "--prepare-dir", "../other")
             self.assertTrue((cluster.work / "other/n2/data/identity.toml").exists())
+
+
+@long_tier
+class Destinations(unittest.TestCase):
+    def test_longest_names_work(self):
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("append", "one")
+            file, directory, restored, piped = (cluster.work / (letter + "é" * 127) for letter in "fdrp")
+            cluster.run("snapshot", "save", file)
+            cluster.run("snapshot", "save", "--into", directory)
+            cluster.run("snapshot", "restore", directory, restored)
+            cluster.run("snapshot", "restore", "-", piped, prefix=["sh", "-c", 'exec "$@" <"$0"', file])
+            self.assertEqual(set(cluster.work.iterdir()), {cluster.dir, file, directory, restored, piped})
+
+    def test_directory_need_not_be_readable(self):
+        # Without these capabilities, root has only the permissions of the owner.
+        prefix = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+        with Cluster(1, gateways=0) as cluster:
+            cluster.run("append", "one")
+            box = cluster.work / "box"
+            box.mkdir(0o1333)
+            for words in (["save", box / "file"], ["save", box / "file", "--force"], ["save", "--into", box / "dir"],
+                          ["restore", box / "file", box / "restored"]):
+                cluster.run("snapshot", *words, prefix=prefix)
+            box.chmod(0o700)
+            self.assertEqual(sorted(os.listdir(box)), ["dir", "file", "restored"])
+
+    def test_restore_keeps_a_loopback_host(self):
+        try:
+            socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+        except OSError:
+            self.skipTest("NOT TESTED: a restore on ::1 (requires IPv6)")
+        with Cluster(1, flags=["--host", "::1"]) as cluster:
+            cluster.run("append", "one")
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("stop")
+            cluster.run("snapshot", "restore", "../backup.tar", "../restored", "--base-port", BASE_PORT + 20)
+            cluster.dir = cluster.work / "restored"
+            [member] = tomllib.loads((cluster.dir / "cluster.toml").read_text())["member"]
+            self.assertEqual({member[key].rpartition(":")[0] for key in ("peer", "client", "http")}, {"[::1]"})
+            cluster.run("start")
+            self.assertEqual(cluster.records("n1"), [(1, "one")])
 
 
 if __name__ == "__main__":

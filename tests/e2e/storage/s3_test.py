@@ -396,23 +396,20 @@ class Commands(unittest.TestCase):
 
     @long_tier
     def test_directory_keeps_the_backup_of_a_cluster_that_was_created_again(self):
-        into_directory = "snapshot", "save", "--into", "../backup"
+        into_directory = "snapshot", "save", "--into", "../backup", "--keep", 0
         with Cluster(1, start=False, gateways=0) as cluster:
             shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
             cluster.run("start")
             append(cluster, "old")
             cluster.run(*into_directory)
-            old = sorted((cluster.work / "backup").iterdir())
             create_again(cluster)
             wait_for_uptime(cluster)
             cluster.run("retention", "set", "--topic", "kept", "--forever")
             cluster.run("append", "--topic", "kept", "newer than the backup")
             append(cluster, *"abcdefgh")
             erase_all(cluster)
-            self.assertRegex(cluster.run(*into_directory, check=7).stderr, "cannot confirm.*\nhint: .*CURRENT")
-            self.assertEqual(sorted((cluster.work / "backup").iterdir()), old)
-            (cluster.work / "backup/CURRENT").unlink()
-            cluster.run(*into_directory)
+            kept = document(cluster, *into_directory)["previous"]
+            self.assertRegex(kept, r"/before-\w+-unverified$")
 
             # A member that has kept running is evidence of the same history.
             cluster.run("topic", "delete", "kept", "--yes")
@@ -427,6 +424,11 @@ class Commands(unittest.TestCase):
             erase_all(cluster)
             cluster.run(*into_directory)
 
+            self.assertEqual([path.name for path in cluster.work.glob("backup/before-*")], [os.path.basename(kept)])
+            self.assertEqual(document(cluster, "snapshot", "verify", kept)["files"][0]["lsn"], 1)
+            cluster.run("snapshot", "restore", kept, "../old", "--nodes", 1)
+            self.assertIn("is an earlier backup", cluster.run("snapshot", "save", "--into", kept, check=7).stderr)
+
     @long_tier
     def test_directory_gets_its_evidence_through_the_admin_socket(self):
         with Cluster(1, flags=["--tls"], gateways=0) as cluster:
@@ -436,6 +438,7 @@ class Commands(unittest.TestCase):
                 erase_all(cluster)
                 raftctl("snapshot", "save", "--into", "backup", "--endpoint", f"unix:{cluster.dir}/n1/data/admin.sock",
                         cwd=cluster.work)
+            self.assertEqual(list(cluster.work.glob("backup/*-unverified")), [])
 
     @long_tier
     def test_history_with_fewer_records_is_refused_after_a_trim(self):
