@@ -163,7 +163,8 @@ class Servers(unittest.TestCase):
             saver.wait_for(append(self.cluster, "c"))
             key = max(key for key in list(self.server.objects) if key.startswith(lose))
             self.server.objects.pop(key)
-            until(lambda: f"{key} is missing or corrupt" in saver.errors(), "the warning")
+            # On a slow machine, the other snapshot has expired by now.
+            until(lambda: re.search(f"{key} is missing|lost all of its snapshots", saver.errors()), "the warning")
 
     def test_maintenance_reports_a_lost_manifest(self):
         self.check_loss_is_reported("demo/snapshots/")
