@@ -5,9 +5,8 @@ import concurrent.futures
 import contextlib
 import functools
 import inspect
-import threading
+import os
 import time
-import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
@@ -18,11 +17,12 @@ from ._deadline import Deadline
 from ._lanes import LANES_MAX, CallQueue
 from ._log import Log
 from ._producer import keep_unknown
+from ._tails import TURN_S, AsyncTail
+from ._threads import Completion, Threads, wake_tasks
 from ._types import Erased, Record, Topic
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
-_TURN_S = 0.002  # A reader whose records have already arrived lets other tasks run after this time.
 
 
 class _TaskQueue(CallQueue):
@@ -49,13 +49,7 @@ class _TaskQueue(CallQueue):
         self._workers.submit(self._work)
 
     def _wake(self, calls):
-        def wake():
-            for call in calls:
-                if not call.waiter.done():
-                    call.waiter.set_result(None)
-
-        with contextlib.suppress(RuntimeError):  # The event loop may be closed.
-            calls[-1].waiter.get_loop().call_soon_threadsafe(wake)
+        wake_tasks([call.waiter for call in calls])
 
 
 def _in_thread(method: Callable[Concatenate[Log, _P], _T],
@@ -108,38 +102,25 @@ def _combined(method: Callable[Concatenate[Log, _P], _T]
     return run
 
 
-def _start_daemon(action: Callable[[], _T]) -> concurrent.futures.Future[_T]:
-    """Runs `action` in a thread that, unlike the thread of an executor, does not keep the interpreter from exiting."""
-    future: concurrent.futures.Future[_T] = concurrent.futures.Future()
-
-    def run() -> None:
-        try:
-            future.set_result(action())
-        except Exception as error:
-            future.set_exception(error)
-
-    future.set_running_or_notify_cancel()
-    threading.Thread(target=run, daemon=True).start()
-    return future
-
-
-async def _unbatch(batches, thread):
-    """Yields the records of `batches`. Only getting the next batch may block, so only that runs in `thread`."""
-    while batch := await asyncio.wrap_future(thread.submit(next, batches, None)):
-        turn_end = time.monotonic() + _TURN_S
-        for record in batch:
-            yield record
-            if time.monotonic() >= turn_end:
-                await asyncio.sleep(0)
-                turn_end = time.monotonic() + _TURN_S
+async def _await_finish(finish):
+    """Waits for the future of Consumer.finish(), even if the task is canceled once meanwhile."""
+    completion = Completion(finish)
+    try:
+        await completion.wait()
+    except asyncio.CancelledError:
+        with contextlib.suppress(Exception):
+            await completion.wait()
+        raise
 
 
 class AsyncLog:
     """A client for asyncio. It takes the arguments of Log, and runs a Log in worker threads.
 
-    Canceling tail() or consume() closes its connection. Canceling any other call returns immediately, but a request
-    that has started continues until it ends or times out. A canceled append is therefore committed before the next
-    append or not at all. Use an AsyncLog in one event loop, and do not use it in a forked child.
+    Canceling consume() closes its connection. A tail whose wait was canceled continues with the same record, and keeps
+    its connection until it is closed or no longer referenced. Canceling any other call returns immediately, but a
+    request that has started continues until it ends or times out. A canceled append is therefore committed before the
+    next append or not at all. Use an AsyncLog in one event loop at a time. A forked child can use it like a Log, but
+    cannot continue its parent's tails.
 
     Concurrent appends to one topic are committed in the order of the calls, as are all appends of a named producer.
     An append with `expect_lsn`, and a change of a topic, a cursor or the retention, waits for all earlier appends.
@@ -150,15 +131,16 @@ class AsyncLog:
 
     def __init__(self, *urls: str, **options: Any) -> None:
         self._log = Log(*urls, **options)
-        self._workers = concurrent.futures.ThreadPoolExecutor(LANES_MAX)  # for the ordered calls
+        self._workers = Threads(LANES_MAX)  # for the ordered calls
         self._create_queue = functools.partial(_TaskQueue, self._workers)
 
         # The loop's default executor could be occupied by work whose progress this object cannot see.
-        self._threads = concurrent.futures.ThreadPoolExecutor()  # for the other calls
+        self._threads = Threads(min(32, (os.cpu_count() or 1) + 4))  # for the other calls
         self._progress = Deadline(self._log._timeout)  # restarted by each of them that makes progress
 
         self._readers: set[Log] = set()
-        self._starts: set[concurrent.futures.Future[Any]] = set()  # the tails that are determining their start
+        # The tails that are determining their start, and the IDs of their processes.
+        self._starts: dict[concurrent.futures.Future[Any], int] = {}
 
     append = _combined(Log.append)
     resolve = _never_refused_in_queue(Log.resolve)
@@ -190,7 +172,7 @@ class AsyncLog:
 
     def _run_ordered(self, producer, call):
         if self._starts:
-            call.starts = frozenset(self._starts.copy())
+            call.starts = frozenset(start for start, pid in self._starts.copy().items() if pid == os.getpid())
         return self._log._get_queue(producer, self._create_queue).run(call)
 
     async def _run_unordered(self, call):
@@ -201,7 +183,11 @@ class AsyncLog:
                 self._progress.restart()
 
         call.deadline = Deadline(self._log._timeout)
-        await asyncio.wrap_future(self._threads.submit(run))
+        future = self._threads.submit(run)
+        try:
+            await Completion(future).wait()
+        finally:
+            future.cancel()  # A call that still waits for a thread is never sent.
         return call.get_result()
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
@@ -214,26 +200,11 @@ class AsyncLog:
         """
         resources = contextlib.ExitStack()
         reader, thread = resources.enter_context(self._open_reader())
-        # Nothing cancels this call if the program ends before the iteration begins.
-        started = _start_daemon(lambda: reader._tail_batches(start, follow, last, to, timeout, topic, allow_gaps))
-        self._starts.add(started)
-        started.add_done_callback(self._starts.discard)
-
-        async def iterate() -> AsyncGenerator[Record, None]:
-            with resources:
-                batches = await asyncio.wrap_future(started)
-                records = _unbatch((reader._while_open(batch, follow) for batch in batches), thread)
-                try:
-                    async for record in records:
-                        yield record
-                finally:
-                    await records.aclose()
-                    with contextlib.suppress(RuntimeError):  # The interpreter may be exiting.
-                        thread.submit(batches.close)
-
-        iterator = iterate()
-        weakref.finalize(iterator, resources.close)  # in case the iteration never begins
-        return iterator
+        tail = AsyncTail(lambda: reader._tail_batches(start, follow, last, to, timeout, topic, allow_gaps),
+                         thread, resources.close, reader._state, follow)
+        self._starts[tail.started] = os.getpid()
+        tail.started.add_done_callback(self._starts.pop)
+        return tail
 
     async def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
                       skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False) -> None:
@@ -246,28 +217,38 @@ class AsyncLog:
         with self._open_reader() as (reader, thread):
             consumer = reader._create_consumer(cursor, handler, follow, skip_trimmed, topic, allow_gaps)
             try:
-                async for record in _unbatch(consumer.batches, thread):
-                    result = handler(record)
-                    while inspect.isawaitable(result):
-                        result = await result
-                    consumer.mark_processed(record, result)
-            except BaseException as error:
-                reader.close()  # interrupts the thread if it is waiting for a record
-                await asyncio.shield(asyncio.wrap_future(thread.submit(consumer.finish, error)))
+                # Only getting the next batch may block.
+                while batch := await Completion(thread.submit(next, consumer.batches, None)).wait():
+                    turn_end = time.monotonic() + TURN_S
+                    for record in batch:
+                        result = handler(record)
+                        while inspect.isawaitable(result):
+                            result = await result
+                        consumer.mark_processed(record, result)
+
+                        if time.monotonic() >= turn_end:
+                            await asyncio.sleep(0)
+                            turn_end = time.monotonic() + TURN_S
+
+            except GeneratorExit:  # The event loop was abandoned, so nothing can wait any longer.
                 raise
-            await asyncio.wrap_future(thread.submit(consumer.finish, None))
+            except BaseException as error:
+                reader.close()  # interrupts the thread if it is waiting for the cluster
+                await Completion(thread.submit(consumer.finish, error)).wait()
+                raise
+            await _await_finish(thread.submit(consumer.finish, None))
 
     @contextlib.contextmanager
     def _open_reader(self):
-        """Yields a Log and a thread for one long-running read, which could otherwise exhaust the default executor."""
-        reader, thread = self._log._create_reader(), concurrent.futures.ThreadPoolExecutor(1)
+        """Yields a Log and a thread for one long-running read, which could otherwise occupy all other threads."""
+        reader, thread = self._log._create_reader(), Threads(1)
         self._readers.add(reader)
         try:
             yield reader, thread
         finally:
             self._readers.discard(reader)
             reader.close()
-            thread.shutdown(wait=False)
+            thread.close()
 
     async def close(self) -> None:
         """Stops all tails and consumers, waits for the appends in progress, and closes the connections.
@@ -278,9 +259,9 @@ class AsyncLog:
         for reader in self._readers.copy():
             reader.close()
 
-        self._workers.shutdown(wait=False)
-        self._threads.shutdown(wait=False)
-        await asyncio.to_thread(self._log.close)
+        self._workers.close()
+        self._threads.close()
+        await Completion(Threads(1).submit(self._log.close)).wait()
 
     async def __aenter__(self) -> Self:
         return self

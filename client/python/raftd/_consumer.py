@@ -10,10 +10,12 @@ import time
 import types
 
 from ._arguments import gap_query
+from ._deadline import Deadline
 from ._topics import Pattern, is_name, is_pattern, key_of, position_of, topic_query, unit_of
 from ._types import Error, Refused, Topic
 
 _COMMIT_RECORDS, _COMMIT_S = 100, 1.0
+_LAST_READ_S_MIN = 1.0  # for reading the cursor after its last update has used up the timeout
 
 
 def _check_result(result):
@@ -64,7 +66,7 @@ class Consumer:
         """Stores the final position. If that was trimmed, `may_skip` allows the oldest available one instead."""
         while True:
             try:
-                return self._commit()
+                return self._commit(is_last=True)
             except Refused as refusal:
                 first = refusal.details.get("first_lsn", 0)  # The cursor of a topic accepts a trimmed position.
                 if refusal.code != "trimmed" or not may_skip or first <= self._next:
@@ -182,17 +184,21 @@ class Consumer:
         """Returns action(). A consumer that follows the log repeats the action until an outage is over."""
         return self._log._retry(action) if self._follow else action()
 
-    def _commit(self):
-        """Advances the cursor to `_next` with compare-and-set. Also works after the Log was closed."""
+    def _commit(self, is_last=False):
+        """Advances the cursor to `_next` with compare-and-set. close() interrupts every commit but the last, which also
+        works afterward, and whose requests share one timeout. Stopping a consumer therefore takes at most that long."""
         gateways = self._log._get_producer(allow_closed=True).gateways
         while self._next > self._stored:
+            if gateways.is_closed and not is_last:
+                raise ValueError("the Log is closed")
+            deadline = Deadline(self._log._timeout, ends_on_close=not is_last)
             target, earlier = self._next, set(self._unconfirmed)
             self._unconfirmed.add(target)
 
             try:
                 self._log._change_cursor(gateways, "PUT", self._name, {
                     self._key: target, "advance": "true", f"expect_{self._key}": self._stored,
-                    **topic_query(self._topic)})
+                    **topic_query(self._topic)}, deadline)
             except Error as error:
                 if isinstance(error, Refused):
                     self._unconfirmed = earlier
@@ -200,7 +206,7 @@ class Consumer:
                     raise
 
                 # An attempt that was interrupted or got no response may have moved the cursor.
-                target = self._read_cursor() if self._unconfirmed else None
+                target = self._read_cursor(deadline if is_last else None) if self._unconfirmed else None
                 if target not in self._unconfirmed:
                     if error.code == "unknown_outcome":
                         raise
@@ -211,7 +217,12 @@ class Consumer:
             self._stored = target
             self._unconfirmed.clear()
 
-    def _read_cursor(self):
+    def _read_cursor(self, last_deadline):
+        topic = self._topic.name if is_pattern(self._topic) else self._topic
+        if not last_deadline:
+            return self._log.cursor(self._name, topic=topic)
+
         with self._log._create_reader() as reader:
-            reader._state.clear()  # The final commit may follow close().
-            return reader.cursor(self._name, topic=self._topic.name if is_pattern(self._topic) else self._topic)
+            reader._state.clear()  # The last commit may follow close().
+            reader._timeout = max(last_deadline.get_left(), _LAST_READ_S_MIN)
+            return reader.cursor(self._name, topic=topic)

@@ -31,6 +31,7 @@ from ._producer import Producer, close_producers, keep_unknown
 from ._responses import TEMPORARY_CODES, read_bytes, refusal_from, settle
 from ._retention import RetentionMethods
 from ._stream import parse_record, stream
+from ._tails import Tail
 from ._threads import is_held
 from ._topics import (Pattern, TopicIds, check_bare_name, is_name, is_pattern, key_of, name_of, position_of, topic_path,
                       topic_query, unit_of)
@@ -408,21 +409,9 @@ class Log(CheckpointMethods, RetentionMethods):
             TimeoutError: No record arrived within `timeout`. If `follow` is False, the cause is an outage, and the
                 exception is also a Refused with the code `unavailable`.
             ValueError: close() interrupted a tail with `follow=False`.
+            RuntimeError: An earlier exception, such as one of these or KeyboardInterrupt, has ended the tail.
         """
-        return self._unbatch(self._tail_batches(start, follow, last, to, timeout, topic, allow_gaps), follow)
-
-    def _unbatch(self, batches, follow):
-        with contextlib.closing(batches):
-            for batch in batches:
-                yield from self._while_open(batch, follow)
-
-    def _while_open(self, records, follow):
-        """Yields `records` until close() is called. Without `follow`, the call then causes a ValueError."""
-        for record in records:
-            if "closed" not in self._state:
-                yield record
-            elif not follow:
-                raise ValueError("the Log is closed")
+        return Tail(self._tail_batches(start, follow, last, to, timeout, topic, allow_gaps), self._state, follow)
 
     def _tail_batches(self, start=..., follow=False, last=None, to=None, timeout=None, topic=None, allow_gaps=False):
         """Like tail(), but the iterator yields lists of the records that arrived together."""
@@ -884,8 +873,8 @@ class Log(CheckpointMethods, RetentionMethods):
             topic = self._find_last(topic)[0]
         self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(topic))
 
-    def _change_cursor(self, gateways, method, name, query):
+    def _change_cursor(self, gateways, method, name, query, deadline=None):
         check_text("the cursor name", name)
         is_overwrite = "advance" not in query or "expect_lsn" in query or "expect_position" in query
-        deadline = Deadline(self._timeout)
+        deadline = deadline or Deadline(self._timeout)
         settle(method, *gateways.call_with_precondition(method, _cursor_path(name), query, deadline, is_overwrite))

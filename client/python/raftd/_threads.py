@@ -13,7 +13,7 @@ import queue
 import threading
 import weakref
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 _T = TypeVar("_T")
 _Job = tuple[concurrent.futures.Future[Any], Callable[..., Any], tuple[Any, ...]]
@@ -113,3 +113,19 @@ class Threads:
         """Lets the threads end after the jobs that were submitted so far, and returns immediately."""
         self._is_closed = True
         _end_pools(self._pools)
+
+
+class Completion(Generic[_T]):
+    """Lets a task wait for a thread's `future`. Canceling the task leaves the future alone, for another wait."""
+
+    def __init__(self, future: concurrent.futures.Future[_T]) -> None:
+        waiters: list[asyncio.Future[None]] = []  # only the latest one
+        self._future, self._waiters = future, waiters
+        future.add_done_callback(lambda _: wake_tasks(waiters.copy()))
+
+    async def wait(self) -> _T:
+        """Returns the future's result or raises its exception."""
+        self._waiters[:] = [asyncio.get_running_loop().create_future()]
+        if not self._future.done():
+            await self._waiters[0]
+        return self._future.result()

@@ -309,7 +309,7 @@ class Timeouts(Lanes):
             return name == "x" and (409, {"error": {"code": "condition_failed", "message": "injected"}}, 0)
 
         # Only one call runs at a time. Otherwise a thread could be preempted while others use up its timeout.
-        self.log._threads = self.enterContext(concurrent.futures.ThreadPoolExecutor(1))
+        self.log._threads = raftd._threads.Threads(1)
         for kind, (call, _) in self.list_calls().items():
             self.cluster.requests.clear()
             held = await self.start_held(*(f"h{lane}" for lane in range(LANES - 1))) if kind == "many topics" else []

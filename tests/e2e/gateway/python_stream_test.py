@@ -112,7 +112,7 @@ class Streams(unittest.TestCase):
                     asyncio.get_running_loop().call_soon(order.append, "other")
 
         order = []
-        with unittest.mock.patch.object(raftd._async_log, "_TURN_S", 0):
+        with unittest.mock.patch.object(raftd._tails, "TURN_S", 0):
             asyncio.run(read())
         self.assertEqual(order, [1, "other", 2, "other"])
 
