@@ -3,9 +3,10 @@
 namespace raftd::sim {
 namespace {
 
-constexpr uint32_t kFirstRivalHost = 170, kRaiseHost = 192;
+constexpr uint32_t kFirstRivalHost = 170, kResolverHost = 172, kRaiseHost = 192;
 constexpr uint32_t kRivalWindow = 6;
 constexpr Duration kRivalAppendGapMax = milliseconds(200), kRivalIdleMax = seconds(2);
+constexpr Duration kLookupGapMax = milliseconds(300);
 
 }  // namespace
 
@@ -17,6 +18,7 @@ public:
           cluster_(rivals.cluster_),
           load_(rivals.load_),
           checker_(rivals.checker_),
+          doubts_(rivals.doubts_),
           host_(host),
           random_(context.kernel.random.next()) {
         kernel_.schedule_in(random_below(random_, seconds(2)), actor_, start_session, 0);
@@ -143,8 +145,10 @@ private:
 
     void collect_outcomes() {
         Process& process = *process_;
-        for (client::AppendReceipt receipt; process.session->take_result(receipt); process.window.pop_front())
+        for (client::AppendReceipt receipt; process.session->take_result(receipt); process.window.pop_front()) {
             checker_.on_outcome(process.id, process.window.front(), receipt);
+            if (receipt.outcome == Outcome::unknown) doubts_.push_back({process.id, process.window.front(), receipt});
+        }
     }
 
     /// Delays the frames of this turn, or the responses to them. A short fault affects only the current connection, so
@@ -168,6 +172,7 @@ private:
     Cluster& cluster_;
     const RivalLoad& load_;
     NameChecker& checker_;
+    std::deque<NameChecker::Doubt>& doubts_;
     uint32_t host_;
     Random random_;
     SimStorage storage_;
@@ -184,17 +189,51 @@ NameRivals::NameRivals(SimContext& context, Cluster& cluster, const ClusterOptio
                {.feature_level = options.feature_level,
                 .resumes = load.resumes,
                 .may_forget_names = options.state.evicted_max < state::StateLimits{}.evicted_max}),
-      operator_(context.kernel, context.network, kRaiseHost) {
+      random_(context.kernel.random.next()),
+      operator_(context.kernel, context.network, kRaiseHost),
+      resolver_(context.kernel, context.network, kResolverHost) {
     for (uint32_t i = 0; i < 2; ++i) writers_.push_back(std::make_unique<Writer>(context, *this, kFirstRivalHost + i));
-    if (load.raise_after) kernel_.schedule_in(*load.raise_after, actor_, 0, 0);
+    if (load.raise_after) kernel_.schedule_in(*load.raise_after, actor_, raise_level, 0);
+    resolver_.restart(cluster.committed_addresses());
+    kernel_.schedule_in(kLookupGapMax, actor_, poll_lookup, 0);
 }
 
 NameRivals::~NameRivals() = default;
 
 void NameRivals::stop() { writers_.clear(); }
 
+void NameRivals::fire(uint32_t kind, uint64_t) {
+    if (kind == raise_level) return request_raise();
+    if (writers_.empty()) return;
+
+    if (asked_ == nullptr)
+        start_lookup();
+    else if (const auto response = resolver_.session().leader_call().take_response())
+        finish_lookup(*response);
+    kernel_.schedule_in(random_below(random_, kLookupGapMax), actor_, poll_lookup, 0);
+}
+
+/// Asks about the latest or any unknown append. Some lookups reopen the producer, which makes the answer final.
+void NameRivals::start_lookup() {
+    if (doubts_.empty()) return;
+    asked_ = random_.chance(0.4) ? &doubts_.back() : &doubts_[random_.below(doubts_.size())];
+    const client::AppendReceipt& sent = asked_->receipt;
+
+    const bool reopens = random_.chance(0.15);
+    if (reopens) checker_.on_fencing(asked_->session);
+    resolver_.session().leader_call().start(
+        reopens ? client::open_producer_request({}, sent.producer, sent.epoch)
+                : client::query_producer_request({}, sent.producer, sent.sequence, 0, sent.epoch));
+}
+
+void NameRivals::finish_lookup(const client::LeaderResponse& response) {
+    NameChecker::Doubt& doubt = *std::exchange(asked_, nullptr);
+    if (response.error) return;
+    checker_.on_resolved(doubt, client::resolve_sequence(response, doubt.receipt.sequence, doubt.receipt.epoch));
+}
+
 /// Asks for the raise until it is committed. The leader refuses it while a member is unreachable.
-void NameRivals::fire(uint32_t, uint64_t) {
+void NameRivals::request_raise() {
     checker_.catch_up();
     if (checker_.feature_level() == feature_level_max()) return coverage_.hit(CoveragePoint::name_level_raised);
     if (writers_.empty()) return;
@@ -203,7 +242,7 @@ void NameRivals::fire(uint32_t, uint64_t) {
     request.mutable_raise_feature();
     operator_.restart(cluster_.committed_addresses());
     operator_.send(request);
-    kernel_.schedule_in(seconds(1), actor_, 0, 0);
+    kernel_.schedule_in(seconds(1), actor_, raise_level, 0);
 }
 
 }  // namespace raftd::sim

@@ -1,5 +1,6 @@
 // Two simulated processes that keep taking one producer name from each other, and send the same input. They lose and
 // delay their own requests and responses, above all those of a reopen, which the faults of a run would rarely hit.
+// A third process looks up their unknown outcomes again and again, like `raftctl append --resolve`.
 // sim/checks/name_checker.h has the requirements.
 #pragma once
 
@@ -37,11 +38,19 @@ public:
 
 private:
     class Writer;
+    enum Kind : uint32_t { raise_level, poll_lookup };
+
+    void request_raise();
+    void start_lookup();
+    void finish_lookup(const client::LeaderResponse& response);
 
     Cluster& cluster_;
     RivalLoad load_;
     NameChecker checker_;
-    ControlClient operator_;
+    Random random_;
+    ControlClient operator_, resolver_;
+    std::deque<NameChecker::Doubt> doubts_;
+    NameChecker::Doubt* asked_ = nullptr;  // by `resolver_`
     std::vector<std::unique_ptr<Writer>> writers_;
 };
 

@@ -216,6 +216,9 @@ constexpr PointInfo kPoints[] = {
     {"name_reopened", kNames | kSwarm},
     {"name_taken_over", kNames | kSwarm},
     {"name_append_unknown", kNames | kSwarm},
+    {"name_resolved_committed", kNames},
+    {"name_resolved_aborted", kNames},
+    {"name_resolved_forgotten", kNames},
     {"name_evicted", kNames},
     {"name_level_raised", kNames},
 };

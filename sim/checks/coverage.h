@@ -216,6 +216,9 @@ enum class CoveragePoint : uint8_t {
     name_reopened,             // a session with a shared producer name got another epoch
     name_taken_over,           // such a session was fenced by its rival
     name_append_unknown,
+    name_resolved_committed,  // the answers to the lookups of such appends
+    name_resolved_aborted,
+    name_resolved_forgotten,
     name_evicted,
     name_level_raised,  // the feature level was raised while the sessions ran
     count_,

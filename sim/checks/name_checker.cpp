@@ -5,7 +5,8 @@
 namespace raftd::sim {
 namespace {
 
-constexpr uint32_t kHolderLevel = 6;
+// These repeat the documented numbers, so that a change of the constants in state/ fails the run.
+constexpr uint32_t kHolderLevel = 6, kRememberedEpochs = 64;
 
 }  // namespace
 
@@ -38,22 +39,51 @@ void NameChecker::on_opened(SessionId id, EpochId epoch) {
     Session& session = session_of(id);
     if (session.opened_at != Index{}) return coverage_.hit(CoveragePoint::name_reopened);
     session.opened_at = opened.opened_at;
-    session.is_opened_with_holder = opened.has_holder;
+    session.may_be_fenced = !opened.has_facts;
 }
 
 void NameChecker::on_outcome(SessionId id, InputLines lines, const client::AppendReceipt& receipt) {
     catch_up();
     if (receipt.outcome == Outcome::refused) return reject(id, lines);
     if (receipt.outcome == Outcome::unknown) return coverage_.hit(CoveragePoint::name_append_unknown);
-    check_committed(id, lines, {receipt.first_lsn, receipt.producer, receipt.sequence});
+    check_committed(id, lines, {receipt.first_lsn, {receipt.producer, receipt.epoch}, receipt.sequence});
 }
 
 void NameChecker::on_fenced(SessionId id) {
     catch_up();
     const Session& session = session_of(id);
     if (opened_by_name_at_ > session.opened_at) return coverage_.hit(CoveragePoint::name_taken_over);
-    if (session.is_opened_with_holder)
+    if (!session.may_be_fenced)
         fail_run("session {} is fenced, but nobody has opened its name since entry {}", raw(id), session.opened_at);
+}
+
+void NameChecker::on_resolved(Doubt& doubt, const Resolution& resolution) {
+    catch_up();
+    const client::AppendReceipt& sent = doubt.receipt;
+    const EpochId epoch{sent.producer, sent.epoch};
+
+    if (resolution.status == ResolutionStatus::committed) {
+        const Lsn lsn = resolution.first_lsn ? *resolution.first_lsn + sent.offset : Lsn{};
+        check_committed(doubt.session, doubt.lines, {lsn, epoch, sent.sequence});
+        coverage_.hit(CoveragePoint::name_resolved_committed);
+    } else if (resolution.status == ResolutionStatus::aborted) {
+        reject(doubt.session, doubt.lines);
+        coverage_.hit(CoveragePoint::name_resolved_aborted);
+    } else if (resolution.status == ResolutionStatus::forgotten) {
+        if (is_remembered(epoch))
+            fail_run("line {} of session {} is forgotten too early", doubt.lines.first, raw(doubt.session));
+        coverage_.hit(CoveragePoint::name_resolved_forgotten);
+    } else if (doubt.is_settled) {
+        fail_run("line {} of session {} is pending after a final answer", doubt.lines.first, raw(doubt.session));
+    }
+    doubt.is_settled |= resolution.status != ResolutionStatus::pending;
+}
+
+/// Returns true if the cluster must still know the outcome of every batch of `epoch`.
+bool NameChecker::is_remembered(EpochId epoch) const {
+    const auto [producer, number] = epoch;
+    if (producer != current_.first || current_.second - number > kRememberedEpochs) return false;
+    return epoch == current_ || epochs_.at({producer, number + 1}).has_facts;
 }
 
 /// The LSN in `claimed` is that of the first line, or 0 if the cluster no longer knows it.
@@ -66,7 +96,7 @@ void NameChecker::check_committed(SessionId id, InputLines lines, const LoggedLi
                      raw(id), line, claimed.lsn);
 
         const LoggedLine& logged = found->second;
-        const bool is_same_batch = logged.producer == claimed.producer && logged.sequence == claimed.sequence;
+        const bool is_same_batch = logged.epoch == claimed.epoch && logged.sequence == claimed.sequence;
         if (!is_same_batch || (claimed.lsn != Lsn{} && logged.lsn != claimed.lsn + (line - lines.first)))
             fail_run("session {} was told the wrong batch or LSN for line {}, which is at LSN {}", raw(id), line,
                      logged.lsn);
@@ -163,7 +193,7 @@ void NameChecker::check_append(const EntryHeader& last) {
     for (const auto& [line, lsn] : open_append_) {
         if (session.rejected.contains(line))
             fail_run("line {} of session {} was refused or aborted, but is at LSN {}", line, raw(id), lsn);
-        if (!session.logged.try_emplace(line, LoggedLine{lsn, last.producer, last.sequence}).second)
+        if (!session.logged.try_emplace(line, LoggedLine{lsn, epoch, last.sequence}).second)
             fail_run("line {} of session {} is in the log again at LSN {}", line, raw(id), lsn);
     }
 }

@@ -35,6 +35,14 @@ public:
     /// Identifies an epoch by the ID of its producer and its number.
     using EpochId = std::pair<uint64_t, uint32_t>;
 
+    /// An append whose outcome was unknown.
+    struct Doubt {
+        SessionId session{};
+        InputLines lines;
+        client::AppendReceipt receipt;
+        bool is_settled = false;  // a lookup has had a final answer
+    };
+
     /// The properties of a run that determine what is required.
     struct Options {
         uint32_t feature_level = 0;     // of the genesis
@@ -58,6 +66,10 @@ public:
     void on_outcome(SessionId id, InputLines lines, const client::AppendReceipt& receipt);
     /// Checks that the session had a reason to consider itself fenced.
     void on_fenced(SessionId id);
+    /// Records that another process is about to reopen the producer with an epoch of the session, which fences it.
+    void on_fencing(SessionId id) { session_of(id).may_be_fenced = true; }
+    /// Checks the answer to the lookup of `doubt`.
+    void on_resolved(Doubt& doubt, const Resolution& resolution);
     /// Checks the entries that were committed since the last call. The other functions do so too.
     void catch_up();
     uint32_t feature_level() const { return options_.feature_level; }
@@ -65,17 +77,18 @@ public:
 private:
     struct LoggedLine {
         Lsn lsn{};
-        uint64_t producer = 0, sequence = 0;
+        EpochId epoch{};
+        uint64_t sequence = 0;
     };
     struct Session {
-        Index opened_at{};  // the entry that began the session's first epoch
-        bool is_opened_with_holder = false;
+        Index opened_at{};           // the entry that began the session's first epoch
+        bool may_be_fenced = false;  // even if nobody opens the name
         std::map<uint64_t, LoggedLine> logged{};
         std::set<uint64_t> rejected{};  // the lines that were refused or aborted
     };
     struct Epoch {
         Index opened_at{};
-        bool has_holder = false;  // the epoch began at a feature level that stores its holder
+        bool has_facts = false;  // the cluster has stored its holder, and the end of the previous epoch
         std::optional<SessionId> session{};
     };
     struct Entry {
@@ -89,6 +102,7 @@ private:
     void apply_batch(const EntryHeader& header, ByteView body);
     void check_append(const EntryHeader& last);
     void check_committed(SessionId id, InputLines lines, const LoggedLine& claimed);
+    bool is_remembered(EpochId epoch) const;
     void reject(SessionId id, InputLines lines);
 
     InvariantChecker& log_;
