@@ -1,15 +1,18 @@
-"""The idempotent producer that makes appends exactly-once."""
+"""The idempotent producer that makes appends exactly-once.
+
+A named producer opens its name once, and appends only in an epoch that a successful opening has returned to it. Its ID,
+epoch and sequence number therefore identify one batch forever, whose outcome follows from what the cluster states."""
 
 import base64
 import contextlib
 import json
-import math
 import threading
 from collections.abc import Mapping
 
 from ._atomic import encode_conditions, has_own_topic
 from ._deadline import Clock, Deadline
-from ._http import is_temporary, refusal_from
+from ._responses import is_temporary, refusal_from
+from ._threads import is_held
 from ._topics import topic_query
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
@@ -85,6 +88,20 @@ def select_records(batch, offset, count):
                      position and position + offset, position and position + offset + count - 1)
 
 
+def decide_outcome(epoch, sequence, producer):
+    """Returns the outcome of the batch that was sent with `epoch` and `sequence`. `producer` is what the cluster states
+    about the producer, or None if that no longer exists (docs/reference/protocol.md#outcomes)."""
+    if producer is None:
+        return "forgotten"
+    if producer["epoch"] == epoch:
+        return "committed" if sequence <= producer["last_sequence"] else "pending"
+    if sequence > producer["last_sequence"]:
+        return "aborted"
+    if "epoch_end" in producer:
+        return "committed" if sequence <= producer["epoch_end"] else "aborted"
+    return "forgotten"
+
+
 @contextlib.contextmanager
 def keep_unknown(unknown):
     """Raises `unknown` in place of a refusal of resolve() itself, which would claim that the append has failed."""
@@ -99,7 +116,7 @@ def keep_unknown(unknown):
 def close_producers(producers):
     """Waits for the requests in progress, and then frees the slots of anonymous producers in the cluster."""
     # A signal handler must not wait for the call that it has interrupted, or for a worker that waits for that call.
-    if any(producer.lock._is_owned() for producer in producers):
+    if any(is_held(producer.lock) for producer in producers):
         return
     for producer in producers:
         with producer.lock:
@@ -125,10 +142,8 @@ class Producer:
         self._topic_ids = topic_ids
         self._state = None  # the response to the last opening, with `last_sequence` kept current
         self._is_open = False  # The next sequence number is known.
-        self._fenced = None  # the refusal, once another Log has taken the name
-        self._lost_openings = 0  # Each of them may have raised the epoch.
+        self._ended = None  # the refusal, once a named producer is fenced or has expired
         self._unresolved = None  # the Unknown for the last batch
-        self._body, self._options = None, {}  # the last batch
 
     @property
     def is_named(self):
@@ -196,15 +211,16 @@ class Producer:
 
             state = self._state
             sequence = state["last_sequence"] + 1
-            self._is_open, self._body, self._options = False, body, options
-            self._unresolved = Unknown("the call was interrupted", state["id"], sequence)
+            batch = {"producer": state["id"], "sequence": sequence, "epoch": state["epoch"] if self._name else None}
+            self._is_open = False
+            self._unresolved = Unknown("the call was interrupted", **batch)
             status, document, lost = self.send(state, sequence, body, options, deadline)
 
             # Only a lost attempt of this call explains a repeated batch. Otherwise the batch may be somebody else's.
             if status == 200 and document.get("repeated") and not lost:
                 self._unresolved = None
-                raise Unknown("a proxy repeated the request, or another process uses this producer", state["id"],
-                              sequence, "read the log to find out")
+                raise Unknown("a proxy repeated the request, or another process uses this producer",
+                              hint="read the log to find out", **batch)
 
             if status == 200:
                 self._state, self._unresolved, self._is_open = {**state, "last_sequence": sequence}, None, True
@@ -217,7 +233,7 @@ class Producer:
             refusal = refusal_from(document)
             # If the topic was recreated after a lost attempt, a retry by name counts as a different batch.
             if lost and (refusal.code != "sequence_reused" or is_by_name):
-                unknown = self._unresolved = Unknown(str(refusal), state["id"], sequence)
+                unknown = self._unresolved = Unknown(str(refusal), **batch)
                 if is_temporary(status):
                     raise unknown
                 with contextlib.suppress(Refused):  # The lost attempts failed too, so the refusal stands.
@@ -226,18 +242,16 @@ class Producer:
                 self._unresolved = None
                 self._is_open = status != 409  # A conflict means that `_state` is out of date.
 
-            if refusal.code == "expired":
-                self._state = None
-            # Reopening shows whether this Log's own delayed opening was what fenced it.
-            can_retry = refusal.code == "fenced" or (refusal.code == "expired" and not self._name)
-            if not can_retry:
+            # Reopening ends a named producer in these cases, and lets an anonymous one continue.
+            if refusal.code not in ("fenced", "expired"):
                 raise refusal
+            self._is_open = False
 
     def resolve(self, unknown, deadline):
         reason = None
         try:
             if unknown.is_committed is None and self.is_waiting_for(unknown):
-                self._open(deadline)
+                self._reopen(deadline)
             found = unknown.is_committed and self.gateways.get(f"/v1/producers/{unknown.details['producer']}",
                                                          {"sequence": unknown.details["sequence"]}, deadline)
         except Refused as refusal:  # This refusal says nothing about the append.
@@ -252,22 +266,18 @@ class Producer:
     def fence_unresolved(self, deadline):
         """Ensures that no batch can be committed any longer, or raises Refused."""
         if self._unresolved:
-            self._open(deadline)
+            self._reopen(deadline)
 
     def take_over(self, deadline):
         """Opens the producer, even if another Log has its name, and returns its state."""
-        try:
-            state = self._open(deadline)
-        except Refused as reason:
-            if reason.code not in ("fenced", "not_found"):
-                raise
-            self._state = self._unresolved = self._fenced = None
-            state = self._open(deadline)
+        self._reopen(deadline)
+        if not self._is_open:
+            self._register(deadline)
 
-        if state["uncertain"]:
+        if self._state["uncertain"]:
             raise Refused("uncertain", f"the cluster no longer knows how many records {self._name} has appended: it "
                           "dropped the producer, or was restored with --to", "read the log to find where to continue")
-        return state
+        return self._state
 
     def close(self, deadline):
         """Frees an anonymous producer's slot in the cluster, if a gateway responds before `deadline`."""
@@ -279,84 +289,63 @@ class Producer:
                                    {"epoch": state["epoch"], "key": state["key"]}, deadline)
 
     def _open(self, deadline):
-        """Opens or reopens the producer, after which no earlier batch can be committed. Raises Refused with the code
-        `fenced` if another Log has taken the name."""
-        self._is_open = False
-        if self._fenced:
-            raise self._fenced
+        """Makes the next sequence number known. Raises Refused if a named producer is fenced or has expired."""
+        self._reopen(deadline)
+        if self._ended:
+            raise self._ended
+        if not self._is_open:
+            self._register(deadline)
 
-        lost = 0
-        self._lost_openings += 1  # stays counted if the call is interrupted
-        if self._state:
-            query = {name: self._state[name] for name in ("id", "key", "epoch")}
-            status, document, lost = self.gateways.call("POST", "/v1/producers", query, deadline)
-        elif self._name:
+    def _register(self, deadline):
+        """Opens the name, which fences its previous owner, or creates an anonymous producer."""
+        if self._name:
             status, document, _ = self.gateways.call_with_precondition(
                 "POST", "/v1/producers", {"name": self._name}, deadline, is_overwrite=False)
         else:
             status, document, _ = self.gateways.call("POST", "/v1/producers", {}, deadline)
+        if status != 200:
+            raise refusal_from(document)
 
-        if status == 200:
-            self.gateways.identity.check_value(document["key"])
-            # A batch in an adopted epoch shows that the epoch was another Log's, which may have the same input.
-            if self._state and document["last_sequence"] > self._state.get("adopted_at", math.inf):
-                self._fenced = Refused("fenced", f"another client has appended as producer {self._name}")
-                raise self._fenced
+        self.gateways.identity.check_value(document["key"])
+        self._state, self._ended, self._is_open = document, None, True
 
-            # The new epoch has fenced all earlier attempts, so the last sequence number decides the outcome.
-            if self._unresolved and self._state:
-                self._unresolved.is_committed = document["last_sequence"] >= self._unresolved.details["sequence"]
-            self._unresolved, self._state, self._lost_openings, self._is_open = None, document, 0, True
-            return document
+    def _reopen(self, deadline):
+        """Ends the current epoch, if there is one, and thereby settles the unresolved batch. Afterward the producer is
+        open, unless a named one has ended or an anonymous one must be replaced."""
+        self._is_open, state, unresolved = False, self._state, self._unresolved
+        if self._ended or not state:
+            self._unresolved = None
+            return
 
-        self._lost_openings += lost - 1
-        refusal = refusal_from(document)
-        if refusal.code == "fenced":
-            current = refusal.details
-            if self._has_fenced_itself(current, deadline):
-                self._adopt_epoch(current)
-                return self._open(deadline)
+        current, refusal = self._request_next_epoch(state, deadline)
+        outcome = unresolved and decide_outcome(state["epoch"], unresolved.details["sequence"], current)
+        if outcome in ("committed", "aborted"):
+            unresolved.is_committed = outcome == "committed"
 
-            # Otherwise the batch with that sequence number may be the other Log's.
-            if self._unresolved and current["last_sequence"] < self._unresolved.details["sequence"]:
-                self._unresolved.is_committed = False
-            self._fenced, self._unresolved = refusal, None
-
-        elif refusal.code == "not_found" and self._state:  # The cluster has dropped the producer.
+        if self._name and refusal:
+            self._ended, self._unresolved = refusal, None
+        elif not self._name and (refusal or outcome == "aborted"):
+            # The lookup of an anonymous batch states no epoch, so no other batch may get its number.
             self._state = self._unresolved = None
-            if not self._name:
-                return self._open(deadline)
-        raise refusal
+        else:
+            self._state, self._unresolved, self._is_open = current, None, True
 
-    def _adopt_epoch(self, current):
-        """Continues with the `current` epoch. A named producer's may still be another Log's, which can append at any
-        time, so the unresolved batch must be settled now and not by the next opening."""
-        last = current["last_sequence"]
-        state = {**self._state, "epoch": current["epoch"], "last_sequence": last}
-        if self._name:
-            state["adopted_at"] = last
+    def _request_next_epoch(self, state, deadline):
+        """Returns the cluster's statement for decide_outcome(), and the refusal if the producer cannot continue."""
+        # With `holder`, the cluster repeats its response if a lost attempt has already begun the next epoch.
+        query = {name: state[name] for name in ("id", "key", "epoch", "holder") if name in state}
+        status, document, _ = self.gateways.call("POST", "/v1/producers", query, deadline)
 
-        if self._unresolved:
-            self._unresolved.is_committed = last >= self._unresolved.details["sequence"]
-        self._unresolved, self._state = None, state
+        if status != 200:
+            refusal = refusal_from(document)
+            if refusal.code == "not_found":
+                return None, Refused("expired", f"producer {self._name or state['id']} was closed, or was evicted "
+                                     "while idle", "call resume() or take_over() to continue")
+            if refusal.code != "fenced":
+                raise refusal
+            if self._name:
+                return refusal.details, refusal
+            document = refusal.details  # Nobody else appends as an anonymous producer, so any new epoch will do.
 
-    def _has_fenced_itself(self, current, deadline):
-        """Returns True if this producer's own lost openings explain the `current` epoch and last sequence."""
-        if not self._name:
-            return True
-
-        new_epochs = current["epoch"] - self._state["epoch"]
-        new_batches = current["last_sequence"] - self._state["last_sequence"]
-        if new_epochs > self._lost_openings or new_batches > (self._unresolved is not None):
-            return False
-
-        if new_batches:  # Sending a committed sequence number again only compares the bytes.
-            state = {**self._state, "epoch": current["epoch"]}
-            status, document, _ = self.send(state, current["last_sequence"], self._body, self._options, deadline)
-            if is_temporary(status):
-                raise refusal_from(document)
-            if status != 200:
-                return False
-
-        self._lost_openings -= new_epochs
-        return True
+        # Only this Log may append in the new epoch, and has not done so yet.
+        return {**state, **document, "epoch_end": document["last_sequence"]}, None

@@ -298,11 +298,14 @@ class ReadTimeout(Refused, TimeoutError):
 
 
 class Unknown(Error):
-    """The append may have been committed, or may be committed later. Log.resolve() finds out."""
+    """The append may have been committed, or may be committed later. Log.resolve() finds out.
 
-    def __init__(self, why: str, producer: int, sequence: int, hint: str = "call Log.resolve()"):
+    `details` identifies the batch by its `producer` and `sequence`, and for a named producer also by its `epoch`."""
+
+    def __init__(self, why: str, producer: int, sequence: int, hint: str = "call Log.resolve()",
+                 epoch: int | None = None):
         super().__init__("unknown_outcome", f"the outcome of the append is unknown: {why}", hint,
-                         {"producer": producer, "sequence": sequence})
+                         {"producer": producer, "sequence": sequence} | ({"epoch": epoch} if epoch else {}))
         self._batch: dict[str, bool] = {}  # shared by the copies for all appends that were combined into the batch
         self._records: tuple[int, int] | None = None  # the offset and the number of this append's records in the batch
 

@@ -10,6 +10,7 @@ from client.python import raftd
 from tests.harness.cluster import TIMEOUT, main
 
 CASES = pathlib.Path(__file__).parents[2] / "support" / "lost_attempts.txt"
+PRODUCER_CASES = CASES.with_name("producer_outcomes.txt")
 TOPIC = raftd.Topic("t", 1, 2)
 CHANGES = {
     "set_cursor": lambda log: log.set_cursor("c", 1),
@@ -72,6 +73,16 @@ class Outcomes(unittest.TestCase):
         # Every attempt names the upload that the first lookup has found.
         _, paths = self.run_change("delete_checkpoint", ["lost", "success"])
         self.assertEqual(paths, ["/v1/checkpoints?name=a"] + ["/v1/checkpoints/1?name=a&id=7&incomplete=true"] * 2)
+
+    def test_batches_of_named_producers_have_the_shared_outcomes(self):
+        lines = [line for line in PRODUCER_CASES.read_text().splitlines() if line and not line.startswith("#")]
+        self.assertTrue(lines)
+        for line in lines:
+            epoch, sequence, *stated, expected = line.split()
+            fields = zip(("epoch", "last_sequence", "epoch_end"), stated, strict=True)
+            producer = {name: int(value) for name, value in fields if value != "-"} or None
+            with self.subTest(line):
+                self.assertEqual(raftd._producer.decide_outcome(int(epoch), int(sequence), producer), expected)
 
 
 if __name__ == "__main__":

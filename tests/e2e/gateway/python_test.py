@@ -307,61 +307,6 @@ class Outcomes(OneMember):
             self.assertEqual(caught.exception.code, "fenced")
         new.append("three")
 
-    def test_fenced_log_does_not_claim_successors_batch(self):
-        """A Log that reconnects must not report its successor's batch as its own, or take the name back."""
-        for name, appends in (("idle", False), ("busy", True)):
-            with LossyProxy(self.url) as lossy:
-                old, new = self.log(lossy.url, producer=name, timeout=2), self.log(producer=name)
-                old.append("before")
-                lossy.loses = "request"
-                with self.assertRaises(raftd.Unknown) as caught:
-                    old.append("lost")
-                if appends:
-                    with self.assertRaises(raftd.Unknown):  # its open requests are lost too, so the epoch stays
-                        old.resolve(caught.exception)
-                self.assertEqual(new.take_over(), 1)
-                if appends:
-                    new.append("another")
-                lossy.loses = ""
-                with self.assertRaises(raftd.Unknown if appends else raftd.Refused):
-                    old.resolve(caught.exception)
-                for lossy.loses in ("", "request", ""):  # a lost open request does not lift the fence
-                    with self.assertRaises(raftd.Refused) as caught:
-                        old.append("late")
-                    self.assertEqual(caught.exception.code, "fenced")
-                new.append("more")
-
-    @long_tier
-    def test_lost_open_does_not_hide_successors_batch(self):
-        """A lost open request explains the successor's epoch, and the successor appends just before that is adopted."""
-        with LossyProxy(self.url) as lossy:
-            old, new = self.log(lossy.url, producer="raced", timeout=2), self.log(producer="raced")
-            old.append("before")
-            lossy.loses = "request"
-            with self.assertRaises(raftd.Unknown) as caught:
-                old.append("lost")
-            with self.assertRaises(raftd.Unknown):
-                old.resolve(caught.exception)
-            new.take_over()
-            lossy.loses = ""
-
-            gateways = old._get_producer().gateways
-            call = gateways.call
-
-            def call_and_append(*arguments):
-                gateways.call = call
-                response = call(*arguments)
-                new.append("another")
-                return response
-
-            gateways.call = call_and_append
-            with self.assertRaises(raftd.Refused):
-                old.resolve(caught.exception)
-            with self.assertRaises(raftd.Refused) as caught:
-                old.append("lost")
-            self.assertEqual(caught.exception.code, "fenced")
-            self.assertEqual(old.take_over(), 2)
-
     def test_delayed_open_does_not_fence_producer(self):
         """A paused gateway executes an open request that another gateway has already completed."""
         for name in (None, "late"):
