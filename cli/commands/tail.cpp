@@ -46,6 +46,9 @@ constexpr size_t kOutputBufferBytes = 128u << 10;
 constexpr Duration kTopicPollInterval = milliseconds(500);
 constexpr Duration kIdleWait = seconds(1);  // longer than the default interval between pings
 
+/// How long a follower waits after the time of --to, because a record is committed somewhat later than its timestamp.
+constexpr uint64_t kCommitMarginMs = 1000;
+
 /// The range of records selected by --from, --to, -n and --count.
 struct TailRange {
     Scope scope;
@@ -208,6 +211,12 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
     return {};
 }
 
+/// Returns true if the log's clock, which may differ from this machine's, is known to have passed `time_ms`.
+bool has_log_passed(ClusterConnection& connection, uint64_t time_ms) {
+    const auto log = connection.admin.estimate_trim(Lsn{});
+    return log && log->time_ms > time_ms;
+}
+
 /// Says so if a read of the entire log reaches back to its start, but topics may have kept earlier records. Leaves
 /// errors other than outages to the tail.
 Result<void> note_earlier_topics(const Context& context, Client& client, const TailRange& range) {
@@ -268,6 +277,7 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
     if (!options.exec.empty()) {
         TRY(cursor, prepare_cursor(context, client, range.scope, options.cursor));
         range.exec_cursor = cursor;
+        if (range.to_ms != UINT64_MAX && has_log_passed(connection, range.to_ms)) range.options.follow = false;
     } else if (!options.cursor.empty()) {
         TRY(cursor, find_cursor(client, range.scope, options.cursor));
         range.from = cursor.position;
@@ -349,6 +359,8 @@ public:
 
             if (tail.has_ended()) {
                 if (const auto exit = reopen_or_end(tail)) return *exit;
+            } else if (has_reached_time_bound(tail)) {
+                is_done_ = true;
             } else if (!wait_for_records(tail)) {
                 return finish_output(ExitCode::success);
             }
@@ -395,6 +407,22 @@ private:
         if (!has_skipped) return fail_tail(*failure, nearest);
         tail = open_tail();
         return std::nullopt;
+    }
+
+    /// Returns true if a following tail has every record up to the time in --to. On a quiet log, no later record shows
+    /// that, so the end is fixed once the log's clock has passed that time.
+    bool has_reached_time_bound(const Tail& tail) {
+        if (!range_.options.follow || range_.to_ms == UINT64_MAX || !tail.is_caught_up()) return false;
+        if (!final_end_ && connection_.admin.now() >= next_clock_query_at_) {
+            if (has_log_passed(connection_, range_.to_ms + kCommitMarginMs)) {
+                const auto end = client_.locate(Location::end(), range_.scope.is_topic() ? range_.scope : Scope());
+                if (end) final_end_ = *end;
+            }
+            next_clock_query_at_ = connection_.admin.now() + kIdleWait;
+        }
+
+        // The queries may have received further records.
+        return final_end_ && tail.is_caught_up() && tail.last_position().value_or(Position{}) + 1 >= *final_end_;
     }
 
     /// Waits for activity or an interrupt. Returns false if a follower's reader has gone. Any other read continues
@@ -635,6 +663,8 @@ private:
     bool escape_;
     std::string output_;
     uint64_t printed_ = 0;
+    std::optional<Position> final_end_;  // no record from here on is within the time of --to
+    Instant next_clock_query_at_{};
     bool is_done_ = false;            // no more records will be printed
     bool has_written_ = false;        // some output has been written to stdout
     bool output_closed_ = false;      // a write to stdout has failed

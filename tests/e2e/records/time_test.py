@@ -5,7 +5,9 @@ import bisect
 import datetime
 import json
 import subprocess
+import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness.cluster import ENVIRONMENT, Cluster, main
 from tests.harness.tiers import long_tier
@@ -118,6 +120,24 @@ class TailByTime(TimedLog):
             self.assertIn(reason, done.stderr)
             self.assertIn("hint:", done.stderr)
         self.cluster.run("tail", "--from", "-1h", "--to", "-2h", check=2)
+
+    @long_tier
+    def test_follow_ends_when_a_quiet_log_has_passed_the_time(self):
+        with Cluster(1, gateways=0) as one:
+            one.run("append", "--topic", "order/1", "a")
+            one.run("append", "--topic", "other", "b")
+            stamp = json.loads(one.run("tail", "-n", 1, "-o", "jsonl").stdout)["timestamp_ms"]
+            for flags, expected in (((), "a\nb\n"), (("--topic", "order/1"), "a\n"), (("--topic", "order/*"), "a\n"),
+                                    (("--from", "end"), ""), (("--cursor", "c", "--exec", "cat"), "ab")):
+                self.assertEqual(one.run("tail", "-f", "--to", self.at(stamp), *flags).stdout, expected, flags)
+
+            # A later bound ends the command too, and includes what is appended before it.
+            bound = int(time.time() * 1000) + 3000
+            with ThreadPoolExecutor() as pool:
+                shown = pool.submit(one.run, "tail", "-f", "--topic", "order/*", "--to", self.at(bound))
+                one.run("append", "--topic", "order/2", "c")
+                one.run("append", "--topic", "other", "d")
+                self.assertEqual(shown.result().stdout, one.run("tail", "--topic", "order/*", "--to", self.at(bound)).stdout)
 
     def test_follow_from_future_time_skips_earlier_records(self):
         with Cluster(1) as one:
