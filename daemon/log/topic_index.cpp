@@ -59,6 +59,7 @@ PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn
         const Lsn begin = std::max(state::floor_of(topic, trim_point).lsn, topic.details.begin_lsn);
         if (begin >= topic.details.end_lsn) return;
         extent.begin = std::min(extent.begin, begin);
+        extent.end = std::max(extent.end, topic.details.end_lsn);
         extent.last_index = std::max(extent.last_index, topic.record.last_index);
     });
     return extent;

@@ -31,6 +31,7 @@ struct TopicRanges {
 struct PatternExtent {
     Lsn loss_end{};        // the maximum state::StartBounds::loss_end
     Lsn begin{};           // no live record has a lower LSN; at most the log's next LSN
+    Lsn end{};             // no live record has this LSN or a higher one
     Index last_index{};    // no live record is in a later entry
     Lsn compact_before{};  // the maximum state::PlanRow::compact_before
     uint64_t work = 0;     // see ApplyResult::work

@@ -119,6 +119,23 @@ uint64_t CursorLag::lag_of(TopicId topic, const state::Cursor& cursor) const {
     return end - std::min(end, cursor.position);  // a consumer group may commit an offset beyond the end
 }
 
+/// Refines lag_of() with what lookups have found.
+uint64_t CursorLag::reported_lag_of(const CursorId& id, const state::Cursor& cursor) const {
+    if (is_in_final_gap(id, cursor)) return 0;
+    const auto loss = losses_.find(cursor.read().pattern);
+    if (loss == losses_.end() || is_trimmed(id, cursor)) return lag_of(id.topic, cursor);
+
+    // The lag of a pattern ends at its last record, however far other topics have extended the log.
+    Lsn end = state_.point().lsn_next;
+    if (loss->second.has_few_topics) {
+        const PatternExtent extent = find_extent(state_, Pattern::parse(loss->first).value(), state_.trim_point());
+        end = std::max(extent.end, cursor.would_lose(extent.loss_end) ? extent.loss_end : Lsn{});
+    } else if (context_.now < loss->second.found_at + kLagReadInterval * 2) {
+        end = std::max(loss->second.records_end, is_before_loss_end(cursor) ? loss->second.end : Lsn{});
+    }
+    return end - std::min(end, as_lsn(cursor.position));
+}
+
 void CursorLag::describe(const CursorId& id, const state::Cursor& cursor, pb::CursorInfo& info) const {
     info.set_name(id.name);
     info.set_lsn(raw(cursor.position));
@@ -134,7 +151,7 @@ void CursorLag::describe(const CursorId& id, const state::Cursor& cursor, pb::Cu
     if (!cursor.read().pattern.empty())
         info.set_as_of(raw(cursor.has_loss() ? cursor.read().loss.deleted_at - 1 : state_.applied()));
 
-    info.set_lag_records(is_in_final_gap(id, cursor) ? 0 : lag_of(id.topic, cursor));
+    info.set_lag_records(reported_lag_of(id, cursor));
     if (info.lag_records() == 0) return info.set_lag_ms(0);
 
     // The lag in time is the age of the record at the cursor, which comes from the log buffer or from a sample.
@@ -208,7 +225,7 @@ void CursorLag::refresh_loss(const std::string& pattern) {
     Loss& loss = losses_[pattern];
     if (lookups_in_turn_ >= kQueuedLagReadsMax || context_.now < loss.found_at + kLagReadInterval) return;
     const PatternExtent extent = find_extent(state_, Pattern::parse(pattern).value(), state_.trim_point());
-    loss = {extent.loss_end, context_.now};
+    loss = {extent.loss_end, extent.end, extent.work < kTopicWorkPerLookup, context_.now};
     lookups_in_turn_ += extent.work / kTopicWorkPerLookup;
 }
 
@@ -535,6 +552,11 @@ void CursorLag::add_cursors(pb::Status& status) {
             refresh(id, *cursor);
             describe(id, *cursor, *status.add_slowest_cursors());
         }
+    // The survey knows only an upper bound on the lag of a pattern.
+    auto& slowest = *status.mutable_slowest_cursors();
+    std::stable_sort(
+        slowest.pointer_begin(), slowest.pointer_end(),
+        [](const pb::CursorInfo* a, const pb::CursorInfo* b) { return a->lag_records() > b->lag_records(); });
 
     for (const CursorId& id : survey_.trimmed) {
         const state::Cursor* cursor = cursors.find(id.topic, id.name);

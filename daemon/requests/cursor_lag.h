@@ -59,9 +59,10 @@ private:
         uint64_t round = 0;  // the round of cleaning that the files had finished before the read
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
-    /// The latest known PatternExtent::loss_end of a pattern.
+    /// The latest known PatternExtent::loss_end of a pattern, and the end of its records at that time.
     struct Loss {
-        Lsn end{};
+        Lsn end{}, records_end{};
+        bool has_few_topics = false;  // so few that each response can visit them again
         Instant found_at = kDistantPast;
     };
     /// The search for a dead record after the cursor of a pattern. PatternExtent::loss_end is only an upper bound, and
@@ -97,6 +98,7 @@ private:
     bool may_end_with_gap(TopicId topic) const;
     bool is_in_final_gap(const CursorId& id, const state::Cursor& cursor) const;
     uint64_t lag_of(TopicId topic, const state::Cursor& cursor) const;
+    uint64_t reported_lag_of(const CursorId& id, const state::Cursor& cursor) const;
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const state::Cursor& cursor) const;
     void refresh_loss(const std::string& pattern);

@@ -5,6 +5,7 @@ import unittest
 
 from tests.e2e.records.topics_test import append, background, objects, output_of_hint, tail
 from tests.harness.cluster import TIMEOUT, Cluster, main, until
+from tests.harness.tiers import long_tier
 
 ORDERS = ("--topic", "order/*")
 ECHO = ("--exec", "cat; echo")
@@ -25,6 +26,21 @@ class Patterns(unittest.TestCase):
         done = cluster.run(*arguments, check=False)
         self.assertEqual(done.returncode, code, f"{arguments}: {done.stderr}")
         return done
+
+    @long_tier
+    def test_other_topics_add_no_lag(self):
+        with Cluster(1, gateways=0) as cluster:
+            add_orders(cluster)
+            cluster.run("tail", *ORDERS, "--cursor", "c", *ECHO)
+            append(cluster, "other", 7, 8)
+            self.assertEqual([cursor(cluster, "c")[key] for key in ("lag_records", "lag_seconds")], [0, 0])
+            self.assertRegex(cluster.run("debug", "metrics").stdout, r'raftd_cursor_lag_records\{.*cursor="c".*\} 0\n')
+            cluster.run("tail", *ORDERS, "--cursor", "c", *ECHO)
+            append(cluster, "order/3", 9)
+            append(cluster, "other", 10)
+            self.assertIn(cursor(cluster, "c")["lag_records"], (1, 2, 3))
+            cluster.run("topic", "delete", "order/3", "--yes")
+            self.assertTrue(cursor(cluster, "c")["trimmed"])
 
     def test_reads(self):
         with Cluster(1, gateways=0) as cluster:
