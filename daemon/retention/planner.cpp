@@ -185,6 +185,7 @@ std::optional<pb::Command> Planner::decide() {
 /// have to set holds again, so only a deletion raises the gapless points until the rules are resumed.
 Lsn Planner::find_removable_end() const {
     const Lsn dirty_end = state_.cleaning().record().dirty_end;
+    if (dirty_end == Lsn{} || !waste_.may_exist()) return {};  // a hold can still start anywhere
     return state_.topic_retention().is_paused() ? std::min(dirty_end, waste_.deleted_end()) : dirty_end;
 }
 

@@ -99,6 +99,19 @@ void Waste::note_plan() {
     tally_.recent = {};
 }
 
+bool Waste::may_exist() const {
+    has_existed_ |= state_.cleaning().erasure().last_death != Index{} || state_.gapless_lsn() > Lsn{1};
+    if (has_existed_) return true;
+
+    // Only a later record of its topic supersedes a record. A topic's only record may still be a tombstone that
+    // expires.
+    state_.topics().visit({}, [this](const state::NamedTopic& topic) {
+        const uint64_t harmless_max = topic.details.policy.tombstone_ms == state::kForeverMs ? 1 : 0;
+        if (topic.details.has_gaps != 0 && topic.record.next_position - Position{1} > harmless_max) has_existed_ = true;
+    });
+    return has_existed_;
+}
+
 /// Returns the size of all archives since the genesis that precede the trim point.
 uint64_t Waste::count_trimmed_bytes() const {
     return state_.archives().find_mark(state_.retention().trim_index(state_.archives())).bytes_before;

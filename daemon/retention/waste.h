@@ -26,6 +26,9 @@ public:
     Lsn deleted_end() const { return tally_.deleted_end; }
     /// Returns false if no record was dead in the backup from which the cluster was restored.
     bool may_precede_genesis() const { return tally_.may_precede_genesis; }
+    /// Returns false if no record is dead and compaction cannot remove one either. Until it has returned true, takes
+    /// time for each topic.
+    bool may_exist() const;
     /// Returns the size of the archives that the trim point has passed since the last plan.
     uint64_t trimmed_bytes() const;
     /// Returns true if a round would free almost nothing, but could rewrite many of the `files`. Requires a plan, and
@@ -57,6 +60,7 @@ private:
     const state::State& state_;
     const Index genesis_;
     Tally tally_;
+    mutable bool has_existed_ = false;  // may_exist() has returned true
 };
 
 }  // namespace raftd::daemon

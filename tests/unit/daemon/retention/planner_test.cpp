@@ -151,6 +151,15 @@ TEST_F(Planning, HoldAndCheckpointKeepDeadRecordsAndRaiseAnAlarm) {
     EXPECT_EQ(state().gapless_lsn(), Lsn{9});
 }
 
+TEST_F(Planning, HoldCanStartAtTheFirstRecordUntilOneCanBeSuperseded) {
+    ASSERT_TRUE(rpc(fmt::format("change_rule {{ pattern: 't' tombstone_ms: {} }}", state::kForeverMs)).has_retained());
+    for (const Lsn gapless : {Lsn{1}, Lsn{3}}) {
+        add(topic);
+        harness.run_for(seconds(5));
+        EXPECT_EQ(state().gapless_lsn(), gapless);
+    }
+}
+
 TEST_F(Planning, TombstonesWaitForEveryMemberAndThenTheLogRests) {
     ASSERT_TRUE(rpc("change_rule { pattern: 't' tombstone_ms: 1 }").has_retained());
     add_batches(1);
