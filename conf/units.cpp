@@ -195,7 +195,8 @@ std::string default_client_address(HostPort peer) {
 
 std::optional<std::string_view> closest_match(std::string_view word, std::span<const std::string_view> candidates) {
     std::optional<std::string_view> best;
-    size_t best_distance = word.size() / 3 + 2;  // candidates at this distance or more are unrelated
+    // A typing error changes at most a third of a word. Anything further is another word, as "search" is to "start".
+    size_t best_distance = std::max<size_t>(word.size() / 3, 1) + 1;
     for (std::string_view candidate : candidates) {
         // Another number is another thing: whoever removes n4 does not mean n1.
         if (candidate != word && without_digits(candidate) == without_digits(word)) continue;

@@ -401,6 +401,11 @@ Result<RestoreSource> open_restore_source(const Context& context, const RestoreO
         TRY(acquired, BackupDirLock::acquire(real.string(), BackupDirLock::Mode::read));
         backup_lock.emplace(std::move(acquired));
     }
+    // A user may expect the cluster's own snapshots here, under a name such as `latest`.
+    if (!options.recover && !fs::exists(path, ec) && !ec)
+        return os_error(Errc::not_found, "cannot open " + options.from, ENOENT,
+                        "a restore reads a backup; check its path, or create one with raftctl snapshot save FILE");
+
     // Any other path that is not a directory is opened as a backup file. The exception is a missing path for `recover`,
     // whose error below explains what a data directory is.
     const bool is_file = !fs::is_directory(path, ec) && (!options.recover || !real.empty());

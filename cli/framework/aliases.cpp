@@ -31,7 +31,7 @@ constexpr Alias kAliases[] = {
     {"settings configure", "config show"},
     {"set update edit move", "set|config show"},
     {"check validate test", "check|verify|doctor"},
-    {"upgrade", "raise|feature raise"},
+    {"upgrade", "raise"},
     {"log journal", "logs"},
     {"stats monitor", "top"},
     {"explain diagnose", "why"},
@@ -64,6 +64,14 @@ constexpr Alias kAliases[] = {
     {"--no-progress", "--progress never"},
 };
 
+struct Advice {
+    std::string_view names, hint;
+};
+constexpr Advice kAdvice[] = {
+    {"upgrade update", "install the new version, then run raftctl restart --rolling"},
+    {"search grep find filter query", "raftctl tail -n all --with-lsn | grep TEXT"},
+};
+
 bool contains_word(std::string_view word, std::string_view words) {
     for (size_t pos = 0; pos <= words.size();) {
         const size_t end = std::min(words.find(' ', pos), words.size());
@@ -74,6 +82,12 @@ bool contains_word(std::string_view word, std::string_view words) {
 }
 
 }  // namespace
+
+std::string_view find_advice(std::string_view word) {
+    for (const Advice& advice : kAdvice)
+        if (contains_word(word, advice.names)) return advice.hint;
+    return {};
+}
 
 std::string resolve_alias(std::string_view word, const std::vector<std::string>& valid_names) {
     auto is_valid = [&valid_names](std::string_view replacement) {

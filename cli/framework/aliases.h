@@ -12,4 +12,8 @@ namespace raftd::cli {
 /// must append the next word of the command line to it.
 std::string resolve_alias(std::string_view word, const std::vector<std::string>& valid_names);
 
+/// Returns how to do what the unknown command `word` asks for, if no single command of raftctl does that. Otherwise
+/// returns an empty string.
+std::string_view find_advice(std::string_view word);
+
 }  // namespace raftd::cli

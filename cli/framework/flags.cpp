@@ -395,6 +395,9 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
     std::string message = fmt::format("{} `{}`", is_flag ? "unknown flag" : word_problem, name);
     std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
 
+    if (&command == this && !find_advice(name).empty())
+        return error(Errc::bad_input, message, std::string(find_advice(name)));
+
     const std::string suggestion = command.suggest(name, *this);
     if (!suggestion.empty())
         message += fmt::format(": did you mean {}{}?", suggestion, suggestion.ends_with(':') ? "PORT" : "");

@@ -7,7 +7,7 @@ import unittest
 
 from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl
 from tests.harness.helpers import commands, last_hint, run_hint, shell
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 
 def hint_of(done):
@@ -117,7 +117,7 @@ class Aliases(unittest.TestCase):
         "delete": "trim --help", "truncate --before 1": "trim --before 1", "prune": "trim --help",
         "compact": "snapshot take", "up": "start", "launch": "start", "down n9": "stop n9",
         "kill n9": "stop n9", "shutdown n9": "stop n9", "leader": "status", "elect": "transfer-leader",
-        "settings": "config show", "upgrade": "feature raise", "log": "logs", "stats": "top", "monitor": "top",
+        "settings": "config show", "log": "logs", "stats": "top", "monitor": "top",
         "help backup": "help snapshot save", "help member rm": "help member remove",
         "member join n9 --peer 127.0.0.1:1": "member add n9 --peer 127.0.0.1:1", "member ls": "member list",
         "cursor rm x": "cursor delete x", "topics": "topic list", "topic add x": "topic create x",
@@ -150,6 +150,13 @@ class Aliases(unittest.TestCase):
                                            stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT, check=False)
                     self.assertNotIn("unknown", again.stderr)
                     self.assertNotIn("--help", again.stderr)
+
+    @long_tier
+    def test_a_suggestion_does_the_job_that_was_asked(self):
+        for line, hint in (("upgrade", "restart --rolling"), ("search foo", "| grep"), ("grep foo", "| grep"),
+                           ("deploy", "help all"), ("snapshot restore latest new", "raftctl snapshot save")):
+            with self.subTest(line):
+                self.assertIn(hint, raftctl(*line.split(), check=False).stderr.split("hint: ")[1])
 
     def test_suggestion_keeps_cluster_flag(self):
         for line in (["--cluster", "demo", "ls"], ["ls", "--cluster=demo"], ["--cluster", "demo", "status", "--json"]):
