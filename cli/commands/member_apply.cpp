@@ -71,9 +71,8 @@ std::string rebase_hint(const DesiredState& desired) {
 
 /// Returns `cluster` without the blocks of members that have not been added, whose directories need not exist yet.
 LocatedCluster without_new_members(LocatedCluster cluster, const pb::MemberList& list) {
-    std::erase_if(cluster.spec->members, [&](const conf::MemberSpec& member) {
-        return member.id == NodeId{} && find_by_name(list, member.name) == nullptr;
-    });
+    std::erase_if(cluster.spec->members,
+                  [&](const conf::MemberSpec& member) { return find_by_name(list, member.name) == nullptr; });
     return cluster;
 }
 

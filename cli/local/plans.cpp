@@ -50,6 +50,25 @@ Result<void> check_stopped(const MemberProgram& program, const ProcessState& sta
     return error(Errc::conflict, program.subject() + " is still running", "raftctl stop && raftctl destroy");
 }
 
+/// Returns `member` with the ID of its directory, which is higher than the listed one if cluster.toml is from before a
+/// replacement. Fails if that replacement has moved the member to another directory.
+Result<LocalMember> follow_replacement(const Survey& survey, LocalMember member) {
+    const auto own = std::ranges::find(survey.on_disk, member.dir, &LocalMember::dir);
+    if (own == survey.on_disk.end() || member.spec.id == NodeId{}) return member;
+    member.spec.id = std::max(member.spec.id, own->spec.id);
+
+    for (const LocalMember& other : survey.on_disk) {
+        const bool is_successor = other.spec.name == member.spec.name && other.spec.id > member.spec.id;
+        if (!own->is_superseded || other.is_superseded || !is_successor) continue;
+        return error(
+            Errc::conflict,
+            fmt::format("{} is out of date: {} was replaced, and now has id = {} and data = {}; nothing was changed",
+                        survey.cluster.file, member.spec.name, other.spec.id, conf::toml_quote(other.spec.data)),
+            "raftctl member apply --rebase");
+    }
+    return member;
+}
+
 }  // namespace
 
 Result<StartPlan> plan_start(const Survey& survey, const std::vector<std::string>& names) {
@@ -60,7 +79,9 @@ Result<StartPlan> plan_start(const Survey& survey, const std::vector<std::string
     TRY(members, select_local_members(survey.cluster, survey.listed, names));
 
     StartPlan plan;
-    for (const LocalMember& member : members) {
+    for (LocalMember& member : members) {
+        TRY(current, follow_replacement(survey, member));
+        member = std::move(current);
         const DirFacts& facts = survey.facts(member);
         if (facts.access_error) return *facts.access_error;
         if (has_process(facts.daemon))

@@ -5,6 +5,7 @@
 
 #include "base/format.h"
 #include "base/layout.h"
+#include "base/shell_quote.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/framework/deadline.h"
@@ -140,11 +141,25 @@ private:
         return {};
     }
 
+    /// Says so if a replacement has other addresses than its predecessor, on which clients and firewalls may depend.
+    void warn_if_moved(const conf::MemberSpec& member) const {
+        const pb::MemberInfo* old = find_by_name(list_, member.name);
+        if (old == nullptr || old->peer() == member.peer) return;
+        print_warning(context_, fmt::format("the new {} listens on {} and {}, because {} or {} is not available",
+                                            member.name, member.peer, member.client, old->peer(), old->client()));
+        print_hint(context_,
+                   "to move it back afterward: " + shell_join({"raftctl", "member", "set", member.name, "--peer",
+                                                               old->peer(), "--client", old->client()}));
+    }
+
     /// Fills in the defaults of the edit's members, and checks that the resulting membership is allowed.
     Result<void> complete_edit() {
         TRY_VOID(check_environment());
+        const std::vector<conf::MemberSpec> requested = edit_.upserts;
         TRY(is_resumed, fill_member_defaults(cluster_, list_, edit_));
         is_resumed_ = is_resumed;
+        for (size_t i = 0; i < requested.size(); ++i)
+            if (requested[i].peer.empty()) warn_if_moved(edit_.upserts[i]);
 
         std::set<std::string> names;
         for (const pb::MemberInfo& member : list_.members())

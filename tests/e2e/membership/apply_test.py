@@ -59,6 +59,12 @@ class Apply(unittest.TestCase):
         return output
 
     @long_tier
+    def test_a_new_block_with_an_id_is_not_a_lost_disk(self):
+        with Cluster(1) as cluster:
+            File(cluster).add("n2", 20, 'data = "n2"', "id = 5")
+            self.assertNotIn("warning", self.apply(cluster, "--dry-run"))
+
+    @long_tier
     def test_grows_and_shrinks_by_editing_the_file(self):
         with Cluster(1) as cluster, Load(cluster) as load:
             file = File(cluster)

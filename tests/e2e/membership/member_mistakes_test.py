@@ -10,7 +10,7 @@ import unittest
 
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.directories import copy_directory
-from tests.harness.helpers import last_hint
+from tests.harness.helpers import last_hint, members
 from tests.harness.terminal import run_on_tty
 from tests.harness.tiers import long_tier
 
@@ -31,6 +31,36 @@ class Mistakes(unittest.TestCase):
 
     def assert_all_run(self, cluster):
         self.assertEqual([name for name in cluster.names if not cluster.alive(name)], [])
+
+    @long_tier
+    def test_restart_with_a_file_from_before_a_replacement_in_place(self):
+        cluster = self.cluster()
+        cluster.run("stop", "n3")
+        shutil.rmtree(cluster.dir / "n3" / "data")
+        self.assertNotIn("listens on", cluster.run("member", "replace", "n3", "--yes").stderr)
+        self.file.write_text(self.good)
+        cluster.run("restart", "n3")
+        cluster.run("wait", "healthy")
+
+    @long_tier
+    def test_restart_with_a_file_from_before_a_replacement_in_another_directory(self):
+        cluster = self.cluster()
+        cluster.run("member", "replace", "n3", "--yes")
+        self.file.write_text(self.good)
+        refusal = cluster.run("restart", "n3", check=7)
+        self.assertIn("cluster.toml is out of date: n3 was replaced", refusal.stderr)
+        self.assertFalse(cluster.alive("n3"))
+        cluster.run(*last_hint(refusal).split()[1:])
+        cluster.run("restart", "n3")
+
+    @long_tier
+    def test_a_replacement_says_that_its_ports_have_moved(self):
+        cluster = self.cluster()
+        before = members(cluster)["n3"]["client"]
+        output = cluster.run("member", "replace", "n3", "--yes").stderr
+        self.assertRegex(output, rf"the new n3 listens on \S+ and {members(cluster)['n3']['client']}")
+        cluster.run(*re.search("raftctl (member set .*)", output)[1].split())
+        self.assertEqual(members(cluster)["n3"]["client"], before)
 
     def test_typo_in_member_block_is_rejected(self):
         cluster = self.cluster()
