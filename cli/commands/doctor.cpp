@@ -162,6 +162,11 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
     findings.push_back({risk ? Verdict::warning : Verdict::good, member.spec.name,
                         dir + " is on " + mount->type + (risk ? ", which " + *risk : ""),
                         Json::object().add("type", mount->type).add("mount", mount->point)});
+    if (is_copied_on_write(*mount, dir))
+        findings.push_back(
+            {Verdict::warning, member.spec.name,
+             "overwriting the log needs free space (copy-on-write): if other programs fill the disks of a "
+             "majority, reads stop too; give the data its own file system"});
 }
 
 /// Checks the open file limit of the running member or, if it is stopped, the limit that it would inherit

@@ -1,14 +1,18 @@
 #include "cli/files/disk_probe.h"
 
 #include <fcntl.h>
+#include <linux/fiemap.h>
+#include <linux/fs.h>
 #include <poll.h>
 #include <signal.h>
+#include <sys/ioctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
+#include <filesystem>
 #include <sstream>
 
 #include "base/format.h"
@@ -21,6 +25,22 @@ namespace raftd::cli {
 namespace {
 
 constexpr size_t kProbeBlockBytes = 4096, kProbeBlocks = 256;
+
+/// Returns true if one of the first 256 extents of the file `path` also belongs to another file.
+bool has_shared_blocks(const std::string& path) {
+    constexpr uint32_t kExtentsMax = 256;
+    std::vector<uint64_t> buffer((sizeof(fiemap) + kExtentsMax * sizeof(fiemap_extent)) / sizeof(uint64_t));
+    auto* map = reinterpret_cast<fiemap*>(buffer.data());
+    map->fm_length = FIEMAP_MAX_OFFSET;
+    map->fm_extent_count = kExtentsMax;
+
+    const int file = ::open(path.c_str(), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    if (file < 0) return false;
+    const uint32_t count = ::ioctl(file, FS_IOC_FIEMAP, map) == 0 ? map->fm_mapped_extents : 0;
+    ::close(file);
+    return std::any_of(map->fm_extents, map->fm_extents + count,
+                       [](const fiemap_extent& extent) { return (extent.fe_flags & FIEMAP_EXTENT_SHARED) != 0; });
+}
 
 /// Runs in the child process. Writes an int64_t to `report_fd` for each sync: the latency in nanoseconds, or
 /// -errno on failure.
@@ -182,6 +202,17 @@ std::optional<std::string> durability_risk(const Mount& mount) {
                 "power failure",
                 option);
     return std::nullopt;
+}
+
+bool is_copied_on_write(const Mount& mount, const std::string& data_dir) {
+    constexpr std::string_view kTypes[] = {"btrfs", "zfs", "bcachefs", "nilfs2"};
+    if (std::ranges::count(kTypes, mount.type) != 0) return true;
+
+    // Old segments count too, because they are recycled.
+    std::error_code ec;
+    for (std::filesystem::directory_iterator file(data_dir + "/wal", ec), end; file != end; file.increment(ec))
+        if (file->is_regular_file(ec) && has_shared_blocks(file->path().string())) return true;
+    return false;
 }
 
 Duration recommend_election_timeout(Duration p999) {

@@ -37,6 +37,10 @@ std::optional<Mount> find_mount(std::string_view mountinfo, std::string_view rea
 /// warning is a phrase without a subject, such as "is in memory: ...".
 std::optional<std::string> durability_risk(const Mount& mount);
 
+/// Returns true if overwriting the log in `data_dir`, which is on `mount`, needs free space. That is the case on a
+/// copy-on-write file system, and while a reflink copy shares the blocks of a segment.
+bool is_copied_on_write(const Mount& mount, const std::string& data_dir);
+
 /// Returns the minimum recommended election timeout for a disk whose p99.9 sync latency is `p999`: ten times
 /// that latency, rounded up to a round number.
 Duration recommend_election_timeout(Duration p999);

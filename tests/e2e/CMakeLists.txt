@@ -3,9 +3,10 @@
 # smallest tier, and e2e.NAME.ci and e2e.NAME.long run the rest.
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
-set(groups browser clocks ext4 git kafka network node prometheus proxies pytest s3 shells strace)
+set(groups browser clocks cow ext4 git kafka network node prometheus proxies pytest s3 shells strace)
 set(need_browser dashboard follow_script gateway_tls.long kafka_listeners.long kcat.long proxy timeline)
 set(need_clocks clocks disk_format.ci mixed)
+set(need_cow copy_on_write)
 set(need_ext4 failed_disk full_disk power_loss transfers why.ci)
 set(need_git owners.long transfers upgrade)
 set(need_kafka confluent_kafka kafka kafka_clients kafka_frameworks kafka_net owners.long sharing.long)

@@ -34,11 +34,12 @@ def mount_skip_reason():
     return "" if os.environ.get(MARK) else "mounting requires root or a user namespace"
 
 
-def mount_image(image, at):
-    """Mounts an ext4 image through a loop device. Raises CalledProcessError if that fails.
+def mount_image(image, at, kind="ext4"):
+    """Mounts an image through a loop device. Raises CalledProcessError if that fails.
 
     noauto_da_alloc keeps ext4 from flushing a file that a program renames without syncing it."""
-    subprocess.run(["mount", "-o", "loop,noauto_da_alloc", image, at], check=True, capture_output=True)
+    options = "loop,noauto_da_alloc" if kind == "ext4" else "loop"
+    subprocess.run(["mount", "-o", options, image, at], check=True, capture_output=True)
 
 
 def unmount_without_writeback(image, at):
@@ -54,9 +55,9 @@ def unmount_without_writeback(image, at):
 
 
 def mount(kind, at, size_mib, work, mkfs_options=()):
-    """Mounts a new tmpfs or ext4 file system at `at`. Returns False if this machine cannot mount that kind.
+    """Mounts a new file system of the type `kind` at `at`. Returns False if this machine cannot mount that kind.
 
-    An ext4 file system is stored in `work`, in an image that is named after `at` and ends with `.image`."""
+    Any kind but tmpfs is stored in `work`, in an image that is named after `at` and ends with `.image`."""
     at.mkdir(parents=True, exist_ok=True)
     if kind == "tmpfs":
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs", at], check=True)
@@ -65,8 +66,9 @@ def mount(kind, at, size_mib, work, mkfs_options=()):
     with open(image, "wb") as file:
         file.truncate(size_mib * MIB)
     try:
-        subprocess.run(["mkfs.ext4", "-q", "-m", "0", *mkfs_options, image], check=True, capture_output=True)
-        mount_image(image, at)
+        reserve = ("-m", "0") if kind == "ext4" else ()
+        subprocess.run([f"mkfs.{kind}", "-q", *reserve, *mkfs_options, image], check=True, capture_output=True)
+        mount_image(image, at, kind)
     except (OSError, subprocess.CalledProcessError):
         return False
     return True
