@@ -257,7 +257,7 @@ const ObjectSchema kErasureSchema{
     {kErasureStateField,
      kObstaclesField,
      kErasureMembersField,
-     {"remnants", kObjects, "[]", "With `done`, what policies still keep, such as deleted keys.", kAlways,
+     {"remnants", kObjects, "[]", "With `done`, what topics and backups still keep.", kAlways,
       &kObstacleSchema},
      {"ticket", kString, R"("3f2a9c1e-12.2.all")", "Identifies the erasure; null if the leader is too old.", kNullable},
      {"progress", kInteger, "0", "A number that changes while the members work on the erasure."},

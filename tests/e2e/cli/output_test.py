@@ -188,7 +188,7 @@ class Streams(unittest.TestCase):
 
     def test_bench_stops_immediately_on_sigint(self):
         before = self.cluster.status()["commit_lsn"]
-        with subprocess.Popen(["raftctl", "bench", "append", "--warm-up", "1h"], cwd=self.cluster.dir,
+        with subprocess.Popen(["raftctl", "bench", "append", "--yes", "--warm-up", "1h"], cwd=self.cluster.dir,
                               env=ENVIRONMENT, text=True, stdout=subprocess.PIPE) as bench:
             until(lambda: self.cluster.status()["commit_lsn"] > before, "bench appends a record")
             bench.send_signal(signal.SIGINT)

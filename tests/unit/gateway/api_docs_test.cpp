@@ -45,8 +45,8 @@ must authenticate with a bearer token or a client certificate, each of which gra
 
 ```
 $ raftctl token create alice --permissions append+read   # prints the token only once
-$ curl --cacert clients-ca.pem --oauth2-bearer $(cat token) https://log.example.org:7301/v1/records
-$ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.example.org:7301/v1/records
+$ curl --cacert clients-ca.pem --oauth2-bearer $(cat token) https://log.example.org:7301/v1/status
+$ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.example.org:7301/v1/status
 ```
 
 - Each request below lists the permission that it requires. The gateway's own certificate also needs that permission.
