@@ -252,7 +252,10 @@ Result<GatewaySettings> load_gateway_settings(const std::string& path) {
 
 std::string make_signing_secret_line(const std::string& ca_key) {
     const std::string label(kSigningSecretLabel);
-    return label + hash_token(label + ca_key) + "\n";
+    // A copy of the key with other line endings must yield the same secret.
+    std::string input = label + ca_key;
+    std::erase(input, '\r');
+    return label + hash_token(input) + "\n";
 }
 
 std::string find_signing_secret(std::string_view key_file) {

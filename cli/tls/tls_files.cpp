@@ -42,6 +42,13 @@ std::string read_text_or_empty(const fs::path& file) {
     return text ? std::move(*text) : std::string();
 }
 
+/// Returns true if the PEM text `bundle` has `certificate`, however either of them breaks its lines.
+bool has_certificate(std::string bundle, std::string certificate) {
+    for (std::string* text : {&bundle, &certificate})
+        std::erase_if(*text, [](char c) { return c == '\r' || c == '\n' || c == ' ' || c == '\t'; });
+    return bundle.find(certificate) != std::string::npos;
+}
+
 KeyPair read_key_pair(const fs::path& dir, const std::string& name) {
     return {read_text_or_empty(dir / (name + ".pem")), read_text_or_empty(dir / (name + ".key"))};
 }
@@ -111,7 +118,10 @@ Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& 
 Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const std::string& name, const KeyPair& ca,
                            WrittenPaths& written) {
     const std::string file = name + ".pem";
-    if (read_text_or_empty(dir / file).find(ca.certificate) != std::string::npos) return {};
+    const Result<std::string> bundle = conf::read_text_file((dir / file).string());
+    if (!bundle && bundle.error().code == Errc::bad_input) return bundle.error();
+    if (bundle && has_certificate(*bundle, ca.certificate)) return {};
+
     TRY_VOID(builder.write_file(dir, file, ca.certificate));
     written.push_back((dir / file).string());
     return {};
@@ -481,7 +491,7 @@ static Result<void> reject_ca_of_replaced_cluster(const ClusterCas& cas, const f
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(member_dir / kTlsDir / layout::kReplacedTlsDir, ec)) {
         const std::string old_ca = read_text_or_empty(io::asio::member_tls_files(entry.path()).members_ca);
-        if (old_ca.find(cas.members.certificate) == std::string::npos) continue;
+        if (!has_certificate(old_ca, cas.members.certificate)) continue;
 
         const std::string dir = (cas.cluster_dir / kTlsDir / kCaDir).string();
         return error(Errc::conflict,
@@ -525,7 +535,7 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
 
     for (const auto& [member, member_dir] : members) {
         const std::string trusted = read_text_or_empty(member_dir / kTlsDir / (std::string(kMembersCaStem) + ".pem"));
-        setup.has_new_ca |= !trusted.empty() && trusted.find(cas.members.certificate) == std::string::npos;
+        setup.has_new_ca |= !trusted.empty() && !has_certificate(trusted, cas.members.certificate);
         TRY_VOID(
             ensure_certificate(builder, cas, member_holder(member_dir, spec, member), issue_options, setup.written));
         TRY_VOID(
