@@ -82,6 +82,8 @@ std::optional<std::string_view> take_record(std::string_view& input, int32_t off
 
     BatchSummary& summary = decoded.summary;
     summary.lacks_key |= !metadata.key;
+    if ((decoded.header.attributes & BatchHeader::kCompressionMask) != 0)
+        summary.compressed_record_bytes_max = std::max<uint64_t>(summary.compressed_record_bytes_max, record->size());
     if (const int64_t time_ms =
             record_time_ms(metadata, decoded.header.base_time_ms, static_cast<uint64_t>(kNoProducerTime));
         time_ms != kNoProducerTime) {

@@ -36,6 +36,7 @@ struct BatchHeader {
 /// The properties of a producer's batch that a topic's settings can restrict.
 struct BatchSummary {
     uint64_t bytes = 0;                                        // as the producer sent it
+    uint64_t compressed_record_bytes_max = 0;                  // after decompression; 0 if the batch is not compressed
     bool lacks_key = false;                                    // some record has no key
     int64_t time_min_ms = INT64_MAX, time_max_ms = INT64_MIN;  // of the records that have a timestamp
 };

@@ -162,6 +162,11 @@ struct SettingTable {
          .enforce = [](TopicConfig& config, std::string_view value) {
              config.batch_bytes_max_ = static_cast<int32_t>(integer_of(value));
          }},
+        {.name = "max.decompressed.message.bytes", .treatment = enforced, .type = int32, .default_value = "2147483639",
+         .min = 1, .broker_name = "max.decompressed.message.bytes",
+         .enforce = [](TopicConfig& config, std::string_view value) {
+             config.decompressed_bytes_max_ = static_cast<int32_t>(integer_of(value));
+         }},
         {.name = "message.timestamp.after.max.ms", .treatment = enforced, .type = int64, .default_value = kLongMax,
          .broker_name = "log.message.timestamp.after.max.ms",
          .enforce = [](TopicConfig& config, std::string_view value) { config.after_ms_max_ = integer_of(value); }},
@@ -478,6 +483,10 @@ Failure TopicConfig::check(const BatchSummary& batch, int64_t now_ms) const {
     if (std::cmp_greater(batch.bytes, batch_bytes_max_))
         return {ErrorCode::message_too_large,
                 fmt::format("the batch has {} bytes, but max.message.bytes is {}", batch.bytes, batch_bytes_max_)};
+    if (std::cmp_greater(batch.compressed_record_bytes_max, decompressed_bytes_max_))
+        return {ErrorCode::invalid_record,
+                fmt::format("a record has {} bytes, but max.decompressed.message.bytes is {}",
+                            batch.compressed_record_bytes_max, decompressed_bytes_max_)};
     if (is_compacted_ && batch.lacks_key)
         return {ErrorCode::invalid_record, "a compacted topic requires a key in every record"};
     if (before_ms_max_ != INT64_MAX && batch.time_min_ms < now_ms - before_ms_max_)

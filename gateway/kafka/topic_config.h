@@ -33,7 +33,7 @@ private:
     friend struct SettingTable;
 
     int64_t before_ms_max_ = INT64_MAX, after_ms_max_ = INT64_MAX;
-    int32_t batch_bytes_max_ = INT32_MAX;
+    int32_t batch_bytes_max_ = INT32_MAX, decompressed_bytes_max_ = INT32_MAX;
     bool is_compacted_ = false;
     Compression compression_ = Compression::none;
 };
