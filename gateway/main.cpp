@@ -351,6 +351,20 @@ Result<io::asio::AccessRules> load_access(const Arguments& arguments, const conf
     return rules;
 }
 
+/// Lowers the limits on connections to what the limit on open files allows. Otherwise the quotas would let streams take
+/// the last descriptor, and no new connection could be accepted, not even for an error or a health check.
+void fit_connection_limits(conf::GatewaySettings& settings, LogSink& log) {
+    constexpr uint32_t kReservedDescriptors = 128;  // several connections to each member, listeners and files
+    const uint64_t possible = io::asio::fit_to_descriptor_limit(settings.connections_max, kReservedDescriptors);
+    if (possible == settings.connections_max) return;
+
+    LogLine(log, LogLevel::warn, "connections_limited")("connections_max", possible)(
+        "hint", fmt::format("raise the limit on open files to {}", settings.connections_max + kReservedDescriptors));
+    for (uint64_t* limit : {&settings.caller_connections_max, &settings.caller_streams_max})
+        *limit = std::max<uint64_t>(*limit * possible / settings.connections_max, 1);
+    settings.connections_max = possible;
+}
+
 io::asio::HttpOptions http_options(const conf::GatewaySettings& settings, const io::asio::AccessRules& access) {
     const Error plaintext_error = error(Errc::bad_input, "this port requires TLS", "use https:// instead of http://");
     return {.connections_max = static_cast<uint32_t>(settings.connections_max),
@@ -582,6 +596,7 @@ int run(const Arguments& arguments, const Directories& directories) {
     loop_options.signals = loop_options.trims_heap = true;
     loop_options.tls = *keys;
     io::asio::Loop loop(loop_options, log);
+    fit_connection_limits(options->settings, log);
     io::asio::HttpServer http(loop, http_options(options->settings, *access));
     CertificateReloader certificate(http, options->settings, log);
     if (auto started = certificate.start(requires_auth); !started) return report_fatal(started.error());

@@ -1,6 +1,5 @@
 // RealNetwork: connecting, listening, connection limits and draining.
 #include <sys/epoll.h>
-#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -12,6 +11,7 @@
 
 #include "io/asio/directory.h"
 #include "io/asio/network.h"
+#include "io/asio/process.h"
 
 namespace raftd::io::asio {
 namespace {
@@ -29,11 +29,7 @@ bool is_peer(ConnClass kind) { return kind == ConnClass::peer_control || kind ==
 
 /// Returns the client connection limit, after reserving descriptors for files, peers and the next segment.
 uint32_t clients_max(const LoopOptions& options) {
-    rlimit limit{};
-    if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return options.connections_max;
-    uint64_t total = limit.rlim_cur;
-    uint64_t reserve = std::min<uint64_t>(options.reserved_descriptors, total / 2);
-    return static_cast<uint32_t>(std::min<uint64_t>(options.connections_max, total - reserve));
+    return static_cast<uint32_t>(fit_to_descriptor_limit(options.connections_max, options.reserved_descriptors));
 }
 
 CloseReason reason_of_connect(int error) {

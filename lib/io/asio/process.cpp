@@ -110,6 +110,12 @@ Result<void> raise_descriptor_limit() {
                  "raise the limit: ulimit -n 1024");
 }
 
+uint64_t fit_to_descriptor_limit(uint64_t wanted, uint32_t reserved) {
+    rlimit limit{};
+    if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return wanted;
+    return std::min<uint64_t>(wanted, limit.rlim_cur - std::min<uint64_t>(reserved, limit.rlim_cur / 2));
+}
+
 bool is_stderr_file(const std::string& path) {
     struct stat stderr_info {
     }, path_info{};

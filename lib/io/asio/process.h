@@ -58,6 +58,9 @@ private:
 void trim_heap();
 /// Raises the soft limit on open files to the hard limit. Fails with `failed` if the hard limit is too low.
 Result<void> raise_descriptor_limit();
+/// Returns how many of `wanted` connections fit within the limit on open files, if `reserved` descriptors, but at most
+/// half of them, are needed for other purposes.
+uint64_t fit_to_descriptor_limit(uint64_t wanted, uint32_t reserved);
 /// Returns true if standard error refers to the file at `path` and that file is a regular file.
 bool is_stderr_file(const std::string& path);
 /// Writes a file with plain system calls and ignores errors. Intended for a process that is about to abort.
