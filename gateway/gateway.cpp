@@ -35,7 +35,6 @@ std::optional<HttpError> check_parse_error(io::HttpParseError fault) {
 /// and only requests to this gateway.
 io::HttpHeaders dashboard_headers() {
     return {{"Content-Type", "text/html; charset=utf-8"},
-            {"Cache-Control", "no-cache"},
             {"Content-Security-Policy", std::string("default-src 'none'; script-src ") + kPageScript + "; style-src " +
                                             kPageStyle +
                                             "; connect-src 'self'; img-src data:; base-uri 'none'; "
@@ -293,6 +292,12 @@ void Gateway::on_request(io::HttpId id, const io::HttpRequest& request, Instant 
         return;
     }
 
+    // Some libraries send chunks even if there is no body, so only the first chunk tells.
+    if (!http_error && !request.body_bytes && !has_body(*parsed.route)) {
+        unsized_.emplace(id, request);
+        return http_.read_body(id);
+    }
+
     const bool is_cors_allowed = is_allowed_origin(request.header("origin"), settings_.origins);
     if (!http_.open(id, request, parsed.route, is_cors_allowed)) return;
 
@@ -370,6 +375,16 @@ HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, con
     }
 }
 
+/// Handles a request of `unsized_` as if it had declared the size of `chunk`.
+void Gateway::on_unsized_body(const io::HttpBodyChunk& chunk) {
+    auto waiting = unsized_.extract(chunk.id);
+    if (waiting.empty()) return;
+
+    waiting.mapped().body_bytes = chunk.bytes.size();
+    waiting.mapped().parse_error = chunk.parse_error;
+    on_request(chunk.id, waiting.mapped(), clock_.now());
+}
+
 void Gateway::dispatch_http_events() {
     io::HttpEvent event;
     while (http_.take_event(event)) {
@@ -377,7 +392,10 @@ void Gateway::dispatch_http_events() {
             on_request(incoming->id, incoming->request, clock_.now());
         } else if (auto* body = std::get_if<io::HttpBodyChunk>(&event)) {
             const auto it = handlers_.find(body->id);
-            if (it == handlers_.end()) continue;
+            if (it == handlers_.end()) {
+                on_unsized_body(*body);
+                continue;
+            }
 
             // An upload can last indefinitely, and no revocation reaches a gateway without a lease.
             if (it->second->needs_current_credential && !auth_->tokens.is_current()) {
@@ -391,6 +409,7 @@ void Gateway::dispatch_http_events() {
                 handlers_.erase(it);
             parked_.erase(closed->id);
             unverified_.erase(closed->id);
+            unsized_.erase(closed->id);
         }
     }
 }

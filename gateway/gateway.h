@@ -104,6 +104,7 @@ private:
     void end_streams(bool (*should_end)(const RequestHandler&), const std::string& why);
     void retry_unverified();
     void dispatch_http_events();
+    void on_unsized_body(const io::HttpBodyChunk& chunk);
     void on_request(io::HttpId id, const io::HttpRequest& request, Instant arrived_at);
     std::optional<HttpError> parse_and_authorize(const io::HttpRequest& request, ParsedRequest& parsed,
                                                  Instant arrived_at) const;
@@ -140,6 +141,7 @@ private:
     /// connection, so the server bounds their number.
     std::map<io::HttpId, std::pair<io::HttpRequest, Instant>> unverified_;
     Instant retry_unverified_at_ = kNever;
+    std::map<io::HttpId, io::HttpRequest> unsized_;  // chunked requests that are valid only if their body is empty
     std::optional<Error> failure_;
     uint32_t stop_requests_ = 0;
     Instant stop_deadline_{};

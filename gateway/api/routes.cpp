@@ -746,6 +746,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
         if (!match_path(route, path, into.path_param)) continue;
         if (route.method == method) into.route = &route;
         allow += (allow.empty() ? "" : ", ") + std::string(route.method);
+        if (route.method == "GET") allow += ", HEAD";
     }
 
     if (allow.empty()) return unknown_path_error(path);

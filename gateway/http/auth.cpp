@@ -137,8 +137,9 @@ std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_
     if (to_lower(header.substr(0, kBearer.size())) != kBearer)
         return unauthenticated_error("invalid Authorization header: expected `Bearer TOKEN`");
 
-    // A token often comes straight from a file.
-    const std::string_view token = strip_utf8_mark(header.substr(kBearer.size()));
+    // Several spaces may follow the scheme (RFC 9110, section 11.4). A token often comes straight from a file.
+    header.remove_prefix(std::min(header.find_first_not_of(' ', kBearer.size()), header.size()));
+    const std::string_view token = strip_utf8_mark(header);
     if (is_utf16(token)) return unauthenticated_error(fmt::format("the token {}", kUtf16Problem));
     Result<VerifiedToken> verified = auth.tokens.verify(token, arrived_at, allows_stale_tokens(parsed));
     if (!verified) return verification_error(verified.error());

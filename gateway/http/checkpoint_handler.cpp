@@ -345,7 +345,6 @@ private:
         context_.http.begin_response(id_, {200,
                                            {{"Content-Type", "application/octet-stream"},
                                             {"Content-Length", std::to_string(checkpoint_.size)},
-                                            {"Cache-Control", "no-store"},
                                             {"X-Content-Type-Options", "nosniff"},
                                             {"Raftd-Upto", std::to_string(raw(checkpoint_.upto))},
                                             {"Raftd-Sha256", to_hex(checkpoint_.sha256)}}});

@@ -53,7 +53,7 @@ HttpError unsupported_header_error(const std::string& name, const std::string& v
 
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed) {
     const bool accepts_body = has_body(*parsed.route);
-    if (!accepts_body && request.body_bytes.value_or(1) != 0)
+    if (!accepts_body && request.body_bytes.value_or(0) != 0)
         return bad_request("this request does not accept a body", "pass the parameters in the URL");
     if (parsed.route->method == "GET") return std::nullopt;  // HTTP lets a server disregard Range and validators.
 

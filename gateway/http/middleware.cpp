@@ -1,6 +1,7 @@
 #include "gateway/http/middleware.h"
 
 #include <algorithm>
+#include <charconv>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -46,11 +47,49 @@ std::optional<HttpError> check_stated_cluster(const io::HttpRequest& request, co
     return std::nullopt;
 }
 
+/// Removes the text up to the first `separator` outside of quotes from `list`. Returns that text without white space.
+std::string take_list_item(std::string_view& list, char separator) {
+    std::string item;
+    size_t at = 0;
+    for (bool is_quoted = false; at < list.size() && (is_quoted || list[at] != separator); ++at) {
+        if (list[at] != ' ' && list[at] != '\t') item += list[at];
+        if (list[at] == '"') is_quoted = !is_quoted;
+        if (is_quoted && list[at] == '\\' && at + 1 < list.size()) item += list[++at];
+    }
+    list.remove_prefix(std::min(at + 1, list.size()));
+    return item;
+}
+
+/// Returns the highest weight that the Accept headers give to one of `ranges` by name, or 0 (RFC 9110, section 12.5.1).
+double find_weight(const io::HttpRequest& request, std::initializer_list<std::string_view> ranges) {
+    double highest = 0;
+    for (const auto& [name, value] : request.headers) {
+        if (name != "accept") continue;
+        for (std::string_view list = value; !list.empty();) {
+            const std::string item = to_lower(take_list_item(list, ','));
+            std::string_view parameters = item;
+            if (std::ranges::count(ranges, take_list_item(parameters, ';')) == 0) continue;
+
+            double weight = 1;
+            while (!parameters.empty())
+                if (const std::string parameter = take_list_item(parameters, ';'); parameter.starts_with("q="))
+                    std::from_chars(parameter.data() + 2, parameter.data() + parameter.size(), weight);
+            highest = std::max(highest, weight);
+        }
+    }
+    return highest;
+}
+
 }  // namespace
 
 bool accepts_event_stream(const io::HttpRequest& request, const Route* route) {
-    return route != nullptr && (route->operation == Operation::read_records || route->operation == Operation::watch) &&
-           request.header("accept").find("text/event-stream") != std::string_view::npos;
+    if (route == nullptr || (route->operation != Operation::read_records && route->operation != Operation::watch))
+        return false;
+
+    // A wildcard never selects the stream, because most clients send one.
+    const double weight = find_weight(request, {"text/event-stream"});
+    return weight > 0 &&
+           weight >= find_weight(request, {"application/x-ndjson", "application/octet-stream", "application/*", "*/*"});
 }
 
 Middleware::RequestState* Middleware::find(io::HttpId id) {
@@ -287,7 +326,7 @@ void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, s
     if (request->accepts_event_stream && (response_head.status == 429 || response_head.status >= 500)) {
         // A temporary error reaches an EventSource as an empty stream, after which it reconnects. An error status would
         // close it permanently.
-        const io::HttpResponse retry{200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}};
+        const io::HttpResponse retry{200, {{"Content-Type", "text/event-stream"}}};
         if (!request->retry_id.empty()) body += "id: " + request->retry_id + "\n";
         server_.respond(id, with_common_headers(retry, *request), "retry: 1000\n: " + body + "\n");
     } else {

@@ -634,8 +634,7 @@ private:
         else if (query_.record_format.kind == FormatKind::json_lines)
             type = "application/x-ndjson";
 
-        io::HttpResponse response_head{
-            200, {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
+        io::HttpResponse response_head{200, {{"Content-Type", type}, {"X-Content-Type-Options", "nosniff"}}};
 
         if (topic_.id() != kNoTopic)
             response_head.headers.emplace_back("Raftd-Topic-Id", std::to_string(raw(topic_.id())));

@@ -164,9 +164,7 @@ class WatchHandler final : public RequestHandler {
 public:
     WatchHandler(Context& context, io::HttpId id, const std::string& caller)
         : RequestHandler(context, id), usage_(context.quotas, caller) {
-        context.http.begin_response(
-            id,
-            {200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}, {"X-Accel-Buffering", "no"}}});
+        context.http.begin_response(id, {200, {{"Content-Type", "text/event-stream"}, {"X-Accel-Buffering", "no"}}});
     }
 
     bool run(Instant now) override {

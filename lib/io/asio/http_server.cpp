@@ -131,6 +131,8 @@ void HttpServer::Connection::check_timeouts(Instant now) {
 HttpHeaders HttpServer::Connection::default_headers() {
     keep_alive &= parser.keep_alive() && !parser.is_http10() && streams.is_listening();
     HttpHeaders headers{{"Date", format_http_date(unix_ms(server.loop_.world().clock.wall()) / 1000)}};
+    // Without this header, a cache may reuse a response for as long as it likes (RFC 9111, section 4.2.2).
+    headers.emplace_back("Cache-Control", "no-store");
     if (!keep_alive) headers.emplace_back("Connection", "close");
     return headers;
 }

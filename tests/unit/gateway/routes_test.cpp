@@ -22,7 +22,7 @@ TEST(Routes, AreFoundByMethodAndPath) {
     EXPECT_EQ(describe_routing("DELETE", "/v1/cursors/a%2Fb"), "/v1/cursors/NAME a/b");
     EXPECT_EQ(describe_routing("GET", "/v1/records?from=@2026-11-20T10:00%2B01:00&follow&count=3"), "/v1/records");
     EXPECT_EQ(describe_routing("PATCH", "/v1/cursors/a"),
-              "405 method PATCH is not allowed for /v1/cursors/a; use GET, PUT, DELETE; ");
+              "405 method PATCH is not allowed for /v1/cursors/a; use GET, HEAD, PUT, DELETE; ");
 }
 
 // A silently ignored typo is hard to debug.
