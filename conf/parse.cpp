@@ -519,6 +519,13 @@ static size_t count_dots_in_keys(std::string_view text) {
 }
 
 std::optional<toml::table> parse_toml(std::string_view text, const std::string& path, ProblemReport& report) {
+    // A parsed value takes up to a hundred times the memory of its text.
+    constexpr size_t kTomlBytesMax = 256u << 10;
+    if (text.size() > kTomlBytesMax) {
+        report.add_at_top("the file is larger than " + format_bytes(kTomlBytesMax));
+        return std::nullopt;
+    }
+
     // toml++ recurses once for each dot in a key, and has no limit of its own.
     constexpr size_t kKeyDotsMax = 4096;
     if (count_dots_in_keys(text) > kKeyDotsMax) {

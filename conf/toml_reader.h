@@ -35,11 +35,12 @@ public:
     void add_unknown_keys(const toml::table& table, std::string_view prefix,
                           const std::vector<std::string_view>& known) {
         for (const auto& [key, node] : table) {
+            if (problems_.size() >= kProblemsMax) return;
             if (std::find(known.begin(), known.end(), key.str()) != known.end()) continue;
             std::string message = node.is_table() ? "unknown table" : "unknown setting";
             auto suggestion = closest_match(key.str(), known);
             if (suggestion) message += fmt::format("; did you mean {}{}?", prefix, *suggestion);
-            add_at(key.source(), std::string(prefix) + std::string(key.str()), message);
+            add_at(key.source(), fmt::format("{}{:.100}", prefix, key.str()), message);
         }
     }
     /// Sorts the problems by line number.
@@ -55,7 +56,10 @@ public:
     }
 
 private:
+    static constexpr size_t kProblemsMax = 100;  // a file with more is not a configuration file
+
     void add(const toml::source_position& position, const std::string& message, const std::string& hint) {
+        if (problems_.size() >= kProblemsMax) return;
         problems_.push_back({fmt::format("{}:{}:{}", path_, position.line, position.column), message, hint});
         problem_lines_.push_back(position.line);
     }

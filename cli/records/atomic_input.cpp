@@ -39,20 +39,30 @@ Result<void> AtomicInput::add(const DecodedRecord& line) {
             fmt::format("the atomic append is too large: it has at least {} bytes, but the limit for a batch is {}",
                         bytes_, limits_.batch_bytes_max));
 
-    records_.push_back({std::string(as_text(line.data)), std::string(as_text(line.metadata)), std::string(line.topic)});
-    if (!line.topic.empty()) topics_[Scope(line.topic).name()].is_written = true;
-    return {};
+    contents_.append(as_text(line.data)).append(as_text(line.metadata));
+    records_.push_back({static_cast<uint32_t>(line.data.size()), static_cast<uint32_t>(line.metadata.size())});
+    if (series_.empty() || series_.back().topic != line.topic) {
+        series_.push_back({std::string(line.topic)});
+        if (!line.topic.empty()) topics_[Scope(line.topic).name()].is_written = true;
+    }
+    series_.back().end = records_.size();
+    return check_counts();
+}
+
+/// Keeps endless input from exhausting the memory. encode() checks the exact limits.
+Result<void> AtomicInput::check_counts() const {
+    if (std::max(topics_.size(), series_.size()) <= kAtomicBatchesMax + kAtomicConditionsMax) return {};
+    return error(Errc::bad_input, Reason::too_large,
+                 fmt::format("an atomic append can have only {} batches and {} conditions", kAtomicBatchesMax,
+                             kAtomicConditionsMax),
+                 "each change of topic starts a batch, so group the lines by topic");
 }
 
 Result<void> AtomicInput::add_condition(const Scope& topic, Position position) {
     if (topic.id() == kNoTopic && position == Position{}) return {};
 
-    // An endless series of conditions must not exhaust the memory.
     Topic& known = topics_[topic.name()];
-    if (topics_.size() > kAtomicBatchesMax + kAtomicConditionsMax)
-        return error(Errc::bad_input, Reason::too_large,
-                     fmt::format("an atomic append can have only {} batches and {} conditions", kAtomicBatchesMax,
-                                 kAtomicConditionsMax));
+    TRY_VOID(check_counts());
 
     if (topic.id() != kNoTopic && known.id != kNoTopic && topic.id() != known.id)
         return error(Errc::bad_input,
@@ -79,8 +89,14 @@ Position AtomicInput::expected_position(const std::string& name) const {
 /// Returns the request with the IDs that are known so far.
 Result<client::EncodedBatch> AtomicInput::encode() const {
     client::PartEncoder encoder;
-    for (const view::InputRecord& record : records_)
-        encoder.add(named_scope(record.topic), as_bytes(record.data), as_bytes(record.metadata));
+    ByteView rest = as_bytes(contents_);
+    size_t next = 0;
+    for (const Series& series : series_)
+        for (const Scope topic = named_scope(series.topic); next < series.end; ++next) {
+            const RecordSizes& sizes = records_[next];
+            encoder.add(topic, rest.first(sizes.data), rest.subspan(sizes.data, sizes.metadata));
+            rest = rest.subspan(sizes.data + sizes.metadata);
+        }
     std::vector<client::EncodedBatch> parts = encoder.finish();
 
     for (const auto& [name, topic] : topics_) {

@@ -50,11 +50,24 @@ private:
         bool is_written = false;
     };
 
+    // A million empty records fit into one append, so a record must take little memory.
+    struct RecordSizes {
+        uint32_t data = 0, metadata = 0;
+    };
+    /// Adjacent records of one topic, up to but excluding the index `end`.
+    struct Series {
+        std::string topic;
+        size_t end = 0;
+    };
+
+    Result<void> check_counts() const;
     Result<client::EncodedBatch> encode() const;
 
     client::Limits limits_;
     Lsn expected_lsn_;
-    std::vector<view::InputRecord> records_;
+    std::string contents_;  // the data and the metadata of each record in turn
+    std::vector<RecordSizes> records_;
+    std::vector<Series> series_;
     std::map<std::string, Topic, std::less<>> topics_;
     uint64_t bytes_ = 0;  // a lower bound for the size of the request's body
 };

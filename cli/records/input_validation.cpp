@@ -5,6 +5,7 @@
 
 #include <set>
 
+#include "base/format.h"
 #include "base/record_metadata.h"
 #include "cli/records/input_files.h"
 #include "client/batch.h"
@@ -67,6 +68,12 @@ Result<void> check_decoded(const AppendFlags& options, RecordDecoder& decoder, K
 
         const std::optional<RecordMetadata> metadata = RecordMetadata::decode(record->metadata);
         if (metadata && metadata->key) topics.emplace(record->topic);
+
+        // No cluster can have more topics, and the set must not exhaust the memory.
+        constexpr size_t kTopicsMax = 100'000;
+        if (topics.size() > kTopicsMax)
+            return decoder.locate(error(Errc::bad_input, Reason::too_large,
+                                        fmt::format("the input has keys for more than {} topics", kTopicsMax)));
     }
 }
 

@@ -668,7 +668,8 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
     } else if (batch.record_bytes_max > limits.record_bytes_max) {
         message = "a record is too large: " + std::to_string(batch.record_bytes_max) + " bytes, but the limit is " +
                   std::to_string(limits.record_bytes_max);
-    } else if (batch.count > 1 && batch.body_bytes() > limits.batch_bytes_max) {
+    } else if (batch.body_bytes() > std::max(limits.batch_bytes_max, body_bytes_for(1, limits.record_bytes_max)) ||
+               (batch.count > 1 && batch.body_bytes() > limits.batch_bytes_max)) {
         message = "the batch is too large: " + std::to_string(batch.body_bytes()) + " bytes, but the limit is " +
                   std::to_string(limits.batch_bytes_max);
     } else {
