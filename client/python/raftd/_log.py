@@ -80,7 +80,8 @@ class Log(CheckpointMethods, RetentionMethods):
         *urls: One or more gateways of the cluster, which are tried in order. A gateway that hangs is left after about
             two seconds. `user:password@` in a URL is sent as Basic auth, for a proxy.
         producer: A name under which a program can resume after a crash. The Log that opened the name last owns it,
-            and an older Log gets Refused with the code `fenced`.
+            and an older Log gets Refused with the code `fenced`, or `expired` if the cluster has dropped the producer.
+            Only take_over() and resume() open the name again.
         timeout: How many seconds a call may spend without progress, including retries. The time does not count while
             the call transfers at least 8 KiB/s. It does count while the cluster replicates an upload, so large batches
             need a larger value if the links between the members are slow. It also counts while the call waits for
@@ -257,8 +258,9 @@ class Log(CheckpointMethods, RetentionMethods):
 
         Raises:
             Refused: The append was not committed and never will be.
-            Unknown: No gateway responds, the cluster has dropped the producer, or another Log has since appended
-                under the same name. An `unknown` that reports a repeated request is always raised again; read the
+            Unknown: No gateway responds, or the cluster has dropped the producer. The outcome also stays unknown if
+                other processes have appended under the name, and have either opened it more than 64 times or done so
+                below feature level 6. An `unknown` that reports a repeated request is always raised again; read the
                 log to find out whether that append was committed.
         """
         if not isinstance(unknown, Unknown):
