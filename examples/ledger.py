@@ -17,9 +17,13 @@ def transfer(log, transfer_id, source, target, amount):
     debit = raftd.NewRecord(str(-amount), key=transfer_id, topic=source)
     credit = raftd.NewRecord(str(amount), key=transfer_id, topic=target)
     while True:
-        records = list(log.tail(topic=log.create_topic(source)))
-        if any(record.key == transfer_id.encode() for record in records):
+        log.create_topic(source)
+        ledger = list(log.tail(topic="account/*"))
+        if earlier := [(record.topic, int(record.data)) for record in ledger if record.key == transfer_id.encode()]:
+            if earlier != [(source, -amount), (target, amount)]:
+                sys.exit(f"{transfer_id} is the ID of another transfer")
             return  # An earlier attempt succeeded.
+        records = [record for record in ledger if record.topic == source]
         if source != "account/bank" and sum(int(record.data) for record in records) < amount:
             sys.exit(f"{source} has insufficient funds")
         try:

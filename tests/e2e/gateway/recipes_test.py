@@ -236,6 +236,8 @@ class Recipes(unittest.TestCase):
         self.assertEqual(json.loads(self.run_example("ledger.py balances")), {"ann": 70, "bank": -100, "bob": 30})
         self.trim_log()
         self.run_example(f"{transfer} t2 ann bob 30")
+        for terms in ("ann bob 31", "ann eve 30", "bob ann 30", "bank eve 30"):
+            self.finish(self.start(f"{transfer} t2 {terms}"), "t2 is the ID of another transfer")
         self.race(f"{transfer} t3 ann bob 40", f"{transfer} t4 ann eve 40", "insufficient funds")
         self.finish(self.start(f"{transfer} t5 ann no//topic 1"), "no//topic")
         self.assertEqual(json.loads(self.run_example("ledger.py balances")),
