@@ -27,7 +27,7 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends ca-certificates git
           git config --system safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - name: Build
@@ -36,7 +36,7 @@ jobs:
         run: |
           tar -xf build-release/packages/*.tar.gz -C /tmp --strip-components 1
           test "$(/tmp/bin/raftd --version)" = "raftd ${GITHUB_REF_NAME#v}"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: debian-${{ matrix.debian }}
           path: build-release/packages/${{ matrix.files }}
@@ -49,7 +49,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
       - name: Compute the checksums

@@ -39,7 +39,7 @@ jobs:
           apt-get update
           apt-get install -y --no-install-recommends ca-certificates git
           git config --system safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0  # The upgrade test builds an earlier commit, and the mutants depend on the last one.
           persist-credentials: false
