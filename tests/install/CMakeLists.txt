@@ -59,6 +59,9 @@ raftd_add_test(install.subproject long
         --build-generator Ninja --build-noclean --build-target append
         --build-options -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} -DCMAKE_CXX_FLAGS=-O0 -DRAFTD_DEBUG_INFO=0)
 
+raftd_add_test(install.newest long START_EARLY NEEDS clients newest
+    COMMAND ${python} ${here}/newest_test.py ${PROJECT_BINARY_DIR}/newest PROPERTIES TIMEOUT 7200)
+
 # These tests run scripts/package on the current preset.
 string(REPLACE ${PROJECT_SOURCE_DIR}/build- "" preset ${PROJECT_BINARY_DIR})
 foreach(name package machines)
