@@ -209,7 +209,6 @@ std::string impersonation_hint() {
 }
 
 bool become_user(const User& user) {
-    ::close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC);  // do not leak root's descriptors
     return ::setgroups(user.groups.size(), user.groups.data()) == 0 && ::setgid(user.group) == 0 &&
            ::setuid(user.id) == 0;
 }

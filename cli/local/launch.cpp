@@ -93,7 +93,9 @@ struct Supervision {
     ::dup2(log_fd, STDOUT_FILENO);
     ::dup2(log_fd, STDERR_FILENO);
     // Inherited descriptors would make the daemon hold a calling script's locks and keep its pipes open.
-    ::close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC);
+    constexpr int kReport = STDERR_FILENO + 1;
+    if (report != kReport) ::dup3(report, kReport, O_CLOEXEC);
+    ::closefrom(kReport + 1);
 
     // An ignored signal would stay ignored after the exec. init_process() has already unblocked all signals.
     struct sigaction default_action {};
@@ -110,7 +112,7 @@ struct Supervision {
     };
     if (is_prepared && (!supervision || tie_to_parent())) exec_args.exec();
     int code = errno;
-    [[maybe_unused]] ssize_t written = ::write(report, &code, sizeof code);
+    [[maybe_unused]] ssize_t written = ::write(kReport, &code, sizeof code);
     ::_exit(127);
 }
 

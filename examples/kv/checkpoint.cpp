@@ -62,7 +62,7 @@ void Uploader::start(const Store& store, Lsn upto, Lsn last_known) {
     if (::getppid() != parent) ::_exit(1);
     // Close the inherited connections, which would otherwise stay open after the parent closes them.
     const int result_fd = ::dup2(pipe_fds[1], 3);
-    ::close_range(4, ~0U, 0);
+    ::closefrom(4);
     uint64_t newest = 0;
     auto opened = Client::open(options_);
     if (opened) {

@@ -1,12 +1,15 @@
 """Tests the output conventions that all commands share: JSON, --quiet, terminals and write errors."""
 
 import contextlib
+import ctypes
+import errno
 import json
 import os
 import pathlib
 import pty
 import shlex
 import signal
+import struct
 import subprocess
 import tempfile
 import unittest
@@ -180,11 +183,22 @@ class Streams(unittest.TestCase):
         self.cluster.run("retention", "set", "--records", "off")
 
     def test_daemon_inherits_no_file_descriptors(self):
-        with tempfile.TemporaryFile() as own:
-            subprocess.run(["raftctl", "restart"], cwd=self.cluster.dir, env=ENVIRONMENT, pass_fds=[own.fileno()],
-                           capture_output=True, timeout=TIMEOUT, check=True)
-            daemon = pathlib.Path(f"/proc/{self.cluster.pid('n1')}/fd")
-            self.assertNotIn(os.fstat(own.fileno()).st_ino, [file.stat().st_ino for file in daemon.iterdir()])
+        def lack_close_range():
+            """Makes the system call fail, as on an old kernel."""
+            load, jump_if_equal, give_back, close_range = 0x20, 0x15, 0x06, 436
+            steps = [(load, 0, 0, 0), (jump_if_equal, 0, 1, close_range), (give_back, 0, 0, 0x50000 | errno.ENOSYS),
+                     (give_back, 0, 0, 0x7FFF0000)]
+            program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+            prctl, set_no_new_privileges, set_seccomp, filter_mode = ctypes.CDLL(None).prctl, 38, 22, 2
+            assert prctl(set_no_new_privileges, *map(ctypes.c_ulong, (1, 0, 0, 0))) == 0
+            assert prctl(set_seccomp, filter_mode, struct.pack("HP", len(steps), ctypes.addressof(program)), 0, 0) == 0
+
+        for prepare in (lack_close_range, None):
+            with tempfile.TemporaryFile() as own:
+                subprocess.run(["raftctl", "restart"], cwd=self.cluster.dir, env=ENVIRONMENT, pass_fds=[own.fileno()],
+                               preexec_fn=prepare, capture_output=True, timeout=TIMEOUT, check=True)
+                daemon = pathlib.Path(f"/proc/{self.cluster.pid('n1')}/fd")
+                self.assertNotIn(os.fstat(own.fileno()).st_ino, [file.stat().st_ino for file in daemon.iterdir()])
 
     def test_bench_stops_immediately_on_sigint(self):
         before = self.cluster.status()["commit_lsn"]
