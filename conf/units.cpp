@@ -198,6 +198,8 @@ std::optional<std::string_view> closest_match(std::string_view word, std::span<c
     // A typing error changes at most a third of a word. Anything further is another word, as "search" is to "start".
     size_t best_distance = std::max<size_t>(word.size() / 3, 1) + 1;
     for (std::string_view candidate : candidates) {
+        // The distance is at least the difference of the lengths, and a huge word must not cost a huge table.
+        if (word.size() >= candidate.size() + best_distance) continue;
         // Another number is another thing: whoever removes n4 does not mean n1.
         if (candidate != word && without_digits(candidate) == without_digits(word)) continue;
 
