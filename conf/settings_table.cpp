@@ -236,8 +236,7 @@ std::string render_settings_page() {
         "when the member receives that signal.\n\n"
         "Durations are strings such as `\"150ms\"`, `\"2s\"` or `\"5m\"`. Sizes are strings such as "
         "`\"512\"`, `\"64KiB\"` or `\"1MiB\"`.\n\n"
-        "`raftd.toml` is limited to 64 KiB, and the keys of a settings file to 4,096 dots in total. A named pipe or a "
-        "device\ncannot serve as a settings file.\n";
+        "A settings file has [limits](#input-limits), and cannot be a named pipe or a device.\n";
 
     std::string_view section = "-";
     for (const Setting& setting : kTable) {

@@ -360,7 +360,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The consumer {{ $labels.cursor }} of {{ $labels.cluster }} is over 5 minutes or a million records behind
+            The consumer{{ with $labels.cursor }} {{ . }}{{ end }} of {{ $labels.cluster }} is over 5 minutes or a
+            million records behind
           description: "Run `raftctl cursor list` repeatedly to see whether the consumer is catching up."
           runbook_url: runbook.md#a-consumer-is-behind
   # These rules use metrics that do not come from raftd. The chart omits them.

@@ -160,9 +160,8 @@ END
 ```
 
 Each line has the fields that a read returns, so the output of a read is valid input. Only `lsn`, `position` and
-`timestamp_ms` are ignored, because the cluster assigns them. Keys and headers count toward the size of a batch, and the
-headers of one record may take 64 KiB. The limit for a line is four thirds of `record_bytes_max` plus 96 KiB, so use
-`data_base64` for a large record whose text needs many escapes.
+`timestamp_ms` are ignored, because the cluster assigns them. Lines, keys and headers have
+[limits](settings.md#input-limits).
 
 A line with a `topic` goes to that topic, which is created if missing. Other lines go to the request's `topic`, if any.
 
