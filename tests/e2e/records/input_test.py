@@ -103,6 +103,17 @@ class Input(unittest.TestCase):
         self.request("/v1/records", TRANSFER.encode())
         self.assertEqual(self.data(), ["plain", '{"amount":5000}', *TRANSFER.split(), TRANSFER])
 
+    @long_tier
+    def test_a_sequence_stores_a_json_document_but_no_condition(self):
+        producer = json.loads(self.request("/v1/producers", method="POST")[1])
+        target = "/v1/records?producer={id}&key={key}&epoch={epoch}&sequence=1".format(**producer)
+        for body in TRANSFER, json.dumps([{"topic": "ann", "topic_id": 1}], indent=2):
+            status, text = self.request(target, body.encode())
+            self.assertEqual((status, "add format=jsonl" in text), (400, True), text)
+
+        document = '{"data":"a"}\n{"topic_id":1}'
+        self.assertEqual((self.request(target, document.encode())[0], self.data()), (200, [document]))
+
     def test_the_condition_of_an_empty_input_is_checked(self):
         self.cluster.run("append", "--topic", "one", "x")
         for flags, code in (("--topic one --expect-position 99", 7), ("--topic one --expect-position 2", 0),
@@ -271,6 +282,21 @@ class Input(unittest.TestCase):
 
 class Files(unittest.TestCase):
     @long_tier
+    def test_tls_init_keeps_bundles_and_secrets_from_windows(self):
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            tls, authority = cluster.dir / "n1/tls", cluster.dir / "tls/authority"
+            bundle = tls / "members-ca.pem"
+            text = (bundle.read_text() + (authority / "clients-ca.pem").read_text()).replace("\n", "\r\n")
+            gateway_key = (tls / "gate.key").read_text()
+            (authority / "clients-ca.key").write_text((authority / "clients-ca.key").read_text(), newline="\r\n")
+
+            for encoding, code in ("utf-8", 0), ("utf-16", 2):
+                bundle.write_bytes(text.encode(encoding))
+                cluster.run("tls", "init", check=code)
+                self.assertEqual(bundle.read_bytes(), text.encode(encoding))
+            self.assertEqual((tls / "gate.key").read_text(), gateway_key)
+
+    @long_tier
     def test_settings_certificates_and_tokens_from_windows(self):
         with Cluster(1, start=False) as cluster:
             def check_file(name, *command):
@@ -303,7 +329,7 @@ class Files(unittest.TestCase):
             with raftd.Log(url, token=f"\ufeff{token}\r\n", ca=ca) as log:
                 self.assertEqual(list(log.topics()), [])
             for mark, status, words in ((BOM, 200, "topics"), (codecs.BOM_UTF16_LE, 401, "UTF-16")):
-                found = fetch_url(url + "/v1/topics", headers={"Authorization": b"Bearer " + mark + token.encode()},
+                found = fetch_url(url + "/v1/topics", headers={"Authorization": b"Bearer  " + mark + token.encode()},
                                   context=ssl.create_default_context(cafile=ca))
                 self.assertEqual((found[0], words in found[1]), (status, True), found)
 

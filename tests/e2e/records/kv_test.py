@@ -13,6 +13,7 @@ import tempfile
 import time
 import unittest
 
+from tests.e2e.security.local_users_test import FRIEND, STRANGER, acting_as, requires_root
 from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, stop_processes_in, until
 from tests.harness.kv_cluster import EXAMPLES, Client, Kvd, Link, kv, merged
 from tests.harness.linearizable import NEVER, Op, first_contradiction, linearizable
@@ -243,6 +244,22 @@ class Server(unittest.TestCase):
         for program in ("kvd", "kv"):
             reported = subprocess.run([EXAMPLES / program, "--help"], capture_output=True, text=True, check=True)
             self.assertIn(f"{program} --", reported.stdout)
+
+    @requires_root
+    def test_another_user_is_served_only_if_listed(self):
+        def request(server, **command):
+            with acting_as(STRANGER):
+                link = Link(server.address)
+            self.addCleanup(link.close)
+            return link.request(key="a", **command)
+
+        private = self.start()
+        kv(private.address, "set", "a", "secret")
+        for server in private, self.start("--users", FRIEND):
+            for command in {"op": "get"}, {"op": "delete"}:
+                self.assertIn(f"only with --users {STRANGER}", request(server, **command).get("error", ""))
+        for users in f"{FRIEND},{STRANGER}", "*":
+            self.assertEqual(request(self.start("--users", users), op="get"), {"ok": True, "value": "secret"})
 
     def test_invalid_input_gets_descriptive_error(self):
         link = Link(self.start().address)

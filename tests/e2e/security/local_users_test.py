@@ -115,6 +115,21 @@ class LocalUsersTest(unittest.TestCase):
 
 
 class Ports(LocalUsersTest):
+    def test_the_metrics_of_a_stranger_have_no_names_but_show_the_largest_lag(self):
+        with KafkaCluster(1) as cluster:
+            cluster.run("append", "--topic", "secret-topic", "a", "b", "c")
+            for name, position in ("secret-a", 3), ("secret-b", 1), ("secret-c", 2):
+                cluster.run("cursor", "set", name, position, "--topic", "secret-topic")
+            kafka_wire.Client(cluster.brokers()).call("JoinGroup", "secret-group", 3_600_000, 1000, "", "instance",
+                                                      "consumer", [["range", b""]], group="secret-group")
+
+            lag = 'raftd_cursor_lag_records{cluster="demo",member="n1"'
+            until(lambda: lag + ',cursor="secret-b",topic="secret-topic"} 3\n' in request(0, "/metrics")[1], "the lag")
+            self.assertIn('group="secret-group"', request(0, "/metrics")[1])
+            metrics = request(STRANGER, "/metrics")[1]
+            self.assertEqual(re.findall(r'.*(?:secret|client=").*', metrics), [])
+            self.assertIn(lag + "} 3\n", metrics)
+
     def test_every_port_refuses_a_stranger(self):
         with KafkaCluster(1) as cluster:
             cluster.run("append", "secret")

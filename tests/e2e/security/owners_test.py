@@ -1,6 +1,7 @@
 """Tests that one application or credential cannot take what belongs to another: records, cursors and checkpoints. Also
 tests that a removed member's gateway loses its access."""
 
+import contextlib
 import json
 import re
 import shutil
@@ -11,7 +12,7 @@ import urllib.request
 
 from client.python import raftd
 from tests.e2e.membership.upgrade_test import OLD, using
-from tests.harness import release
+from tests.harness import kafka_wire, release
 from tests.harness.cluster import TIMEOUT, Cluster, main, raftctl, until
 from tests.harness.kafka import KafkaCluster, import_confluent_kafka
 from tests.harness.tiers import long_tier
@@ -140,6 +141,51 @@ class Owners(unittest.TestCase):
         member.commit(member.poll(TIMEOUT), asynchronous=False)
         member.close()
         assert_denied(commit, second, 6)
+
+    def test_a_reader_cannot_join_or_disturb_the_group_of_another(self):
+        unknown_member, denied = 25, 30
+        host, port = self.cluster.bootstrap().split(":")
+        tokens = {name: self.token(name, "read") for name in ("owner", "intruder")}
+
+        def call(name, api, *fields):
+            """Returns the error codes and the fields of the response."""
+            def attempt():
+                errors = set()
+                context = ssl._create_unverified_context()
+                with contextlib.closing(kafka_wire.Connection((host, int(port)), context)) as connection:
+                    connection.authenticate(tokens[name], errors)
+                    response = connection.call(api, ["shop", *fields], errors)
+                return not errors & kafka_wire.RETRIABLE and (errors, response)
+
+            return until(attempt, f"a response to {api}")
+
+        def join(name):
+            return call(name, "JoinGroup", 3_600_000, 1000, "", "instance", "consumer", [["range", b""]])
+
+        def assert_protected(member):
+            self.assertEqual(join("intruder")[0], {denied})
+            for api, *fields in (("Heartbeat", *member), ("SyncGroup", *member, []), ("LeaveGroup", [member[1:]]),
+                                 ("OffsetCommit", *member, [["t", [[0, 5, -1, ""]]]])):
+                self.assertEqual(call("intruder", api, *fields)[0], {unknown_member}, api)
+            self.assertEqual(call("owner", "Heartbeat", *member)[0], set())
+
+        # The members own the group until the first commit.
+        _, generation, _, _, member_id, _ = join("owner")[1]
+        member = generation, member_id, "instance"
+        self.assertEqual(call("owner", "SyncGroup", *member, [[member_id, b""]])[0], set())
+        assert_protected(member)
+        self.assertEqual(call("owner", "OffsetCommit", *member, [["t", [[0, 1, -1, ""]]]])[0], set())
+        assert_protected(member)
+
+        # The offsets keep it afterward, and a cursor in another topic is no way in.
+        self.assertEqual(call("owner", "LeaveGroup", [member[1:]])[0], set())
+        self.cluster.run("append", "--topic", "u", "a")
+        self.assertEqual(call("intruder", "OffsetCommit", -1, "", "", [["u", [[0, 1, -1, ""]]]])[0], {denied})
+        self.assertEqual(self.status_of(tokens["intruder"], "PUT", "/v1/cursors/kafka%2Fshop?topic=u&position=1"), 403)
+        self.assertEqual(join("intruder")[0], {denied})
+
+        self.cluster.run("cursor", "set", "kafka/shop", 1, "--topic", "t")
+        self.assertEqual(join("intruder")[0], set())
 
 
 class Checkpoints(unittest.TestCase):

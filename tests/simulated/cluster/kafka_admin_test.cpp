@@ -106,17 +106,15 @@ TEST_F(SimKafkaAdmin, IncrementalChangesAreAtomicAndWriteOnlyWhatIsNew) {
     EXPECT_EQ(alter("t", {{"cleanup.policy", "delete", Operation::subtract}}), none);
     EXPECT_EQ(describe("t", "cleanup"), "cleanup.policy=compact*");
     const Index applied = state(leader()).applied();
-    const std::pair<ConfigEdit, ErrorCode> kRefused[] = {
-        {{"cleanup.policy", "compact", Operation::subtract}, invalid_config},
-        {{"cleanup.policy", "shred"}, invalid_config},
-        {{"retention.ms", "1", Operation::append}, invalid_config},
-        {{"retention.ms", "-2"}, invalid_config},
-        {{"delete.retention.ms", "-1"}, invalid_config},
-        {{"segment.bytes", "1G"}, invalid_config},
-        {{"message.timestamp.type", "LogAppendTime"}, invalid_config},
-        {{"no.such.setting", {}, Operation::remove}, invalid_config},
-        {{"retention.ms"}, invalid_request},
-        {{"retention.ms", "1", Operation{4}}, invalid_request}};
+    const std::pair<ConfigEdit, ErrorCode> kRefused[] = {{{"cleanup.policy", "shred"}, invalid_config},
+                                                         {{"retention.ms", "1", Operation::append}, invalid_config},
+                                                         {{"retention.ms", "-2"}, invalid_config},
+                                                         {{"delete.retention.ms", "-1"}, invalid_config},
+                                                         {{"segment.bytes", "1G"}, invalid_config},
+                                                         {{"message.timestamp.type", "LogAppendTime"}, invalid_config},
+                                                         {{"no.such.setting", {}, Operation::remove}, invalid_config},
+                                                         {{"retention.ms"}, invalid_request},
+                                                         {{"retention.ms", "1", Operation{4}}, invalid_request}};
     for (const auto& [edit, error] : kRefused)
         EXPECT_EQ(alter("t", {{"retention.bytes", "6"}, edit}), error) << edit.name;
     EXPECT_EQ(alter("t", {{"cleanup.policy", {}, Operation::remove}, {"cleanup.policy", "delete", Operation::append}}),
@@ -130,6 +128,13 @@ TEST_F(SimKafkaAdmin, IncrementalChangesAreAtomicAndWriteOnlyWhatIsNew) {
     EXPECT_EQ(state(leader()).applied(), applied);
     EXPECT_EQ(alter("t", {{"cleanup.policy", {}, Operation::remove}}), none);
     EXPECT_EQ(stored("t:1"), state::TopicSettings{5});
+}
+
+TEST_F(SimKafkaAdmin, AnEmptyCleanupPolicyKeepsEverything) {
+    EXPECT_EQ(alter("t", {{"cleanup.policy", ""}, {"retention.ms", "5"}}), none);
+    EXPECT_EQ(describe("t", "cleanup") + describe("t", "retention.ms"), "cleanup.policy=*retention.ms=5*");
+    const state::TopicTable& topics = state(leader()).topics();
+    EXPECT_EQ(topics.describe(topics.find("t")->id)->details.policy, state::TopicPolicy{UINT64_MAX});
 }
 
 TEST_F(SimKafkaAdmin, DescribeConfigsReportsThePolicyInForce) {

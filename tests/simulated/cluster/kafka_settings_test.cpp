@@ -2,6 +2,7 @@
 // something other than what was set, or than what happens.
 #include <fstream>
 
+#include "gateway/kafka/compression.h"
 #include "gateway/kafka/topic_config.h"
 #include "tests/simulated/cluster/kafka_fixture.h"
 
@@ -14,6 +15,11 @@ using Configs = std::vector<ConfigValue>;
 
 std::string timed_batch(int64_t time_ms) {
     return seal({.base_time_ms = time_ms, .record_count = 1}, encode_records({"v"}));
+}
+
+std::string gzip_batch(const std::string& value) {
+    return seal({.attributes = static_cast<int16_t>(Compression::gzip), .record_count = 1},
+                compress(Compression::gzip, encode_records({value})));
 }
 
 std::string tombstone_batch() {
@@ -109,6 +115,13 @@ TEST_F(SimKafkaSettings, EverySettingReadsBackAndTakesEffectOrIsRefused) {
           [&](Name t) {
               return produce(t, make_batch({"v"})) == none &&
                      produce(t, make_batch({std::string(50, 'v')})) == message_too_large;
+          }}},
+        {"max.decompressed.message.bytes",
+         {"40",
+          [&](Name t) {
+              const std::string large(50, 'v');
+              return produce(t, gzip_batch("v")) == none && produce(t, make_batch({large})) == none &&
+                     produce(t, gzip_batch(large)) == invalid_record;
           }}},
         {"message.timestamp.after.max.ms",
          {"1000",

@@ -376,7 +376,10 @@ TEST_F(ClientAppend, SizesAreCheckedBeforeSending) {
     std::vector<ByteView> two{as_bytes(at_limit), as_bytes("z")};
     session->submit(EncodedBatch::encode(two));
     submit("after");
-    ASSERT_TRUE(wait_for(4));
+    const ByteView data = as_bytes("v"), huge_metadata = as_bytes(too_large);
+    session->submit(EncodedBatch::encode({&data, 1}, {&huge_metadata, 1}));
+    ASSERT_TRUE(wait_for(5));
+    EXPECT_EQ(completed[4].refusal, Refusal::too_large);
     EXPECT_EQ(completed[0].outcome, Outcome::committed);
     EXPECT_EQ(completed[1].outcome, Outcome::refused);
     EXPECT_EQ(completed[1].error->code, Errc::bad_input);
