@@ -25,6 +25,8 @@ namespace {
 
 /// Once standard output has been closed, the command fails after the input has been idle this long.
 constexpr Duration kClosedOutputIdleTimeout = seconds(1);
+/// A file without a known writer is complete once it has not changed for this long.
+constexpr Duration kQuietFileTime = seconds(1);
 
 RecordDecoder::Options make_decoder_options(const AppendFlags& options, const client::Limits& limits) {
     return {.format = options.format(),
@@ -199,7 +201,7 @@ private:
 
             const Result<ByteView> chunk = file.read();
             if (!chunk) return outcomes_.on_input_error(chunk.error());
-            if (file.has_ended()) return finish_file(path);
+            if (file.has_ended()) return finish_file(file, path);
 
             bytes_read_ += chunk->size();
             decoder_.feed(*chunk);
@@ -218,14 +220,28 @@ private:
     }
 
     /// Appends the record that the end of the input `path` terminates, if there is one.
-    void finish_file(const std::string& path) {
+    void finish_file(const InputFile& file, const std::string& path) {
         // A file that is still growing can end inside a record. Once that part was committed, the finished input would
         // differ from the log, and no run could resume. A record that is only skipped does no harm.
         const bool lacks_delimiter = decoder_.finish();
         const bool is_only_compared = producer_.is_skipping() || producer_.has_atomic_append();
-        if (lacks_delimiter && producer_.is_resuming() && !is_only_compared)
+        if (lacks_delimiter && !is_only_compared && may_be_unfinished(file, path))
             return outcomes_.on_input_error(unfinished_record_error(path, options_.format().framing));
         add_records();
+    }
+
+    /// Returns true if a named producer must assume that the input `path`, which has ended, will be continued.
+    bool may_be_unfinished(const InputFile& file, const std::string& path) {
+        if (producer_.is_resuming()) return true;
+        if (options_.producer.empty() || !is_regular_input(path)) return false;
+
+        // Some writers show only by their next write.
+        const Instant deadline = admin_.now() + kQuietFileTime;
+        while (!file.is_being_written()) {
+            if (!file.was_modified_within(kQuietFileTime) || admin_.now() >= deadline || should_stop()) return false;
+            poll_once(-1);
+        }
+        return true;
     }
 
     /// Appends the records that the decoder has. Those before an invalid one are still appended.
@@ -471,7 +487,7 @@ void add_append(Command& raftctl) {
 
     command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,
                        "look up the outcome of a batch after exit code 5, instead of appending; accepts a "
-                       "range such as 17:42-45, and the @ suffix of the hint, which detects reused numbers");
+                       "range such as 17:42-45, and the hint's @CLUSTER/EPOCH, which detects reused numbers");
 }
 
 }  // namespace raftd::cli

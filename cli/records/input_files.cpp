@@ -6,6 +6,8 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <chrono>
+#include <csignal>
 
 #include "base/format.h"
 
@@ -53,6 +55,25 @@ Result<ByteView> InputFile::read() {
     const std::string_view chunk(buffer_.data(), static_cast<size_t>(count));
     TRY_VOID(check_terminal_input(fd_, chunk));
     return as_bytes(chunk);
+}
+
+bool InputFile::is_being_written() const {
+    // Linux grants the file's owner a read lease only if there is no writer. A writer that arrives before the lease is
+    // released causes a signal, which must be one that is ignored.
+    ::fcntl(fd_, F_SETSIG, SIGURG);
+    if (::fcntl(fd_, F_SETLEASE, F_RDLCK) != 0 && errno == EAGAIN) return true;
+    ::fcntl(fd_, F_SETLEASE, F_UNLCK);
+
+    struct stat st {};
+    return ::fstat(fd_, &st) == 0 && st.st_size > ::lseek(fd_, 0, SEEK_CUR);
+}
+
+bool InputFile::was_modified_within(Duration time) const {
+    struct stat st {};
+    if (::fstat(fd_, &st) != 0) return false;
+    const auto modified_at =
+        std::chrono::system_clock::from_time_t(st.st_mtim.tv_sec) + std::chrono::nanoseconds(st.st_mtim.tv_nsec);
+    return std::chrono::system_clock::now() < modified_at + std::chrono::milliseconds(time.ms());
 }
 
 Result<ByteView> InputFile::read_at(uint64_t offset, uint64_t bytes_max) {

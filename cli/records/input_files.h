@@ -27,6 +27,10 @@ public:
     Result<ByteView> read();
     /// Returns true once read() has reached the end.
     bool has_ended() const { return has_ended_; }
+    /// Returns true if a regular file, which has ended, has grown since, or if it is known to be open for writing.
+    bool is_being_written() const;
+    /// Returns true if the file was modified within `time`.
+    bool was_modified_within(Duration time) const;
     /// Returns up to `bytes_max` bytes of a regular file from `offset` on, without affecting the position of read().
     Result<ByteView> read_at(uint64_t offset, uint64_t bytes_max);
 
@@ -42,7 +46,7 @@ bool is_regular_input(const std::string& path);
 /// Returns a `bad_input` error if a file is unreadable or is a directory, so that the command can fail before
 /// appending anything.
 Result<uint64_t> total_input_bytes(const std::vector<std::string>& files);
-/// Returns the error for input that ends without the delimiter of its last record, which --resume therefore holds back.
+/// Returns the error for input that ends without the delimiter of its last record, which is therefore held back.
 /// `path` is the input file, or "-" for standard input.
 Error unfinished_record_error(const std::string& path, Framing framing);
 /// Prints a hint about --file if one of `records` is the name of an existing file. Users may expect `raftctl

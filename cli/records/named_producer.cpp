@@ -6,15 +6,25 @@
 #include "cli/records/topic_scope.h"
 
 namespace raftd::cli {
+namespace {
+
+/// Returns a command that shows the records of `batch`, which may be null.
+std::string command_to_show(const client::BatchInfo* batch) {
+    if (batch == nullptr || batch->first_lsn == Lsn{}) return "raftctl tail";
+    return fmt::format("raftctl tail --from {} --count {} -o jsonl", batch->first_lsn, batch->count);
+}
+
+}  // namespace
 
 Result<void> NamedProducer::open(const Scope& topic) {
     const auto info = client_.open_producer();
     if (!info) return explain_failure(info.error(), fmt::format("cannot open producer {}: ", options_.producer));
 
     // A job that is run again reads its file from the start. A pipe or an argument usually has new records instead.
-    is_resuming_ = options_.resume || (info->records > 0 && std::ranges::any_of(options_.files, is_regular_input));
+    const bool is_new = info->records == 0 && !info->is_uncertain;
+    is_resuming_ = options_.resume || (!is_new && std::ranges::any_of(options_.files, is_regular_input));
     // Resuming compares the input with all records of the producer, so it cannot continue a second input.
-    can_resume_ = is_resuming_ || (info->records == 0 && !info->is_uncertain);
+    can_resume_ = is_resuming_ || is_new;
     if (is_resuming_) return resume(*info, topic);
 
     if (info->records > 0)
@@ -30,11 +40,10 @@ Result<void> NamedProducer::resume(const ProducerInfo& info, const Scope& topic)
     if (info.is_uncertain)
         return error(
             Errc::conflict,
-            fmt::format(
-                "cannot resume: the cluster no longer knows how many records {} "
-                "has appended, because the producer was dropped or the cluster was "
-                "restored with --to; to append the entire input, omit --resume and pass the input on standard input",
-                options_.producer),
+            fmt::format("cannot resume: the cluster no longer knows how many records {} "
+                        "has appended, because the producer was dropped or the cluster was "
+                        "restored with --to; pass the records that the log lacks on standard input, without --resume",
+                        options_.producer),
             "raftctl tail");
 
     // The checksums of the latest batches will show whether this run has the same input.
@@ -59,6 +68,9 @@ Result<void> NamedProducer::resume(const ProducerInfo& info, const Scope& topic)
     skipper_ = ResumeSkipper(info.records, std::move(batches));
     print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer,
                                      options_.has_plain_lines() ? "line" : "record", info.records + 1));
+    if (skipper_.unchecked() > 0)
+        print_note(context_, fmt::format("only the last {} of the {} skipped records can be compared with the input",
+                                         info.records - skipper_.unchecked(), info.records));
     return {};
 }
 
@@ -126,30 +138,20 @@ Result<void> NamedProducer::compare_atomic(AtomicInput& input) {
         return {};
     }
 
-    // The append may be committed nevertheless, so the hint must not repeat it under another name.
-    Error failure = error(
-        Errc::bad_input, fmt::format("{} has already appended {}, which are not exactly this input, or whose topic was "
-                                     "recreated since; a new input needs a new producer",
-                                     options_.producer, format_count(resumed_records_, "record")));
-    if (resumed_batches_.empty() || resumed_batches_.front().first_lsn == Lsn{}) return failure;
-    const client::BatchInfo& latest = resumed_batches_.front();
-    failure.hint = fmt::format("raftctl tail --from {} --count {} -o jsonl", latest.first_lsn, latest.count);
-    return failure;
+    return error(Errc::bad_input,
+                 fmt::format("{} has already appended {}, which are not exactly this input, or whose topic was "
+                             "recreated since; a new input needs a new producer",
+                             options_.producer, format_count(resumed_records_, "record")),
+                 command_to_show(resumed_batches_.empty() ? nullptr : &resumed_batches_.front()));
 }
 
 /// Completes the error for an input that differs from the earlier one. No record has been appended yet.
 Error NamedProducer::mismatch_error(Error failure) const {
     // Without --resume, the producer would count both inputs, and could never resume either.
-    failure.message += "; a new input, such as a rotated file, needs a new producer";
-
-    // Suggest the same command with another producer name.
-    Context renamed = context_;
-    std::vector<std::string>& words = renamed.arguments;
-    for (size_t i = 1; i < words.size() && words[i] != "--"; ++i) {  // the words after `--` are records
-        const bool is_name = words[i - 1] == "--producer" && words[i] == options_.producer;
-        if (is_name || words[i] == "--producer=" + options_.producer) words[i] += "-2";
-    }
-    failure.hint = command_line(renamed);
+    failure.message +=
+        "; a new input, such as a rotated file, needs a new producer; of a changed input, pass that "
+        "producer only the records that the log lacks";
+    failure.hint = command_to_show(skipper_.next_batch());
     return failure;
 }
 

@@ -9,8 +9,8 @@
 
 namespace raftd::cli {
 
-/// Until open() is called, behaves like a producer that has nothing to skip and cannot resume. Each function that fails
-/// because the input differs from the earlier one suggests another producer.
+/// Until open() is called, behaves like a producer that has nothing to skip and cannot resume. If the input differs
+/// from the earlier one, no error suggests an append, because the two may still have records in common.
 class NamedProducer {
 public:
     NamedProducer(const Context& context, const AppendFlags& options, ClusterConnection& connection)

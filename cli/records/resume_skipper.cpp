@@ -26,6 +26,7 @@ std::optional<uint64_t> compute_checksum(const std::vector<view::InputRecord>& r
 ResumeSkipper::ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches)
     : records_(records), compared_(records), batches_(std::move(batches)) {
     for (const client::BatchInfo& batch : batches_) compared_ -= std::min<uint64_t>(compared_, batch.count);
+    unchecked_ = compared_;
 }
 
 std::string ResumeSkipper::describe_shortfall(const std::string& producer) const {

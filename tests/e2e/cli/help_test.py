@@ -239,13 +239,7 @@ class Hints(unittest.TestCase):
 
     def test_hints_leave_arguments_alone_that_contain_flags(self):
         with Cluster(1, gateways=0) as cluster:
-            cluster.run("append", "--producer", "job", "one", "two")
-            (cluster.dir / "a --producer job").write_text("other\n")
-            done = cluster.run("append", "--file", "a --producer job", "--producer", "job", "--resume", check=2)
-            self.assertIn("hint: raftctl append --file 'a --producer job' --producer job-2 --resume\n", done.stderr)
-            others = "--resume --key --producer=k -- --producer=job --producer job"
-            done = cluster.run("append", "--producer=job", *others.split(), check=2)
-            self.assertIn(f"hint: raftctl append --producer=job-2 {others}\n", done.stderr)
+            cluster.run("append", "one", "two")
             cluster.run("append", "--topic", "end", "one")
             done = cluster.run("trim", "--before", "end", "--topic", "end", check=2)
             self.assertIn("hint: raftctl trim --before 2 --topic end --yes\n", done.stderr)

@@ -110,6 +110,30 @@ class RollingUpgrade(unittest.TestCase):
             self.new("verify", "--deep")
             self.assertNotIn("state_mismatch", "".join(map(self.log_of, self.cluster.names)))
 
+    def test_a_job_that_the_old_version_interrupted_resumes(self):
+        with using(OLD):
+            self.cluster = cluster = self.enterContext(Cluster(1))
+        lines = [f"line {number}" for number in range(1, 30_001)]
+        (cluster.dir / "input").write_text("\n".join(lines) + "\n")
+        job = ["append", "--producer", "job", "--resume", "--file", "input", "--batch", "1", "--in-flight", "64"]
+
+        def interrupt(programs):
+            """The job cannot finish, because its LSNs would not fit into the pipe."""
+            with subprocess.Popen([programs / "raftctl", *job], cwd=cluster.dir, env=ENVIRONMENT, pipesize=4096,
+                                  stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+                self.assertTrue(process.stdout.readline())
+                process.kill()
+
+        interrupt(OLD)
+        self.upgrade("n1")
+        interrupt(NEW)
+        interrupt(OLD)
+        until(lambda: self.new("feature", "raise", check=False).returncode == 0, "the raise")
+        interrupt(OLD)
+        self.assertEqual(self.new(*job).stdout.split()[-1], str(len(lines)))
+        self.assertEqual([record for _, record in cluster.records("n1")], lines)
+        self.new("verify", "--deep")
+
     def upgrade(self, name):
         self.old("stop", name)
         self.new("start", name)

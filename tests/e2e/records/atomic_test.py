@@ -158,20 +158,19 @@ class AtomicAppend(unittest.TestCase):
             cluster.kill("n1")
             cluster.run("start")
             self.assertEqual(done.returncode, 5, done.stderr)
-            self.assertRegex(last_hint(done), r"append --resolve \d+:2@\w{8}\.2$")
+            self.assertRegex(last_hint(done), r"append --resolve \d+:2@\w{8}/2$")
 
-            # The hints must settle the outcome without appending anything.
+            # The hint must settle the outcome without appending anything.
             resolve = last_hint(done).split()[1:]
-            follow(last_hint(cluster.run(*resolve, check=5)).split("`")[1], cluster.dir)
-            self.assertIn("pending", cluster.run(*resolve, check=5).stdout)
+            self.assertIn("aborted", cluster.run(*resolve, check=6).stdout)
             self.assertEqual(read(cluster), [(None, "earlier")])
 
             # The next run reuses the sequence number, which must not make the lost batch look committed.
             cluster.run("append", "--producer", "used", "next")
-            reused = cluster.run(*resolve, check=5)
-            self.assertEqual(follow(last_hint(reused).split("`")[1], cluster.dir).stdout, "next\n")
-            next_run = resolve[-1].replace(".2", ".4")
+            self.assertIn("aborted", cluster.run(*resolve, check=6).stdout)
+            next_run = resolve[-1].replace("/2", "/4")
             self.assertEqual(cluster.run("append", "--resolve", next_run).stdout, "committed at LSN 2\n")
+            self.assertIn("remove a suffix", cluster.run("append", "--resolve", next_run.replace("/", "."), check=2).stderr)
 
     @long_tier
     def test_a_restored_cluster_does_not_resolve_a_batch_of_the_original(self):
@@ -188,7 +187,7 @@ class AtomicAppend(unittest.TestCase):
             cluster.run("append", "--producer", "used", "first")
             cluster.run("append", "--producer", "used", "second")
             suffix = last_hint(done).rpartition(":")[2]
-            self.assertIn("another cluster", cluster.run("append", "--resolve", f"used:{suffix}", check=5).stderr)
+            self.assertIn("another cluster", cluster.run("append", "--resolve", f"2:{suffix}", check=5).stderr)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ import threading
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
-from tests.harness.helpers import run_hint
 from tests.harness.tiers import fast_tier, long_tier
 
 
@@ -235,12 +234,6 @@ class ExactlyOnce(unittest.TestCase):
                 subprocess.run(hint, shell=True, check=True)
                 self.assertEqual(cluster.run(*command, "--resume").stdout, "3\n")
                 self.assertEqual(cluster.run("tail", "--topic", form).stdout, "one\ntwo\nthree\n")
-
-            # The hint for a rotated file appends it once, and can be repeated.
-            file.write_text("rotated\0")
-            hint = cluster.run(*command, "--resume", check=2).stderr.rpartition("hint: ")[2]
-            outputs = [run_hint(hint, cluster.dir).stdout for _ in range(2)]
-            self.assertEqual(outputs, ["4\n", ""])
 
             # The last record needs no delimiter if it is already committed, or if the format has none.
             cluster.run("append", "--producer", "whole", stdin="one\ntwo")

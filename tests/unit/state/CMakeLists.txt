@@ -5,6 +5,7 @@ raftd_add_unit_tests(state core
         clock_history_test.cpp
         ownership_test.cpp
         position_marks_test.cpp
+        producer_epochs_test.cpp
         retention_bounds_test.cpp
         retention_state_test.cpp
         rule_state_test.cpp

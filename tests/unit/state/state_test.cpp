@@ -298,8 +298,8 @@ TEST(State, DigestIsUnchangedByReloadAtAnyPoint) {
         state::StateLimits limits = random_limits(random);
         StateLog log;
         snapshot::ClusterConfig genesis = StateLog::configuration({1});
-        state::State continuous(limits, LogPoint{}, kFirstFeatureLevel, genesis),
-            restarted(limits, LogPoint{}, kFirstFeatureLevel, genesis);
+        const uint32_t level = seed % 2 == 0 ? kFirstFeatureLevel : feature_level_max();
+        state::State continuous(limits, LogPoint{}, level, genesis), restarted(limits, LogPoint{}, level, genesis);
         snapshot::MemoryStore store;
         for (int i = 0; i < 1500; ++i) {
             LoggedEntry entry = random_entry(log, continuous, random);

@@ -83,6 +83,34 @@ TEST_F(ProducerRequestsTest, ReopenReportsHistoryAndRaisesEpoch) {
     EXPECT_NE(rpc_ok(open_request("")).id(), rpc_ok(open_request("")).id());
 }
 
+// A client that has lost the response repeats its reopening, which must succeed unless somebody else came between.
+TEST_F(ProducerRequestsTest, RepeatedReopeningSucceedsOnlyForTheHolder) {
+    lead();
+    pb::Request raise;
+    raise.mutable_raise_feature()->set_to(state::kEpochEndsLevel);
+    harness.rpc(raise);
+    const pb::ProducerResponse first = rpc_ok(open_request("job"));
+    append(first, 1);
+
+    pb::Request reopen = open_request("", first.id(), 1);
+    reopen.mutable_open_producer()->set_holder(first.holder());
+    const pb::ProducerResponse reopened = rpc_ok(reopen);
+    EXPECT_EQ(std::tuple(reopened.epoch(), reopened.holder(), reopened.epoch_end()), std::tuple(2u, 1u, 1u));
+    EXPECT_EQ(rpc_ok(reopen).SerializeAsString(), reopened.SerializeAsString());
+    EXPECT_TRUE(rpc_ok(open_request("", first.id(), 1)).fenced());
+
+    append(rpc_ok(open_request("job")), 2);
+    reopen.mutable_open_producer()->set_epoch(2);
+    const pb::ProducerResponse fenced = rpc_ok(reopen);
+    EXPECT_EQ(std::tuple(fenced.fenced(), fenced.last_sequence(), fenced.epoch_end()), std::tuple(true, 2u, 1u));
+
+    reopen.mutable_open_producer()->set_holder(3);
+    EXPECT_EQ(rpc_error(reopen), Errc::bad_input);
+    pb::Request by_name = query_request("job", 0, 1);
+    by_name.mutable_query_producer()->set_epoch(1);
+    EXPECT_EQ(rpc_error(by_name), Errc::bad_input);
+}
+
 TEST_F(ProducerRequestsTest, RejectsInvalidRequests) {
     lead();
     EXPECT_EQ(rpc_error(open_request(std::string(129, 'x'))), Errc::bad_input);
