@@ -33,6 +33,8 @@ struct FileFetcher::WriteJob {
         error = io::write_with_periodic_sync(files, file, offset, bytes.view(),
                                              io::CacheMode::keep);  // verification reads it next
         files.close(file);
+        // If the file ends in an unreadable block, every attempt to resume it would fail.
+        if (error == EIO) (void)files.remove(path);
     }
 };
 

@@ -55,6 +55,22 @@ TEST(SimCatchUp, RewritesDataLostByFailedSync) {
     world.expect_all_equal();
 }
 
+TEST(SimCatchUp, DiscardsAPartialFileThatEndsInABadSector) {
+    CatchUpFixture world(34);
+    const uint32_t member = world.follower();
+    world.fall_behind(member);
+    std::optional<std::string> bad_file;  // empty once the file was removed
+    world.cluster.storage(member).fault_hook = [&bad_file](uint64_t, const DiskCall& call) {
+        if (!bad_file && call.op == DiskOp::write && call.offset != 0 && call.path.ends_with(".part"))
+            bad_file = call.path;
+        if (call.op == DiskOp::remove && call.path == bad_file) bad_file->clear();
+        return DiskFault{call.op == DiskOp::write && call.path == bad_file ? EIO : 0};
+    };
+    world.cluster.start(member);
+    world.expect_all_equal();
+    EXPECT_EQ(bad_file, "");
+}
+
 // Kills the member or its source, or cuts their power, at random points of the transfer.
 TEST(SimCatchUp, ResumesAfterCrashAtAnyPoint) {
     uint64_t crashes = 0;
