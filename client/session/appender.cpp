@@ -167,7 +167,11 @@ void Appender::share_result() {
     }
 }
 
-void Appender::cancel_unsent(const Error& cause) { refuse_unsent(std::make_shared<const Error>(cause), progress_at_); }
+void Appender::cancel_unsent(const Error& cause) {
+    const auto shared = std::make_shared<const Error>(cause);
+    if (options_.stop_on_failure && !halt_error_) halt_error_ = shared;
+    refuse_unsent(shared, progress_at_);
+}
 
 UnresolvedAppends Appender::unresolved() const {
     UnresolvedAppends summary;

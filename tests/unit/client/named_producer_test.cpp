@@ -147,6 +147,23 @@ TEST_F(NamedProducer, LostReopenIsNotATakeoverAfterAPause) {
     EXPECT_EQ(cluster.log().records(), record_range(1, 2));
 }
 
+// An interrupted raftctl prints the epoch of such a batch, which would resolve as aborted although it is in the log.
+TEST_F(NamedProducer, CanceledBatchIsNotSentInTheNextEpoch) {
+    SessionOptions options;
+    options.producer = "job";
+    options.stop_on_failure = true;
+    start(options);
+    cluster.member(1).scripted_codes = {AppendCode::unknown, AppendCode::out_of_order};
+    writer->submit("r1");
+    ASSERT_TRUE(cluster.run_until([&] { return cluster.member(1).opens == 2; }));
+
+    writer->session.cancel_unsent(error(Errc::unavailable, "interrupted"));
+    EXPECT_EQ(writer->session.appender().unresolved().epoch, 1u);
+    ASSERT_TRUE(writer->wait_for(1));
+    EXPECT_EQ(writer->results[0].outcome, Outcome::refused);
+    EXPECT_TRUE(cluster.log().records().empty());
+}
+
 TEST_F(NamedProducer, ResumesAfterLastSequence) {
     start_named("job");
     writer->submit_many(1, 3);
