@@ -439,8 +439,9 @@ void update_state(ClusterView& view) {
 
     // A reached limit, a failed standalone gateway or a lagging voter degrades the cluster but leaves it intact. A
     // rolling restart ignores the first two, and waits for the last.
-    if (view.is_intact && (!failed_gateways(view).empty() || std::ranges::any_of(view.members, is_lagging_voter) ||
-                           std::ranges::any_of(find_limit_problems(view), &LimitProblem::degrades_cluster)))
+    if (!view.is_intact) return;
+    if (!failed_gateways(view).empty() || std::ranges::any_of(view.members, is_lagging_voter) ||
+        std::ranges::any_of(find_limit_problems(view), &LimitProblem::degrades_cluster))
         view.state = ClusterState::degraded;
 }
 

@@ -31,6 +31,10 @@ bool leads_to(const ConnectionPool::Link& link, std::string_view address) {
     return link.address == address || link.alias_of == address;
 }
 
+bool is_silent(const ConnectionPool::Link& link, Instant now) {
+    return now >= link.last_active_at + link.silence_timeout / 4;
+}
+
 }  // namespace
 
 ConnectionPool::ConnectionPool(io::Network& network, const SessionOptions& options)

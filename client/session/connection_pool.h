@@ -203,9 +203,6 @@ private:
     void update_members(const pb::HelloAccept& accept);
     void drop_removed(const pb::HelloAccept& accept);
     Instant update_deadline(Link& link, Instant now, bool is_satisfied);
-    bool is_silent(const Link& link, Instant now) const {
-        return now >= link.last_active_at + link.silence_timeout / 4;
-    }
     /// Returns when a pinged link is closed. The member gets time to respond even if the ping was late, because the
     /// application did not call the client for a while.
     static Instant close_at(const Link& link) {

@@ -111,6 +111,7 @@ public:
     void report_progress(uint64_t id);
     size_t connections(uint64_t id) const;
     Duration latency = microseconds(100);
+    Duration reported_round_trip{};
     Duration tail_data_delay{};     // extra time for a TailData frame, which later frames of its connection wait for
     bool is_receiving = false;      // a delayed TailData frame is reported as arriving
     uint64_t bytes_per_second = 0;  // client upload rate per connection; 0 is unlimited
@@ -124,6 +125,7 @@ public:
     void send(io::ConnId conn, std::span<const Slice> parts) override;
     uint64_t queued_bytes(io::ConnId) override { return 0; }
     uint64_t unacknowledged_bytes(io::ConnId conn) override;
+    std::optional<Duration> round_trip(io::ConnId) override { return reported_round_trip; }
     void pause_reading(io::ConnId, bool) override {}
     void close(io::ConnId conn) override;
     Instant now() override { return now_; }

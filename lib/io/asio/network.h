@@ -92,7 +92,6 @@ private:
     void connect_resolved(Connection& conn, CloseReason failure);
     void log_lookup(const std::string& host, const Resolution& result);
     // network_connect.cpp: opening and closing connections
-    static bool attach(Connection& conn, int socket);
     void close_descriptor(boost::asio::posix::stream_descriptor& socket);
     void close_socket(Connection& conn);
     void try_next_address(Connection& conn);

@@ -96,7 +96,7 @@ ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
 }
 
 /// Registers `socket` with the connection and Asio. On failure, closes the socket and returns false.
-bool RealNetwork::attach(Connection& conn, int socket) {
+static bool attach(Connection& conn, int socket) {
     boost::system::error_code error;
     conn.socket.assign(socket, error);
     if (!error) return true;

@@ -4,20 +4,16 @@ trips of a TLS connection makes a healthy member look unresponsive."""
 import pathlib
 import re
 import subprocess
-import sys
 import tempfile
 import unittest
 
+from client.python import raftd
 from tests.e2e.cli.transcript_test import read_transcript
 from tests.harness import distance
-from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl, stop_processes_in,
-                                   until)
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, stop_processes_in, until
 from tests.harness.distance import Distance
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.tiers import long_tier
-
-sys.path.insert(0, str(ROOT / "client/python"))
-import raftd  # noqa: E402 - needs the path
 
 ROUND_TRIP_MS = 300
 SKIP_REASON = distance.skip_reason()

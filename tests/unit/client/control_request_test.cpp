@@ -61,6 +61,15 @@ TEST_F(ClientControlRequest, CallEachReturnsResponseOrFailurePerMember) {
     }
 }
 
+TEST_F(ClientControlRequest, AShortTimeoutAllowsForTheRoundTrip) {
+    cluster.latency = milliseconds(150);
+    cluster.reported_round_trip = milliseconds(300);
+    options.timeout = milliseconds(250);
+    options.allows_for_distance = true;
+    EXPECT_TRUE(Admin(open(cluster, options)).call_each(status).at(1).response);
+    EXPECT_TRUE(Admin(open(cluster, options)).call_leader(list));
+}
+
 // Without a configured cluster ID, no member is rejected, and each member reports its own cluster.
 TEST_F(ClientControlRequest, CallEachAcceptsAnyClusterWithoutClusterId) {
     cluster.member(2).cluster = ClusterId{1, 1};
