@@ -64,8 +64,8 @@ std::string format_option_row(const CLI::Option& option) {
     if (option.get_items_expected_max() > 0) {
         if (!option.get_type_name().empty()) syntax += " " + option.get_type_name();
         if (is_repeated(option)) syntax += " ...";
-        if (option.get_required() && !option.get_positional()) syntax += " (required)";
     }
+    if (option.get_required() && !option.get_positional()) syntax += " (required)";
     return conf::format_help_row(syntax, kDescriptionColumn, option.get_description());
 }
 
