@@ -2,6 +2,7 @@
 little memory and CPU time, and without any effect. raftctl and HTTP must agree on the limits."""
 
 import json
+import pathlib
 import subprocess
 import unittest
 
@@ -29,7 +30,8 @@ class InputLimits(unittest.TestCase):
 
     def assert_refused(self, command, words):
         """Runs `command` with 256 MiB of address space, and with enough CPU time for a build without optimization."""
-        limits = "" if is_sanitized(self.cluster.pid("n1")) else "ulimit -v 262144 -t 10; "
+        member = pathlib.Path("/proc", str(self.cluster.pid("n1")))
+        limits = "" if is_sanitized(member) else "ulimit -v 262144 -t 10; "
         before = self.effects()
         done = subprocess.run(["bash", "-c", limits + command], cwd=self.cluster.dir, env=ENVIRONMENT, text=True,
                               errors="replace", capture_output=True, timeout=TIMEOUT, check=False)

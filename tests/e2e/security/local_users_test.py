@@ -120,8 +120,8 @@ class Ports(LocalUsersTest):
             cluster.run("append", "--topic", "secret-topic", "a", "b", "c")
             for name, position in ("secret-a", 3), ("secret-b", 1), ("secret-c", 2):
                 cluster.run("cursor", "set", name, position, "--topic", "secret-topic")
-            kafka_wire.Client(cluster.brokers()).call("JoinGroup", "secret-group", 3_600_000, 1000, "", "instance",
-                                                      "consumer", [["range", b""]], group="secret-group")
+            kafka_wire.Client([cluster.bootstrap()]).call("JoinGroup", "secret-group", 3_600_000, 1000, "", "instance",
+                                                          "consumer", [["range", b""]], group="secret-group")
 
             lag = 'raftd_cursor_lag_records{cluster="demo",member="n1"'
             until(lambda: lag + ',cursor="secret-b",topic="secret-topic"} 3\n' in request(0, "/metrics")[1], "the lag")
