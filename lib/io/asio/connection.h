@@ -103,4 +103,7 @@ struct Connection {
     int connect_error = 0;                                        // errno of the last attempt
 };
 
+/// Registers `socket` with the connection and Asio. On failure, closes the socket and returns false.
+bool attach(Connection& conn, int socket);
+
 }  // namespace raftd::io::asio

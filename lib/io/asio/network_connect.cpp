@@ -95,8 +95,7 @@ ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
     return conn.id;
 }
 
-/// Registers `socket` with the connection and Asio. On failure, closes the socket and returns false.
-static bool attach(Connection& conn, int socket) {
+bool attach(Connection& conn, int socket) {
     boost::system::error_code error;
     conn.socket.assign(socket, error);
     if (!error) return true;

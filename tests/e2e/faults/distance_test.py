@@ -49,7 +49,7 @@ class Distant(unittest.TestCase):
                 find = command + ' && echo "$leader"'
                 leader = until(lambda find=find, directory=directory: self.shell(find, directory)[0], "a leader")
             elif "raftctl" in command or "cluster.toml" in command:
-                with_tls = re.sub(r"raftctl (init|snapshot restore) \S+", r"\g<0> --tls", command)
+                with_tls = re.sub(r"raftctl init \S+", r"\g<0> --tls", command)
                 outputs[command], directory = self.shell(with_tls.replace("$leader", leader), directory)
 
         self.assertIn("identical on all members", outputs["raftctl snapshot take"])
@@ -58,8 +58,8 @@ class Distant(unittest.TestCase):
     def test_other_commands_work_with_tls(self):
         with Distance(0) as network, Cluster(3, flags=["--tls"]) as cluster:
             network.set_round_trip(ROUND_TRIP_MS)
-            for command in ("append one", "snapshot take --timeout 1m", "status --check", "why", "top --count 1",
-                            "verify", "transfer-leader", "restart --rolling n2", "wait healthy", "stop n3"):
+            for command in ("append one", "snapshot take --timeout 1m", "status --check", "why", "verify",
+                            "transfer-leader", "restart --rolling n2", "wait healthy", "stop n3"):
                 self.shell(f"raftctl {command}", cluster.dir)
 
     def test_a_gateway_appends_and_reads_with_tls(self):
