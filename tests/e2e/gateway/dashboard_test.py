@@ -226,7 +226,7 @@ class Dashboard(PageTest):
         send("POST", "/v1/records?topic=shop/orders&format=lines", "".join(f"Job {i}\n" for i in range(1, 61)).encode())
         send("POST", "/v1/records", b"plain")
         send("PUT", "/v1/cursors/billing?topic=shop/orders&position=59")
-        send("PUT", "/v1/cursors/billing?lsn=63")
+        send("PUT", "/v1/cursors/billing?lsn=63&expect_lsn=0")
         wait_for_rows("records", [0, 1], [["62", ""], ["61", "shop/orders60"], ["60", "shop/orders59"]])
         wait_for_rows("cursors", [0, 1, 2], [["billing in shop/orders", "59", "2"], ["billing", "63", "0"]])
         wait_for_rows("topics", [0, 1], [["mail", "1"], ["shop/orders", "60"]])

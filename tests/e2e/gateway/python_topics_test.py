@@ -290,7 +290,7 @@ class Topics(OneMember):
         refusal = self.assert_refused("conflict", log.consume, "namesake", print, follow=False)
         self.assertIn("topic omitted", str(refusal))
         self.assertIsNone(log.cursor("namesake"))
-        log.set_cursor("namesake", log.append("plain").last_lsn)
+        log.set_cursor("namesake", log.append("plain").last_lsn, expect_lsn=0)
         log.consume("namesake", seen.append, follow=False)
         log.delete_cursor("namesake")
         self.assertEqual([record.data for record in seen], [b"plain"])

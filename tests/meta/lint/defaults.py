@@ -25,6 +25,7 @@ DELETING_FILES = {
     "gateway/http/control_handler.cpp": "passes on the caller's names, positions and limits",
     "gateway/http/partition_deletion_handler.cpp": "deletes the partitions that NAME@* selects",
     "gateway/kafka/admin_requests.cpp": "passes on the caller's names, offsets and settings",
+    "state/command.cpp": "only removes what the feature level does not support",
 }
 
 

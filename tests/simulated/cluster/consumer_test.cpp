@@ -316,8 +316,9 @@ TEST_F(PublicConsumer, ConsumerThatOmitsItsTopicIsRefused) {
     ASSERT_TRUE(api->append("a", {.topic = "t"}));
     ASSERT_TRUE(api->set_cursor("c", Position{1}, {.topic = "t"}));
     EXPECT_EQ(consume().error().code, Errc::conflict);
+    EXPECT_EQ(api->set_cursor("c", Lsn{kRecords}).error().code, Errc::conflict);
     EXPECT_EQ(api->cursors().value().size(), 1u);
-    ASSERT_TRUE(api->set_cursor("c", Lsn{kRecords}));
+    ASSERT_TRUE(api->set_cursor("c", Lsn{kRecords}, {.must_not_exist = true}));
     EXPECT_TRUE(consume());
 }
 
