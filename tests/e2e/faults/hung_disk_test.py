@@ -89,7 +89,7 @@ class HungDisk(unittest.TestCase):
             except urllib.error.HTTPError as refusal:  # a slow election can exceed the gateway's timeout
                 return refusal.code not in (503, 504)
 
-        for delete in (lambda: cluster.run("checkpoint", "delete", 1, "--name=app", "--yes", "--timeout", f"{TIMEOUT}s"),
+        for delete in (lambda: cluster.run("checkpoint", "delete", 1, "--name=app", "--yes", f"--timeout={TIMEOUT}s"),
                        lambda: until(is_answered, "the gateway deletes the checkpoint")):
             cluster.run("wait", "healthy", "--timeout", f"{TIMEOUT}s")
             leader = cluster.wait_leader()

@@ -11,7 +11,8 @@ WARNING_CALL = re.compile(r"(?<!void )\bprint_(?:important_)?warning\(")
 
 # The requests that delete records, or that set a limit which does.
 DELETING_REQUEST = re.compile(
-    r"\bmutable_(?:trim|trim_topic|delete_topics|delete_checkpoint|change_retention|change_rule|change_settings|keep)\(")
+    r"\bmutable_(?:trim|trim_topic|delete_topics|delete_checkpoint|change_retention|change_rule|change_settings"
+    r"|keep)\(")
 # The files that may build such a request, and why what they delete is the user's choice.
 DELETING_FILES = {
     "backup/restored_cluster.cpp": "only removes and pauses limits",

@@ -1,7 +1,7 @@
 """The lint rule that keeps hints safe to paste into a shell.
 
-It finds each command in a string literal, and each expression that is formatted into the command or appended to it. Such
-an expression must be quoted, unless this file lists it as one that cannot contain a special character.
+It finds each command in a string literal, and each expression that is formatted into the command or appended to it.
+Such an expression must be quoted, unless this file lists it as one that cannot contain a special character.
 """
 
 import re
@@ -24,7 +24,8 @@ COMMAND = re.compile(
 QUOTED = rf"{STRING}|(?:shell_quote|shell_join|command_line|session_suffix|\w+_flags?)\(.*\)"
 ASSEMBLED = r"command|flags|arguments|records|hosts|example"
 NUMBER = (r"std::to_string\(.*\)|.*(?:lsn|lsn_next|pid|count|number\(\)|upto|_s)|end|from|nearest|start|1"
-          r"|in_doubt_\.(?:first|last|producer)|fmt::gmtime\(.*\)|after_ms % 1000|fmt::format\(\"-\{\}\", in_doubt_\.last\)")
+          r"|in_doubt_\.(?:first|last|producer)|fmt::gmtime\(.*\)|after_ms % 1000"
+          r"|fmt::format\(\"-\{\}\", in_doubt_\.last\)")
 # The names of members, topics, tokens and checkpoints are validated, unlike those of cursors, producers and groups.
 VALIDATED_NAME = (r"(?:.*\b(?:member|spec|info|identity|settings|self|from|to|other|lagging|row|token|key|topic"
                   r"|front\(\))(?:\.|->)name(?:\(\))?)|.*\b(?:member_name|self_name|node|user)|gateway->member"
@@ -33,7 +34,8 @@ CONSTANT = r"verb|permission_name|(?:name_of|fault_kind_name)\(.*\)"
 PLAIN = re.compile(f"{QUOTED}|{ASSEMBLED}|{NUMBER}|{VALIDATED_NAME}|{CONSTANT}")
 
 # In these files, the variables below hold validated names too.
-VAGUE_NAME = re.compile(r"names?|names\[i\]|names\.front\(\)|remote_names|options\.name|first|base|fmt::join\(stopped, \" \"\)")
+VAGUE_NAME = re.compile(
+    r"names?|names\[i\]|names\.front\(\)|remote_names|options\.name|first|base|fmt::join\(stopped, \" \"\)")
 FILES_WITH_VALIDATED_NAMES = (
     "cli/cluster/observe.cpp", "cli/local/", "cli/membership/", "daemon/peers/handshake.cpp",
     "daemon/requests/member_requests.cpp", "daemon/retention/erasure_judge.cpp", "state/state.cpp", "view/advice.cpp",
@@ -68,8 +70,8 @@ def operands(expression: str) -> Iterator[str]:
 
 
 def command_arguments(text: str, following: list[str]) -> Iterator[str]:
-    """Yields the expressions in the commands of the literal `text`. `following` is the rest of its argument, and then the
-    later arguments of its call."""
+    """Yields the expressions in the commands of the literal `text`. `following` is the rest of its argument, and then
+    the later arguments of its call."""
     for command in COMMAND.finditer(text):
         for placeholder in PLACEHOLDER.finditer(text, *command.span(1)):
             index = int(placeholder[1] or len(PLACEHOLDER.findall(text, 0, placeholder.start()))) + 1
