@@ -142,11 +142,11 @@ private:
     }
 
     /// Says so if a replacement has other addresses than its predecessor, on which clients and firewalls may depend.
-    void warn_if_moved(const conf::MemberSpec& member) const {
+    void note_if_moved(const conf::MemberSpec& member) const {
         const pb::MemberInfo* old = find_by_name(list_, member.name);
         if (old == nullptr || old->peer() == member.peer) return;
-        print_warning(context_, fmt::format("the new {} listens on {} and {}, because {} or {} is not available",
-                                            member.name, member.peer, member.client, old->peer(), old->client()));
+        print_note(context_, fmt::format("the new {} listens on {} and {}, because {} or {} is not available",
+                                         member.name, member.peer, member.client, old->peer(), old->client()));
         print_hint(context_,
                    "to move it back afterward: " + shell_join({"raftctl", "member", "set", member.name, "--peer",
                                                                old->peer(), "--client", old->client()}));
@@ -159,7 +159,7 @@ private:
         TRY(is_resumed, fill_member_defaults(cluster_, list_, edit_));
         is_resumed_ = is_resumed;
         for (size_t i = 0; i < requested.size(); ++i)
-            if (requested[i].peer.empty()) warn_if_moved(edit_.upserts[i]);
+            if (requested[i].peer.empty()) note_if_moved(edit_.upserts[i]);
 
         std::set<std::string> names;
         for (const pb::MemberInfo& member : list_.members())

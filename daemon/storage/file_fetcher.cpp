@@ -34,7 +34,7 @@ struct FileFetcher::WriteJob {
                                              io::CacheMode::keep);  // verification reads it next
         files.close(file);
         // If the file ends in an unreadable block, every attempt to resume it would fail.
-        if (error == EIO) (void)files.remove(path);
+        if (error == EIO) (void)remove_temporary_file(files, path);
     }
 };
 

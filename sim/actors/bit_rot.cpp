@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "base/layout.h"
+#include "sim/world/files.h"
 #include "snapshot/datadir/boots.h"
 #include "wal/format.h"
 
@@ -145,7 +146,12 @@ const char* break_unused_block(SimStorage& storage, const std::string& path, Ran
 }
 
 const char* break_boots_copy(SimStorage& storage, const std::string& path, Random& random) {
-    const auto boots = snapshot::parse_boots(storage.durable_bytes(path));
+    // An earlier fault may not be healed yet. Reading from an image of the disk triggers no other fault.
+    SimStorage image = storage;
+    SimFiles files(image);
+    std::string content;
+    if (snapshot::read_boots(files, path, content) != 0) return nullptr;
+    const auto boots = snapshot::parse_boots(as_bytes(content));
     if (!boots || boots->current_copies != 2 || storage.visible_bytes(path) != storage.durable_bytes(path))
         return nullptr;
     storage.make_unreadable(path, random.below(2) * storage.size_of(path) / 2 + random.below(2) * wal::kBlockBytes, 1);
@@ -155,7 +161,6 @@ const char* break_boots_copy(SimStorage& storage, const std::string& path, Rando
 }  // namespace
 
 const char* make_redundant_sector_unreadable(SimStorage& storage, const std::string& dir, Random& random) {
-    if (storage.has_bad_sectors()) return nullptr;
     const std::vector<std::string> paths = storage.paths();  // the segments come last
     switch (random.below(3)) {
         case 0: return break_spare(storage, paths.back(), random);

@@ -401,10 +401,6 @@ void SimStorage::make_unreadable(std::string_view path, uint64_t offset, uint64_
         found->second->bad_sectors.insert(sector);
 }
 
-bool SimStorage::has_bad_sectors() const {
-    return std::ranges::any_of(visible_, [](const auto& named) { return !named.second->bad_sectors.empty(); });
-}
-
 void SimStorage::copy_directory(const SimStorage& image, const std::string& directory) {
     CHECK(!has_unsynced());
     const auto is_inside = [&](const auto& name) { return name.first.starts_with(directory + "/"); };

@@ -196,8 +196,6 @@ public:
     std::vector<std::byte> visible_bytes(std::string_view path) const;
     /// Returns true if any write or name change has not been synced.
     bool has_unsynced() const;
-    /// Returns true if a visible file has an unreadable sector.
-    bool has_bad_sectors() const;
     uint64_t call_count() const { return call_count_; }
     uint64_t bytes_read() const { return bytes_read_; }
     /// Starts or stops appending calls to recorded_calls().

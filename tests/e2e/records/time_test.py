@@ -137,7 +137,8 @@ class TailByTime(TimedLog):
                 shown = pool.submit(one.run, "tail", "-f", "--topic", "order/*", "--to", self.at(bound))
                 one.run("append", "--topic", "order/2", "c")
                 one.run("append", "--topic", "other", "d")
-                self.assertEqual(shown.result().stdout, one.run("tail", "--topic", "order/*", "--to", self.at(bound)).stdout)
+                expected = one.run("tail", "--topic", "order/*", "--to", self.at(bound)).stdout
+                self.assertEqual(shown.result().stdout, expected)
 
     def test_follow_from_future_time_skips_earlier_records(self):
         with Cluster(1) as one:

@@ -61,8 +61,8 @@ TEST(SimCatchUp, DiscardsAPartialFileThatEndsInABadSector) {
     world.fall_behind(member);
     std::optional<std::string> bad_file;  // empty once the file was removed
     world.cluster.storage(member).fault_hook = [&bad_file](uint64_t, const DiskCall& call) {
-        if (!bad_file && call.op == DiskOp::write && call.offset != 0 && call.path.ends_with(".part"))
-            bad_file = call.path;
+        const bool continues_file = call.op == DiskOp::write && call.offset != 0 && call.path.ends_with(".part");
+        if (!bad_file && continues_file) bad_file = call.path;
         if (call.op == DiskOp::remove && call.path == bad_file) bad_file->clear();
         return DiskFault{call.op == DiskOp::write && call.path == bad_file ? EIO : 0};
     };
