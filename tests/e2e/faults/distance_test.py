@@ -50,6 +50,7 @@ class Distant(unittest.TestCase):
                 leader = until(lambda find=find, directory=directory: self.shell(find, directory)[0], "a leader")
             elif "raftctl" in command or "cluster.toml" in command:
                 with_tls = re.sub(r"raftctl init \S+", r"\g<0> --tls", command)
+                with_tls = with_tls.replace("cd ../restored", "cd ../restored && raftctl tls init -q")
                 outputs[command], directory = self.shell(with_tls.replace("$leader", leader), directory)
 
         self.assertIn("identical on all members", outputs["raftctl snapshot take"])

@@ -42,7 +42,7 @@ TEST_F(ClientControlRequest, CallEachReturnsResponseOrFailurePerMember) {
     const Instant started_at = cluster.now();
     const std::vector<Reply> replies = Admin(open(cluster, options)).call_each(status);
     // The members are queried in parallel, so the total time is a single timeout.
-    EXPECT_EQ(cluster.now() - started_at, options.timeout);
+    EXPECT_EQ(cluster.now() - started_at, cluster.latency + options.timeout);  // from the time of connecting
     ASSERT_EQ(replies.size(), 5u);
     ASSERT_TRUE(replies[0].response) << replies[0].failure;
     EXPECT_EQ(replies[0].response->status().node_id(), 1u);
@@ -128,7 +128,7 @@ TEST_F(ClientControlRequest, CallLeaderAcceptsOnlyLeadersMemberList) {
     cluster.set_leader(0);
     const Instant started_at = cluster.now();
     EXPECT_EQ(Admin(open(cluster, options)).call_leader(list).error().code, Errc::unavailable);
-    EXPECT_EQ(cluster.now() - started_at, options.timeout);
+    EXPECT_EQ(cluster.now() - started_at, cluster.latency + options.timeout);  // from the time of connecting
 }
 
 // The leader ends a gateway's lease 250 ms after its connection has closed.
