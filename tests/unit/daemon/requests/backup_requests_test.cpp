@@ -165,7 +165,8 @@ TEST_F(BackupRequestsTest, RemembersABackupThatIsAheadOfItsLog) {
     rpc("end_backup { saver: 1 problem: 'no member responds' }");
     harness.run_for(daemon::BackupRequests::kReportLifetime + seconds(1));
     run_turn();
-    EXPECT_EQ(status().backup().end().ShortDebugString(), "index: 5000 lsn: 4942 term: 9");
+    const auto end = status().backup().end();
+    EXPECT_EQ(fmt::format("{} {} {}", end.index(), end.lsn(), end.term()), "5000 4942 9");
 }
 
 TEST_F(BackupRequestsTest, RemembersASilentLocationUnlessItHasASuccessor) {

@@ -117,7 +117,7 @@ TEST_F(GatewayState, ContentsBelongToOneClusterAndSurviveTheStore) {
     EXPECT_FALSE(state::State::load({}, saved));
 
     const ClusterId restored{2, 2};
-    EXPECT_EQ(state.gateways().contents(restored).ShortDebugString(), "");
+    EXPECT_EQ(state.gateways().contents(restored).ByteSizeLong(), 0u);
     apply("change_gateway { id: 7 }", restored);
     EXPECT_EQ(state.gateways().contents(restored).table().gateways_size(), 1);
     EXPECT_FALSE(state.gateways().contents(restored).has_tokens());
