@@ -238,7 +238,7 @@ private:
         // Some writers show only by their next write.
         const Instant deadline = admin_.now() + kQuietFileTime;
         while (!file.is_being_written()) {
-            if (!file.was_modified_within(kQuietFileTime) || admin_.now() >= deadline || should_stop()) return false;
+            if (admin_.now() >= deadline || should_stop()) return false;
             poll_once(-1);
         }
         return true;

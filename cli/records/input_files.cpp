@@ -6,7 +6,6 @@
 #include <unistd.h>
 
 #include <cerrno>
-#include <chrono>
 #include <csignal>
 
 #include "base/format.h"
@@ -66,14 +65,6 @@ bool InputFile::is_being_written() const {
 
     struct stat st {};
     return ::fstat(fd_, &st) == 0 && st.st_size > ::lseek(fd_, 0, SEEK_CUR);
-}
-
-bool InputFile::was_modified_within(Duration time) const {
-    struct stat st {};
-    if (::fstat(fd_, &st) != 0) return false;
-    const auto modified_at =
-        std::chrono::system_clock::from_time_t(st.st_mtim.tv_sec) + std::chrono::nanoseconds(st.st_mtim.tv_nsec);
-    return std::chrono::system_clock::now() < modified_at + std::chrono::milliseconds(time.ms());
 }
 
 Result<ByteView> InputFile::read_at(uint64_t offset, uint64_t bytes_max) {

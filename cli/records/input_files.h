@@ -29,8 +29,6 @@ public:
     bool has_ended() const { return has_ended_; }
     /// Returns true if a regular file, which has ended, has grown since, or if it is known to be open for writing.
     bool is_being_written() const;
-    /// Returns true if the file was modified within `time`.
-    bool was_modified_within(Duration time) const;
     /// Returns up to `bytes_max` bytes of a regular file from `offset` on, without affecting the position of read().
     Result<ByteView> read_at(uint64_t offset, uint64_t bytes_max);
 

@@ -73,8 +73,8 @@ public:
     uint64_t submit(EncodedBatch&& batch, Instant now);
     /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
     bool take_result(AppendReceipt& into);
-    /// Refuses, with `cause`, all queued batches that cannot be in a leader's log. With SessionOptions::stop_on_failure,
-    /// no other batch gets a new number or epoch afterward, so unresolved() identifies those batches for good.
+    /// Refuses, with `cause`, all queued batches that cannot be in a leader's log. With stop_on_failure, no other batch
+    /// gets a new number or epoch afterward, so unresolved() identifies those batches for good.
     void cancel_unsent(const Error& cause);
     /// Makes the appender open its producer even if there is no batch to send.
     void require_producer() { is_producer_required_ = true; }

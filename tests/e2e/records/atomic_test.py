@@ -170,7 +170,8 @@ class AtomicAppend(unittest.TestCase):
             self.assertIn("aborted", cluster.run(*resolve, check=6).stdout)
             next_run = resolve[-1].replace("/2", "/4")
             self.assertEqual(cluster.run("append", "--resolve", next_run).stdout, "committed at LSN 2\n")
-            self.assertIn("remove a suffix", cluster.run("append", "--resolve", next_run.replace("/", "."), check=2).stderr)
+            old_form = next_run.replace("/", ".")
+            self.assertIn("remove a suffix", cluster.run("append", "--resolve", old_form, check=2).stderr)
 
     @long_tier
     def test_a_restored_cluster_does_not_resolve_a_batch_of_the_original(self):

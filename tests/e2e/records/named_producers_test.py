@@ -27,7 +27,7 @@ def unread_bytes(port: int) -> int:
     return sum(int(row[4].partition(":")[2], 16) for row in rows if row[1].endswith(f":{port:04X}"))
 
 
-def request(cluster: Cluster, method: str, path: str, body: bytes = b"") -> tuple[int, dict[str, Any]]:
+def call_api(cluster: Cluster, method: str, path: str, body: bytes = b"") -> tuple[int, dict[str, Any]]:
     """Returns the status, and the response or its error."""
     try:
         with urllib.request.urlopen(urllib.request.Request(cluster.url() + path, body, method=method),
@@ -72,21 +72,21 @@ class Outcomes(unittest.TestCase):
         with Cluster(1) as cluster:
             append = "/v1/records?producer={id}&key={key}&epoch={epoch}&sequence={0}".format
             reopen = "/v1/producers?id={id}&key={key}&epoch={epoch}&holder={holder}".format
-            _, first = request(cluster, "POST", "/v1/producers?name=job")
-            request(cluster, "POST", append(1, **first), b"tick")
-            status, reopened = request(cluster, "POST", reopen(**first))
+            _, first = call_api(cluster, "POST", "/v1/producers?name=job")
+            call_api(cluster, "POST", append(1, **first), b"tick")
+            status, reopened = call_api(cluster, "POST", reopen(**first))
             self.assertEqual((status, reopened["epoch"], reopened["epoch_end"]), (200, 2, 1))
-            self.assertEqual(request(cluster, "POST", reopen(**first)), (200, reopened))
+            self.assertEqual(call_api(cluster, "POST", reopen(**first)), (200, reopened))
 
-            _, rival = request(cluster, "POST", "/v1/producers?name=job")
-            request(cluster, "POST", append(2, **rival), b"tick")
-            status, refusal = request(cluster, "POST", reopen(**reopened))
+            _, rival = call_api(cluster, "POST", "/v1/producers?name=job")
+            call_api(cluster, "POST", append(2, **rival), b"tick")
+            status, refusal = call_api(cluster, "POST", reopen(**reopened))
             self.assertEqual((status, refusal["last_sequence"], refusal["epoch_end"]), (409, 2, 1))
             for epoch, expected in (2, ("aborted", None)), (3, ("committed", 2)):
-                _, found = request(cluster, "GET", f"/v1/producers/{first['id']}?sequence=2&epoch={epoch}")
+                _, found = call_api(cluster, "GET", f"/v1/producers/{first['id']}?sequence=2&epoch={epoch}")
                 self.assertEqual((found["outcome"], found["first_lsn"]), expected)
-            self.assertEqual(request(cluster, "GET", "/v1/producers/job?sequence=2&epoch=2")[0], 400)
-            self.assertEqual(request(cluster, "POST", "/v1/producers?name=job&holder=1")[0], 400)
+            self.assertEqual(call_api(cluster, "GET", "/v1/producers/job?sequence=2&epoch=2")[0], 400)
+            self.assertEqual(call_api(cluster, "POST", "/v1/producers?name=job&holder=1")[0], 400)
 
     @long_tier
     def test_a_range_is_resolved_with_one_entry(self) -> None:
