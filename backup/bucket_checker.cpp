@@ -83,14 +83,21 @@ Result<std::optional<LogPoint>> BucketChecker::read_log_end(const BackupObject& 
 std::optional<Error> BucketChecker::find_loss(const BucketCatalog& catalog, const BackupObject& manifest,
                                               Index end) const {
     if (!point_) return std::nullopt;
-    for (const BackupObject& object : point_->needed) {
-        const bool is_lost_log = object.kind == BackupObject::Kind::log && object.last > end;
-        const bool is_lost_manifest = object.kind == BackupObject::Kind::manifest && object.after >= manifest.after &&
-                                      (object.after > manifest.after || !is_listed(catalog.manifests(), object));
-        if ((is_lost_log || is_lost_manifest) && !lost_.contains(object.info.name))
-            return lost_object_error(bucket_, object, catalog.manifests());
-    }
-    return std::nullopt;
+
+    const auto is_lost_manifest = [&](const BackupObject& object) {
+        if (object.kind != BackupObject::Kind::manifest || object.after < manifest.after) return false;
+        return object.after > manifest.after || !is_listed(catalog.manifests(), object);
+    };
+    const auto is_lost_log = [&](const BackupObject& object) {
+        return object.kind == BackupObject::Kind::log && object.last > end;
+    };
+
+    // The manifest comes first, because its loss also makes an intact log unreachable.
+    const std::vector<BackupObject>& needed = point_->needed;
+    auto lost = std::ranges::find_if(needed, is_lost_manifest);
+    if (lost == needed.end()) lost = std::ranges::find_if(needed, is_lost_log);
+    if (lost == needed.end() || lost_.contains(lost->info.name)) return std::nullopt;
+    return lost_object_error(bucket_, *lost, catalog.manifests());
 }
 
 Result<void> BucketChecker::check() {
