@@ -40,7 +40,8 @@ class Producers(OneMember):
         self.assertEqual(caught.exception.code, code)
 
     def request(self, method, path):
-        with urllib.request.urlopen(urllib.request.Request(self.url + path, method=method), timeout=TIMEOUT) as response:
+        request = urllib.request.Request(self.url + path, method=method)
+        with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
             return json.loads(response.read() or "{}")
 
     def test_a_fenced_log_learns_who_has_stored_an_equal_record(self):
