@@ -12,7 +12,7 @@ namespace raftd::backup {
 namespace {
 
 constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // The rest waits for the next round.
-constexpr uint64_t kSweptEntriesMin = 1000;                        // Their objects fit into one page of a listing.
+constexpr uint64_t kRescannedEntriesMin = 1000;                    // Their objects fit into one page of a listing.
 
 /// Returns the log time before which a backup is older than `keep`.
 Result<LogTime> find_cutoff(Duration keep, const pb::LogEntries& member, WallTime own_time) {
@@ -131,13 +131,13 @@ Result<std::set<std::string>> BucketExpiry::find_expired_parts(BucketCatalog& ca
 Index BucketExpiry::choose_log_start(const BucketCatalog& catalog) {
     const Index start = find_expired_log_end(catalog);
     if (rounds_ == 0) first_start_ = start;
-    rounds_ = (rounds_ + 1) % kRoundsPerSweep;
+    rounds_ = (rounds_ + 1) % kRoundsPerRescan;
     if (rounds_ != 0) return start;
 
-    // A sweep also covers the last rounds of an earlier process. It goes back by as much log as the bucket keeps, so
+    // A rescan also covers the last rounds of an earlier process. It goes back by as much log as the bucket keeps, so
     // its cost does not grow with the bucket's age.
     const uint64_t first = raw(std::min(first_start_, start));
-    const uint64_t kept = std::max(raw(catalog.manifests().back().last) - raw(start), kSweptEntriesMin);
+    const uint64_t kept = std::max(raw(catalog.manifests().back().last) - raw(start), kRescannedEntriesMin);
     return Index{first - std::min(first, kept)};
 }
 

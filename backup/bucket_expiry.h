@@ -16,7 +16,7 @@ public:
     /// In a bucket with versioning, a listing has to skip a marker for each deleted object. A round therefore begins
     /// where the last one has ended. Only one in this many rounds of a process goes back for the log objects that were
     /// stored late or omitted from a listing.
-    static constexpr uint32_t kRoundsPerSweep = 24;
+    static constexpr uint32_t kRoundsPerRescan = 24;
 
     /// Long operations call `keep_up`.
     BucketExpiry(Bucket& bucket, BucketChecker& checker, KeepUp keep_up)
@@ -48,7 +48,7 @@ private:
     BucketChecker& checker_;
     const KeepUp keep_up_;
     uint64_t deleted_objects_ = 0;
-    uint32_t rounds_ = 0;  // since the last sweep
+    uint32_t rounds_ = 0;  // since the last rescan
     Index first_start_{};  // where the first of those rounds began in the log
 };
 

@@ -11,7 +11,6 @@
 #include <algorithm>
 #include <ctime>
 #include <list>
-#include <random>
 #include <set>
 
 #include "backup/s3_credentials.h"
@@ -338,7 +337,7 @@ private:
         if (result || !is_refusal(result.error()) || unconfirmed_uploads_ != unconfirmed_before) return result;
 
         // The bucket may forbid overwriting the previous test, which proves nothing about new objects.
-        test.name += fmt::format("-{:08x}", std::random_device()());
+        test.name += fmt::format("-{}-{}", ::time(nullptr), process_.now().ns);
         return upload({&test, 1});
     }
 

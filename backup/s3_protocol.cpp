@@ -183,28 +183,14 @@ std::string xml_text(std::string_view xml, std::string_view name) {
 }
 
 bool is_temporary_s3_error(long status, std::string_view code) {
-    // The AWS SDKs retry these codes with any status. They stand for throttling, a timeout or a garbled upload.
-    static constexpr std::string_view kCodes[] = {"BandwidthLimitExceeded",
-                                                  "EC2ThrottledException",
-                                                  "LimitExceededException",
-                                                  "PriorRequestNotComplete",
-                                                  "ProvisionedThroughputExceededException",
-                                                  "RequestLimitExceeded",
-                                                  "RequestThrottled",
-                                                  "RequestThrottledException",
-                                                  "SlowDown",
-                                                  "ThrottledException",
-                                                  "Throttling",
-                                                  "ThrottlingException",
-                                                  "TooManyRequestsException",
-                                                  "TransactionInProgressException",
-                                                  "OperationAborted",
-                                                  "RequestTimeout",
-                                                  "RequestTimeoutException",
-                                                  "BadDigest",
-                                                  "IncompleteBody",
-                                                  "XAmzContentSHA256Mismatch"};
-    if (std::ranges::count(kCodes, code) != 0) return true;
+    // The AWS SDKs retry the codes for throttling with any status. The others mean a timeout or a garbled upload.
+    constexpr std::string_view kCodes =
+        " BandwidthLimitExceeded EC2ThrottledException LimitExceededException PriorRequestNotComplete "
+        "ProvisionedThroughputExceededException RequestLimitExceeded RequestThrottled RequestThrottledException "
+        "SlowDown ThrottledException Throttling ThrottlingException TooManyRequestsException "
+        "TransactionInProgressException "
+        "OperationAborted RequestTimeout RequestTimeoutException BadDigest IncompleteBody XAmzContentSHA256Mismatch ";
+    if (kCodes.find(fmt::format(" {} ", code)) != kCodes.npos) return true;
 
     // S3 reports an internal error with status 200 if it has already sent that status. The statuses 501 and 505 mean
     // that the server lacks a feature.
