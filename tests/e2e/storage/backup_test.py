@@ -787,7 +787,7 @@ class Incremental(unittest.TestCase):
                 self.assertIn(f"the last restored record is LSN {last}\n", done.stderr.decode())
                 self.assertIn(f"omit {5 - last} records and all", done.stdout.decode())
             self.assertEqual(set(cluster.work.iterdir()), before)
-            done = restore_from_stdin(cluster, content, directory, "--to", "4", "-o", "json")
+            done = restore_from_stdin(cluster, content, directory, "--to", "4", "--yes", "-o", "json")
             self.assertEqual(json.loads(done.stdout)["lsn"], 2)
             self.assertEqual(restore_from_stdin(cluster, content, directory).returncode, 7)
             with Restored(cluster.work, directory, ["n1"]) as new:
