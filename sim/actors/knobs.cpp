@@ -436,7 +436,8 @@ void randomize_rivals(Knobs& knobs, Profile profile, uint64_t seed) {
 }
 
 /// Leaves the load to the rivals. With `few_producers`, the other clients compete for the only producer.
-void randomize_names_run(Random& random, Knobs& knobs) {
+void randomize_names_run(Random& random, Knobs& knobs, Duration length) {
+    knobs.length = length;
     knobs.load = {.appends_per_second = 1, .reads_per_second = 0, .follow = false, .timeout = seconds(2)};
     knobs.cluster.state.results_each_max = random.chance(0.3) ? random.between(1, 4) : 128;
     knobs.cluster.use_tls = random.chance(0.5);
@@ -608,8 +609,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     knobs.corruption_every = random_time(random, seconds(1), seconds(6));
 
     if (profile == Profile::names) {
-        knobs.length = length.value_or(seconds(20));
-        randomize_names_run(random, knobs);
+        randomize_names_run(random, knobs, length.value_or(seconds(20)));
         return knobs;
     }
 
