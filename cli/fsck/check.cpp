@@ -22,10 +22,12 @@ template <class T>
 std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::string& name,
                                   Result<T> (*parse)(std::string_view)) {
     std::string content;
-    const io::FileResult result = io::read_file(run.context.files, run.path(name), kSmallFileBytesMax, content);
-    if (result.error != 0) {
-        run.add_finding(Severity::corrupt, part, name,
-                        result.error == ENOENT ? std::string("is missing") : std::string(std::strerror(result.error)));
+    // A member needs only one readable copy of `boots`.
+    const int err = name == layout::kBootsFile
+                        ? snapshot::read_boots(run.context.files, run.path(name), content)
+                        : io::read_file(run.context.files, run.path(name), kSmallFileBytesMax, content).error;
+    if (err != 0) {
+        run.add_finding(Severity::corrupt, part, name, err == ENOENT ? "is missing" : std::strerror(err));
         return std::nullopt;
     }
 

@@ -18,6 +18,7 @@ class Unreadable(unittest.TestCase):
     def setUp(self) -> None:
         self.cluster = Cluster(3, start=False, gateways=0).__enter__()
         self.addCleanup(self.cluster.__exit__, None, None, None)
+        self.directory = "n3"  # a replacement gets another one
         self.page = BadPage(self.cluster.work)
         self.addCleanup(self.page.heal)
         small_log(self.cluster, keep="64MiB")
@@ -30,16 +31,16 @@ class Unreadable(unittest.TestCase):
         return self.cluster.run(*words, check=check, prefix=self.page.prefix)
 
     def file(self, pattern: str) -> pathlib.Path:
-        return max(data_files(self.cluster, "n3", pattern), key=lambda path: path.stat().st_size)
+        return max(data_files(self.cluster, self.directory, pattern), key=lambda path: path.stat().st_size)
 
     def part(self, segment: int, kind: str, field: str = "at", blocks: int = 0) -> Place:
         """Returns the place of the last `kind` in the segment that is `segment` files from the end of n3's log."""
-        path = data_files(self.cluster, "n3", "wal/*.wal")[segment]
+        path = data_files(self.cluster, self.directory, "wal/*.wal")[segment]
         lines = map(json.loads, self.cluster.run("debug", "wal", path, "-o", "jsonl").stdout.splitlines())
         return path, [line for line in lines if line["kind"] == kind][-1][field] + blocks * BLOCK
 
     def record(self) -> Place:
-        path = [path for path in data_files(self.cluster, "n3", "wal/*.wal") if b"tail-" in path.read_bytes()][0]
+        path = [path for path in data_files(self.cluster, self.directory, "wal/*.wal") if b"tail-" in path.read_bytes()][0]
         return path, path.read_bytes().index(b"tail-")
 
     def damage(self, find: Callable[[], Place]) -> set[str]:
@@ -105,7 +106,7 @@ class Unreadable(unittest.TestCase):
     @long_tier
     def test_data_is_fetched_from_the_other_members(self) -> None:
         places = {"record": self.record,
-                  "archive": lambda: (archives(self.cluster, "n3")[0], 0),
+                  "archive": lambda: (archives(self.cluster, self.directory)[0], 0),
                   "state file": lambda: (self.file("snapshot/state-*"), 0)}
         for name, find in places.items():
             self.assertEqual(self.damage(find), {"corrupt"}, name)
@@ -117,7 +118,7 @@ class Unreadable(unittest.TestCase):
     def test_a_backup_starts_the_repair_without_a_scrub(self) -> None:
         for number, pattern in enumerate(["snapshot/*.zst", "snapshot/state-*"]):
             self.cluster.run("snapshot", "take")
-            self.page.put(data_files(self.cluster, "n3", pattern)[0], 0)
+            self.page.put(data_files(self.cluster, self.directory, pattern)[0], 0)
             self.cluster.run("snapshot", "save", f"{number}.tar", "--member", "n3", check=False)
             self.assertTrue(self.page.was_met())
             self.check_healed()
@@ -133,12 +134,13 @@ class Unreadable(unittest.TestCase):
                   "CURRENT": lambda: (self.file("snapshot/CURRENT"), 0),
                   "manifest": manifest,
                   "identity": lambda: (self.file("identity.toml"), 0)}
-        for name, find in places.items():
+        for number, (name, find) in enumerate(places.items(), 2):
             self.assertIn("corrupt", self.damage(find), name)
             refusal = self.raftctl("start", "n3", check=1).stderr
             self.assertIn("exit code 21", refusal)
             self.assertIn("raftctl member replace n3 --local", refusal)
             self.raftctl("member", "replace", "n3", "--local", "--yes")
+            self.directory = f"n3-{number}"
             self.cluster.run("wait", "healthy")
         self.assertEqual(len(self.cluster.records("n3")), 800)
 
