@@ -128,7 +128,7 @@ TEST_F(ClientControlRequest, CallLeaderAcceptsOnlyLeadersMemberList) {
     cluster.set_leader(0);
     const Instant started_at = cluster.now();
     EXPECT_EQ(Admin(open(cluster, options)).call_leader(list).error().code, Errc::unavailable);
-    EXPECT_EQ(cluster.now() - started_at, cluster.latency + options.timeout);  // from the time of connecting
+    EXPECT_EQ(cluster.now() - started_at, options.timeout);
 }
 
 // The leader ends a gateway's lease 250 ms after its connection has closed.
