@@ -581,7 +581,9 @@ private:
         for (const MemberView& member : view_.members) {
             const bool blocks =
                 view_.refusal_name == kFollowerBehindCause && member.is_voter && would_stall_appends(view_, member);
-            if (!blocks && !is_lagging(member)) continue;
+            // A learner is reported as soon as its lag prevents a promotion.
+            const bool is_behind = member.is_voter ? is_lagging(member) : would_stall_appends(view_, member);
+            if (!blocks && !is_behind) continue;
 
             std::string message = describe_lag(member);
             if (blocks) message += ", and appends wait until it has caught up";

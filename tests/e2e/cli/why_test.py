@@ -176,13 +176,13 @@ class Why(unittest.TestCase):
         self.wait_healthy(cluster)
 
     def test_diagnoses_lagging_learner(self):
-        cluster = self.cluster(1)
+        cluster = self.cluster(1, election_timeout="2s")
         cluster.names.append("n2")
         cluster.run("member", "add", "n2", "--local", "--learner")
         cluster.configure("n2", "debug", faults=True)
         cluster.run("restart", "n2")
         cluster.run("wait", "healthy")
-        cluster.run("fault", "delay", "n2", "700ms", "--to", "n1", "--for", "10m")
+        cluster.run("fault", "delay", "n2", "3s", "--to", "n1", "--for", "10m")
         load = subprocess.Popen(["raftctl", "bench", "append", "--yes", "--in-flight", "256", "--no-batching",
                                  "--duration", "60s", "-q"],
                                 cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.DEVNULL)
