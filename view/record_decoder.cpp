@@ -1,5 +1,7 @@
 #include "view/record_decoder.h"
 
+#include <cstring>
+
 #include "base/byte_order_mark.h"
 #include "base/format.h"
 #include "base/record_metadata.h"
@@ -16,9 +18,30 @@ std::string_view strip_line(std::string_view line) {
     return line.substr(0, line.find_last_not_of(kSpace) + 1);
 }
 
+/// Like `input.find(separator)`, but faster for the usual separator of one byte.
+size_t find_separator(std::string_view input, std::string_view separator) {
+    if (separator.size() != 1 || input.empty()) return input.find(separator);
+    const auto* found = static_cast<const char*>(std::memchr(input.data(), separator[0], input.size()));
+    return found == nullptr ? input.npos : static_cast<size_t>(found - input.data());
+}
+
+/// Returns true if the input has keys before a separator, and needs no search for JSON.
+bool has_only_separators(const RecordDecoder::Options& options) {
+    return !options.metadata.key_separator.empty() && !options.format.is_json && !options.refuses_json_records;
+}
+
 /// Spares the JSON documents that are meant as data from being parsed.
 bool may_have_condition(std::string_view input) {
     return input.find("expect_position\"") != input.npos || input.find("topic_id\"") != input.npos;
+}
+
+/// Returns the record in `input`, whose separator is at `key_end`. Encodes its key and `headers` into `metadata`.
+DecodedRecord split_keyed(std::string_view input, size_t key_end, const RecordDecoder::Options& options,
+                          std::string_view headers, std::string& metadata) {
+    metadata.clear();
+    RecordMetadata{.key = std::string_view(input.data(), key_end), .headers = headers}.encode(metadata);
+    input.remove_prefix(key_end + options.metadata.key_separator.size());
+    return {as_bytes(input), as_bytes(metadata), options.topic};
 }
 
 RecordSplitter make_splitter(const RecordDecoder::Options& options) {
@@ -112,6 +135,15 @@ Result<const DecodedRecord*> RecordDecoder::decode_next() {
         ++number_;
         if (number_ == 1) TRY_VOID(check_start(input));
 
+        // A short line with a key and without a byte order mark cannot fail, and skips the steps of decode().
+        if (has_only_separators(options_) && input.size() < fitting_bytes_ && !input.empty() && input[0] != '\xef') {
+            const std::string_view separator = options_.metadata.key_separator;
+            if (const size_t key_end = find_separator(input, separator); key_end != input.npos) {
+                record_ = split_keyed(input, key_end, options_, headers_, storage_.metadata);
+                return &record_;
+            }
+        }
+
         const Result<bool> has_record = decode(input);
         if (!has_record) return locate(has_record.error());
         if (*has_record) return &record_;
@@ -126,10 +158,9 @@ Result<const DecodedRecord*> RecordDecoder::decode_next() {
 
 Result<void> RecordDecoder::check() {
     const std::string_view separator = options_.metadata.key_separator;
-    const bool is_keyed = !separator.empty() && !options_.format.is_json && !options_.refuses_json_records;
-    const uint64_t bytes_max = is_keyed ? fitting_bytes_ : always_valid_bytes_;
+    const uint64_t bytes_max = has_only_separators(options_) ? fitting_bytes_ : always_valid_bytes_;
     const auto is_valid = [&](std::string_view input) {
-        return input.size() < bytes_max && input.find(separator) != input.npos;
+        return input.size() < bytes_max && find_separator(input, separator) != input.npos;
     };
 
     while (true) {
@@ -206,9 +237,7 @@ Result<bool> RecordDecoder::decode_keyed(std::string_view input) {
         return error(Errc::bad_input, "the key separator is missing");
     }
 
-    storage_.metadata.clear();
-    RecordMetadata{.key = input.substr(0, key_end), .headers = headers_}.encode(storage_.metadata);
-    record_ = {as_bytes(input.substr(key_end + separator.size())), as_bytes(storage_.metadata), options_.topic};
+    record_ = split_keyed(input, key_end, options_, headers_, storage_.metadata);
     TRY_VOID(check_size());
     return true;
 }

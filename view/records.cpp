@@ -99,9 +99,11 @@ Result<void> RecordSplitter::feed(ByteView chunk, std::vector<ByteView>& records
 
     const char end = framing_ == Framing::nul ? '\0' : '\n';
     std::string_view text = as_text(chunk);
-    while (framing_ != Framing::raw) {
-        size_t at = text.find(end);
-        if (at == std::string_view::npos) break;
+    while (framing_ != Framing::raw && !text.empty()) {
+        const auto* found = static_cast<const char*>(std::memchr(text.data(), end, text.size()));
+        if (found == nullptr) break;
+
+        const auto at = static_cast<size_t>(found - text.data());
         if (partial_.empty()) {
             // This is add() without the cost of its result, which is noticeable for short lines.
             if (at > record_bytes_max_) return too_long_error(at);

@@ -161,6 +161,7 @@ private:
         const Scope topic = name.empty() ? Scope() : Scope(name, topic_ids_.at(name));
         if (scope_.is_topic()) scope_ = topic;
         batcher_.set_topic(topic);
+        batch_topic_ = name;
     }
 
     /// Waits for results, window capacity or input. Returns true if `input_fd` is readable.
@@ -266,7 +267,7 @@ private:
         if (producer_.is_skipping()) return fail_unless(skip_record(record));
 
         if (batcher_.is_full_for(record)) flush_batch();
-        if (record.topic != batcher_.topic().text()) switch_topic(std::string(record.topic));
+        if (record.topic != batch_topic_) switch_topic(std::string(record.topic));
         if (!should_stop()) batcher_.add(record);
     }
 
@@ -291,6 +292,7 @@ private:
     Scope scope_;  // of --topic; has no ID until the topic exists
     RecordDecoder decoder_;
     Batcher batcher_;
+    std::string batch_topic_;  // the topic of `batcher_` as the input writes it, which is compared for each record
     std::optional<AtomicInput> atomic_;  // replaces `batcher_`
     NamedProducer producer_;
     AppendOutcomes outcomes_;
