@@ -136,7 +136,8 @@ Result<const DecodedRecord*> RecordDecoder::decode_next() {
         if (number_ == 1) TRY_VOID(check_start(input));
 
         // A short line with a key and without a byte order mark cannot fail, and skips the steps of decode().
-        if (has_only_separators(options_) && input.size() < fitting_bytes_ && !input.empty() && input[0] != '\xef') {
+        const bool is_simple = !input.empty() && input.size() < fitting_bytes_ && input[0] != '\xef';
+        if (is_simple && has_only_separators(options_)) {
             const std::string_view separator = options_.metadata.key_separator;
             if (const size_t key_end = find_separator(input, separator); key_end != input.npos) {
                 record_ = split_keyed(input, key_end, options_, headers_, storage_.metadata);

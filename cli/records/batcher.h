@@ -22,7 +22,6 @@ public:
 
     /// Sends all later batches to `topic`. They are refused if that topic is deleted.
     void set_topic(const Scope& topic) { options_.append.topic = topic; }
-    const Scope& topic() const { return options_.append.topic; }
     /// Returns true if the expected LSN or position has been neither sent nor removed.
     bool has_condition() const { return options_.append.expected.has_value(); }
     /// Removes the expected LSN or position.

@@ -167,13 +167,11 @@ Group::Member* Group::find(const std::string& member_id, const std::optional<std
     return found == members_.end() ? nullptr : &*found;
 }
 
-bool Group::has_static_member(const std::string& instance_id, const std::string& caller) {
-    const Member* member = find({}, instance_id);
-    return member != nullptr && member->memory->caller() == caller;
-}
-
-bool Group::has_member_of(const std::string& caller, uint64_t credential_id) const {
+bool Group::has_member_of(const std::string& caller, uint64_t credential_id,
+                          const std::optional<std::string>& instance_id) const {
+    const uint64_t instance_hash = instance_id ? hash_of(*instance_id) : 0;
     return std::ranges::any_of(members_, [&](const Member& member) {
+        if (instance_id && member.instance_hash != instance_hash) return false;
         return member.memory->caller() == caller || (credential_id != 0 && member.credential_id == credential_id);
     });
 }

@@ -106,11 +106,10 @@ public:
     /// Sets has_unstored_change() after a failure to store the record.
     void mark_unstored() { has_unstored_change_ = true; }
 
-    /// Returns true if the group has a static member with `instance_id` that is charged to `caller`.
-    bool has_static_member(const std::string& instance_id, const std::string& caller);
     /// Returns true if a member is charged to `caller`, or has joined with the credential `credential_id`. Only the
-    /// latter is known of a restored member.
-    bool has_member_of(const std::string& caller, uint64_t credential_id) const;
+    /// latter is known of a restored member. With `instance_id`, only that static member counts.
+    bool has_member_of(const std::string& caller, uint64_t credential_id,
+                       const std::optional<std::string>& instance_id = {}) const;
     size_t member_count() const { return members_.size(); }
     const std::string& protocol_type() const { return protocol_type_; }
     /// Returns those of `topics` to which a member of a group of consumers may be subscribed. Returns all of them if

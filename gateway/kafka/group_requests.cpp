@@ -549,7 +549,7 @@ void handle_find_coordinator(Exchange& exchange, FindCoordinatorRequest request)
 bool is_new_member(Coordinator& coordinator, const JoinGroupRequest& request, const std::string& caller) {
     if (!request.member_id.empty()) return false;
     Group* group = coordinator.find(request.group);
-    return group == nullptr || !request.instance_id || !group->has_static_member(*request.instance_id, caller);
+    return group == nullptr || !request.instance_id || !group->has_member_of(caller, 0, request.instance_id);
 }
 
 /// Requires that the owner of the group, if any, allows the client to join.
