@@ -30,16 +30,18 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
 
     SequenceRange range;
     range.producer = text.substr(0, colon);
-    const char* end = text.data() + text.size();
-    auto [pos, ec] = std::from_chars(text.data() + colon + 1, end, range.first);
-    if (ec != std::errc()) return std::nullopt;
+    const char *pos = text.data() + colon, *end = text.data() + text.size();
+    // Reads the number after `separator`, if that comes next. Sequence numbers and epochs start at 1.
+    const auto read_number = [&](char separator, auto& number) {
+        if (pos == end || *pos != separator) return true;
+        const auto [next, ec] = std::from_chars(pos + 1, end, number);
+        pos = next;
+        return ec == std::errc() && number != 0;
+    };
 
+    if (!read_number(':', range.first)) return std::nullopt;
     range.last = range.first;
-    if (pos != end && *pos == '-') {
-        auto [last_pos, last_ec] = std::from_chars(pos + 1, end, range.last);
-        if (last_ec != std::errc()) return std::nullopt;
-        pos = last_pos;
-    }
+    if (!read_number('-', range.last) || range.last < range.first) return std::nullopt;
 
     if (pos != end && *pos == '@') {
         const char* cluster_end = std::find(pos, end, '/');
@@ -47,15 +49,7 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
         if (range.cluster.size() != kClusterDigits) return std::nullopt;
         pos = cluster_end;
     }
-
-    if (pos != end && *pos == '/') {
-        auto [epoch_pos, epoch_ec] = std::from_chars(pos + 1, end, range.epoch);
-        if (epoch_ec != std::errc() || range.epoch == 0) return std::nullopt;
-        pos = epoch_pos;
-    }
-
-    // Sequence numbers start at 1.
-    if (pos != end || range.first == 0 || range.last < range.first) return std::nullopt;
+    if (!read_number('/', range.epoch) || pos != end) return std::nullopt;
     return range;
 }
 

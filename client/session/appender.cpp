@@ -241,8 +241,7 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
 
 void Appender::refuse(Pending& pending, std::shared_ptr<const Error> cause, Instant now) {
     if (cause == deferral_.error) pending.result.refusal = deferral_.refusal;
-    // An anonymous producer is replaced automatically, so its state is of no interest to the application.
-    if (cause == producer_.terminal_error() && producer_.is_named()) {
+    if (cause == producer_.terminal_error()) {
         if (producer_.state() == Producer::State::fenced) pending.result.refusal = Refusal::fenced;
         if (producer_.state() == Producer::State::expired) pending.result.refusal = Refusal::expired;
     }
