@@ -534,7 +534,12 @@ std::optional<toml::table> parse_toml(std::string_view text, const std::string& 
     }
 
     try {
-        return toml::parse(text, path);
+        // Finding the invalid blocks of members takes quadratic time.
+        constexpr size_t kMemberBlocksMax = 256;
+        toml::table root = toml::parse(text, path);
+        const toml::array* members = root["member"].as_array();
+        if (members == nullptr || members->size() <= kMemberBlocksMax) return root;
+        report.add_at_top(fmt::format("the file has more than {} [[member]] sections", kMemberBlocksMax));
     } catch (const toml::parse_error& e) {
         const std::string explanation = explain_syntax_error(text, e);
         report.add_at(e.source(), "", explanation.empty() ? std::string(e.description()) : explanation,

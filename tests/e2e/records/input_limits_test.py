@@ -90,7 +90,7 @@ class InputLimits(unittest.TestCase):
                             ("k" * 250_000 + " = 1", "unknown setting"),
                             ("".join(f"k{number} = 1\n" for number in range(20_000)), "unknown setting"),
                             ("".join(f"[[k{number}]]\n" for number in range(20_000)), "unknown"),
-                            ("[[member]]\n" * 20_000, "member"),
+                            ("[[member]]\n" * 20_000, "more than 256"),
                             ("k = " + "[" * 200_000, "nested"),
                             ("k." * 100_000 + "k = 1", "dots")):
             with self.subTest(text[:20]):
