@@ -4,8 +4,10 @@ import contextlib
 import json
 import socket
 import ssl
+import struct
 import subprocess
 
+from tests.harness import wire
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, raftctl
 
 
@@ -65,6 +67,16 @@ def address(cluster, key, name="n1"):
     block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{name}"')[1]
     host, port = block.split(f'{key} = "')[1].split('"')[0].split(":")
     return host, int(port)
+
+
+def append_with_large_header(cluster, topic, data):
+    """Appends a record whose headers JSON output omits. Only native and Kafka clients can do that."""
+    topic_id = next(found["id"] for found in document(cluster, "topic", "list")["topics"] if found["name"] == topic)
+    item = b"\0\0\2h" + wire.varint(2 * 70_000) + b"x" * 70_000  # see lib/base/record_metadata.cpp
+    body = struct.pack("<I", len(data)) + data + struct.pack("<q", -1) + wire.varint(len(item)) + item
+    with wire.handshake(address(cluster, "client", cluster.leader())) as member:
+        member.sendall(wire.append(1, 1, body, topic=topic_id, flags=1))
+        assert wire.append_done(member)[0][1] == wire.COMMITTED
 
 
 def edit(file, old, new):

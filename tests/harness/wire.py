@@ -97,11 +97,12 @@ def follow(stream):
     return frame(34, stream, struct.pack("<IIIIQQQ", 40, 1, 1, 0, 0, 0, 0))
 
 
-def append(stream, count, body, body_bytes=None, body_checksum=None, topic=0, producer=(0, 0, 0)):
+def append(stream, count, body, body_bytes=None, body_checksum=None, topic=0, producer=(0, 0, 0), flags=0):
     """Returns a frame that appends a batch of `count` records as a separate run. `producer`: ID, epoch, sequence."""
     id_, epoch, sequence = producer
-    draft = struct.pack("<IBBHII6QQ2QQ", len(body) if body_bytes is None else body_bytes, 1, 0, 0, count, epoch, 0, 0,
-                        0, 0, id_, sequence, checksum(body) if body_checksum is None else body_checksum, topic, 0, 0)
+    draft = struct.pack("<IBBHII6QQ2QQ", len(body) if body_bytes is None else body_bytes, 1, 0, flags, count, epoch,
+                        0, 0, 0, 0, id_, sequence, checksum(body) if body_checksum is None else body_checksum, topic, 0,
+                        0)
     return frame(32, stream, struct.pack("<IIQ", 112, 1, 0) + draft, body)
 
 

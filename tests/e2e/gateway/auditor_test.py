@@ -12,6 +12,7 @@ import unittest
 
 from client.python import raftd
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl, stop_processes_in
+from tests.harness.helpers import append_with_large_header
 from tests.harness.lossy_proxy import Forwarder, LossyProxy
 from tests.harness.tiers import long_tier
 
@@ -131,7 +132,7 @@ class Auditor(unittest.TestCase):
         for command in ("extend", "check"):
             self.audit(command, "--timeout", "0.2", code=UNREACHABLE, url=f"http://127.0.0.1:{BASE_PORT + 299}")
 
-        self.cluster.run("append", "--topic", self.topic, "--header", "large=" + "x" * 70000, "large")
+        append_with_large_header(self.cluster, self.topic, b"large")
         self.assertIn("position 7 exceed 64 KiB and are not covered", self.audit("extend"))
 
         self.log.set_retention_rule(self.topic, compact=True)

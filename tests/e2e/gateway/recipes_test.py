@@ -21,6 +21,7 @@ import unittest
 from client.python import raftd
 from tests.e2e.storage.erasure_test import search, secret
 from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, until
+from tests.harness.helpers import append_with_large_header
 from tests.harness.lossy_proxy import Forwarder, LossyProxy
 from tests.harness.tiers import long_tier
 
@@ -368,7 +369,7 @@ class Recipes(unittest.TestCase):
 
         # The extra headers do not fit into the first record, and the gateway omits the headers of the second.
         self.log.append("bad", headers={"large": "x" * 65500}, topic="jobs")
-        self.cluster.run("append", "--topic", "jobs", "--header", "large=" + "x" * 70000, "bad")
+        append_with_large_header(self.cluster, "jobs", b"bad")
         self.run_example(command)
         self.assertEqual(read_failed()[1:], [(b"bad", None, {"failed-position": b"5"}),
                                              (b"", None, {"failed-position": b"6", "failed-copy": b"omitted"}),
