@@ -46,8 +46,13 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
         const std::optional<std::string> name = name_of_all_partitions(text);
         if (!name) continue;
         TRY_VOID(check_partitioned_name(*name));
-        TRY(partitions, find_remaining_partitions(client, *name));
-        topics.insert(topics.end(), partitions.begin(), partitions.end());
+
+        // A topic behind a missing partition, such as `user:42` beside `user`, is a topic of its own.
+        Result<std::vector<TopicInfo>> partitions = find_partitions(client, *name);
+        if (!partitions && partitions.error().reason == Reason::no_topic)
+            partitions = find_remaining_partitions(client, *name);
+        if (!partitions) return partitions.error();
+        topics.insert(topics.end(), partitions->begin(), partitions->end());
     }
 
     std::set<TopicId> seen;

@@ -9,7 +9,6 @@
 #include "base/bare_name.h"
 #include "base/check.h"
 #include "base/codec.h"
-#include "base/kafka_numbers.h"
 #include "state/state_format.h"
 
 namespace raftd::state {
@@ -54,19 +53,7 @@ const TopicRecord* TopicTable::find(TopicId id) const {
 }
 
 bool TopicTable::has_partitions(std::string_view name) const {
-    if (size_ == 0 || !can_have_partitions(name)) return false;
-
-    // Partition 1 sorts first, but may have been deleted. Other names, such as `NAME:1f`, sort among the partitions.
-    // They can be numerous, so the search has a limit.
-    const std::string prefix = std::string(name) + ":";
-    uint64_t names_left = kTopicsPerCommandMax;
-    for (Slot slot = slot_of(prefix + "1"); slot.page < by_name_.size(); slot = {slot.page + 1, 0})
-        for (uint32_t row : std::span(by_name_[slot.page]).subspan(slot.offset)) {
-            if (names_left == 0 || !name_at(row).starts_with(prefix)) return false;
-            if (base_name_of(name_at(row)) == name && partition_of(name_at(row)).second != 0) return true;
-            --names_left;
-        }
-    return false;
+    return can_have_partitions(name) && find(partition_name(name, 1)) != nullptr;
 }
 
 const TopicRecord* TopicTable::find(std::string_view name) const {

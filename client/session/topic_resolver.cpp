@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/bare_name.h"
-#include "base/kafka_numbers.h"
 #include "proto/control.pb.h"
 #include "proto/requests.h"
 
@@ -73,7 +72,7 @@ void TopicResolver::remember(const std::string& name, TopicId id) {
     if (entry->second.id != id) entry->second = {id};
 
     // A partition shows at once that its topic has several.
-    if (partition_of(name).second == 0) return;
+    if (!name.ends_with(":1")) return;
     if (const auto base = ids_.find(std::string(base_name_of(name))); base != ids_.end())
         base->second.unpartitioned_until = kDistantPast;
 }

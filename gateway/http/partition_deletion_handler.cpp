@@ -19,6 +19,7 @@ private:
     std::optional<HttpError> start() override {
         pb::Request request;
         request.mutable_get_topics()->add_names(name_);
+        request.mutable_get_topics()->set_with_partitions(true);
         send(request.SerializeAsString());
         return std::nullopt;
     }
@@ -33,7 +34,7 @@ private:
             context_.session.topics().forget(topic.name(), TopicId{topic.id()});
         }
 
-        if (step_ == Step::finding) return list_remaining({});
+        if (step_ == Step::finding && found.topics().empty()) return list_remaining({});
         if (step_ == Step::listing && found.more()) return list_remaining(found.topics().rbegin()->name());
         if (!deletion_.has_delete_topics()) return respond_error(no_topic_error(name_));
 
@@ -42,7 +43,7 @@ private:
         return false;
     }
 
-    /// Looks for further partitions among the names that follow `after`. A list also has those behind a deleted one.
+    /// Looks for the partitions that remain after the deletion of partition 0, among the names that follow `after`.
     bool list_remaining(const std::string& after) {
         pb::Request request;
         request.mutable_get_topics()->set_prefix(name_ + ":");

@@ -32,22 +32,17 @@ class Intent(unittest.TestCase):
     def topic_names(self):
         return [topic["name"] for topic in json.loads(self.run_line("topic list -o json").stdout)["topics"]]
 
-    def test_a_deleted_partition_does_not_hide_the_later_ones(self):
-        self.run_line("topic create t u --partitions 3")
-        self.run_line("topic create t:1f v v:1f")
-        self.run_line("topic delete t:1 u:1 --yes")
+    def test_a_topic_behind_a_missing_partition_is_separate(self):
+        self.run_line("topic create t u --partitions 2")
+        self.run_line("topic create t:3 u:3 user user:42")
 
-        for line in ("tail --topic t", "append a --key k --topic t", "cursor set c 1 --topic t", "topic delete t --yes",
-                     "trim --topic t --before end --yes"):
-            self.assertIn("use t@0", self.run_line(line, check=USAGE).stderr, line)
-        for request in (("GET", "/v1/records?topic=t"), ("DELETE", "/v1/topics/t"),
-                        ("POST", "/v1/records?topic=t&record_key=k", b"a")):
-            self.assertIn("use t@0", self.http(*request)[1], request)
-        self.assertRaisesRegex(raftd.Refused, "several partitions", self.log.append, "a", topic="t", key="k")
+        self.run_line("append a --key k --topic user")
+        self.assertEqual(self.run_line("tail --topic user").stdout, "a\n")
+        self.assertEqual(self.http("GET", "/v1/records?topic=user&format=lines"), (200, "a\n"))
 
-        self.run_line("topic delete t@* v --yes")
+        self.run_line("topic delete t user --all-partitions --yes")
         self.assertEqual(self.http("DELETE", "/v1/topics/u@*")[0], 204)
-        self.assertEqual(self.topic_names(), ["t:1f", "v:1f"])
+        self.assertEqual(self.topic_names(), ["t:3", "u:3", "user:42"])
 
     @long_tier
     def test_deleting_partition_0_is_not_reported_as_deleting_the_topic(self):

@@ -258,14 +258,13 @@ class TopicRetention(unittest.TestCase):
         erase = "topic", "delete", "p", "--erase", "--yes", "--timeout", "60s"
         self.assertIn("p@*", self.run_(*erase, check=2).stderr)
         self.run_("topic", "delete", "p:2", "--yes")
-        self.run_("topic", "create", "a/b", "a/b:3")  # Kafka does not allow this name, so it is never ambiguous.
-        self.assertIn("partitions a/b:3;", self.run_(*erase[:2], "a/b", *erase[3:], check=7).stderr)
+        self.assertIn("partitions p:3;", self.run_(*erase, "--all-partitions", check=7).stderr)
         self.assertEqual(self.run_("tail", "--topic", "p@0").stdout, "x\n")
 
         # The hold keeps the command waiting while a writer creates the topic again.
         self.run_("cursor", "set", "reader", 1, "--hold")
         with ThreadPoolExecutor() as pool:
-            erasure = pool.submit(self.run_, *erase[:2], "p@*", *erase[3:], "a/b", "a/b:3", "-o", "json", check=7)
+            erasure = pool.submit(self.run_, *erase[:2], "p@*", *erase[3:], "p:3", "-o", "json", check=7)
             until(lambda: not self.document("topic", "list")["topics"], "the deletion")
             self.run_("append", "--topic", "p", "y")
             self.run_("cursor", "delete", "reader")
