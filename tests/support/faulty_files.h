@@ -17,7 +17,7 @@ class FaultyFiles : public sim::SimFiles {
 public:
     /// The number of modifying operations that still succeed. Later ones fail with EIO until power_cut().
     uint64_t changes_left = UINT64_MAX;
-    /// If nonzero, the nth call from now fails with EIO. Other calls are not affected.
+    /// If nonzero, only the nth call from now fails, with ENXIO. Unlike EIO, that must never count as corruption.
     uint64_t fails_at = 0;
     /// If nonzero, the nth read or write from now omits its last byte.
     uint64_t short_read_at = 0, short_write_at = 0;
@@ -74,7 +74,7 @@ public:
     bool exists(const std::string& path) const { return disk_.exists(path); }
 
     io::FileResult size(io::FileId file) override {
-        return is_due(fails_at) ? io::FileResult{EIO, 0} : SimFiles::size(file);
+        return is_due(fails_at) ? io::FileResult{ENXIO, 0} : SimFiles::size(file);
     }
     io::FileResult write(io::FileId file, uint64_t offset, ByteView bytes) override {
         cached_bytes += bytes.size();
@@ -98,7 +98,7 @@ private:
 
     sim::DiskFault choose_fault(const sim::DiskCall& call) {
         using enum sim::DiskOp;
-        if (is_due(fails_at)) return {.error = EIO};
+        if (is_due(fails_at)) return {.error = ENXIO};
         const bool is_read_only = call.op == read || call.op == list || call.op == drop_cache || call.op == open;
         if (call.creates || !is_read_only) {
             if (changes_left == 0) return {.error = EIO};
