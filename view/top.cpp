@@ -70,7 +70,7 @@ std::vector<Cell> make_member_row(const MemberView& member) {
             status.role(),
             "up",
             has_known_commit(status) ? std::to_string(status.commit_lsn()) : "-",
-            member.lag_records ? std::to_string(*member.lag_records) : "-",
+            format_lag(member),
             ms(member.rtt_ms),
             ms(status.sync_p99_ms()),
             format_bytes(status.disk_free_bytes()),
@@ -108,6 +108,11 @@ std::string format_cursor_table(const ClusterView& view, bool color) {
 }
 
 }  // namespace
+
+std::string format_lag(const MemberView& member) {
+    const std::string records = member.lag_records ? std::to_string(*member.lag_records) : "-";
+    return member.lag_ms >= 1000u ? fmt::format("{} ({})", records, format_lag_time(member.lag_ms, false)) : records;
+}
 
 std::string format_lag_time(std::optional<uint64_t> lag_ms, bool is_trimmed) {
     if (is_trimmed) return "trimmed";

@@ -31,6 +31,8 @@ std::string format_sparkline(const std::deque<double>& values);
 /// Returns the lines below a table of members: one for each running non-member, one for all gateways that are
 /// up, one for each other gateway whose member is up, and one for the continuous backup.
 std::string format_other_processes(const ClusterView& view, bool color);
+/// Formats a member's lag in records, followed by the time if that is at least a second, such as "6500 (12.3 s)".
+std::string format_lag(const MemberView& member);
 /// Formats a cursor's lag in time, such as "1.5 s". Returns "trimmed" if the record at the cursor was trimmed,
 /// and "unknown" if `lag_ms` is empty for another reason.
 std::string format_lag_time(std::optional<uint64_t> lag_ms, bool is_trimmed);

@@ -45,7 +45,6 @@ StatusRow member_status_row(const MemberView& member) {
         return {member.name, "-", {member_state_name(member), tone}, "-", "-", "-", "-", member.client, {notes, tone}};
 
     const pb::Status& status = *member.status;
-    if (view::is_lagging(member)) add("lagging");
     if (status.has_install()) add("snapshot: " + view::to_string(status.install()));
     for (const std::string& alarm : status.alarms()) add(alarm);
     return {member.name,
@@ -53,7 +52,7 @@ StatusRow member_status_row(const MemberView& member) {
             "up",
             std::to_string(status.term()),
             has_known_commit(status) ? std::to_string(status.commit_lsn()) : "-",
-            member.lag_records ? std::to_string(*member.lag_records) : "-",
+            format_lag(member),
             status.has_data_bytes() && has_known_commit(status) ? format_bytes(status.data_bytes()) : "-",
             member.client,
             {notes, tone}};

@@ -423,6 +423,20 @@ void StatusRequests::handle_events(const Requester& from, const pb::Request& req
     send_response(clients_, from, response);
 }
 
+/// Returns a lower bound on the lag of a follower that lacks committed entries of an earlier term, and otherwise 0. The
+/// core knows only the commits that it has made as leader, so the timestamps of the entries stand in for the others.
+static uint64_t inherited_lag_ms(const Replica& replica, const raft::Status::Follower& follower) {
+    const raft::Core& core = replica.core();
+    const Index missing = follower.match + 1;
+    const bool is_match_known = follower.mode != raft::FollowerMode::probe;
+    if (!is_match_known || missing > core.commit() || core.term_at(missing) == core.term()) return 0;
+
+    // If the entry is no longer in memory, it is at least as old as the oldest point that is.
+    const LogBuffer& buffer = replica.buffer();
+    const uint64_t appended_ms = raw(buffer.point_at(std::max(missing, buffer.first() - 1))->timestamp_ms);
+    return raw(buffer.end().timestamp_ms) - std::min(appended_ms, raw(buffer.end().timestamp_ms));
+}
+
 /// Adds the followers, the members and the links to them, and also the alarms, the certificates' expiry and the
 /// counters.
 void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) const {
@@ -435,7 +449,7 @@ void StatusRequests::fill_members(pb::Status& status, const raft::Status& view) 
         to.set_heard_ago_ms(static_cast<uint64_t>((context_.now - follower.last_contact).ms()));
         to.set_connected(peers_.is_connected(follower.id));
         to.set_caught_up(follower.caught_up);
-        to.set_lag_ms(static_cast<uint64_t>(follower.lag.ms()));
+        to.set_lag_ms(std::max(static_cast<uint64_t>(follower.lag.ms()), inherited_lag_ms(replica_, follower)));
         if (auto point = replica_.point_at(follower.match)) to.set_match_lsn(raw(point->lsn_next) - 1);
     }
 

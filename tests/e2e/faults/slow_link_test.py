@@ -89,10 +89,17 @@ class SlowLink(unittest.TestCase):
         until(lambda: lag_findings() == [("n3", False)], "a finding that does not block appends")
         self.assertRegex(cluster.run("debug", "metrics").stdout, r'raftd_lag_seconds\{.*member="n3".*\} \d\d')
 
-        self.assertRegex(cluster.run("stop", "n2").stderr, "warning: too few .*n3 is .* behind")
+        self.assertRegex(cluster.run("status").stdout, r"n3 .* \d+ \([\d.]+ s\)")
+
+        # A new leader must not start the lag at 0.
+        cluster.run("transfer-leader", "n2")
+        until(lambda: cluster.status()["members"][2]["match_index"], "the new leader hears from n3")
+        self.assertGreaterEqual(until(lambda: cluster.status()["members"][2]["lag_ms"], "the lag of n3"), 9000)
+
+        self.assertRegex(cluster.run("stop", "n1").stderr, "warning: too few .*n3 is .* behind")
         until(lambda: lag_findings() == [("n3", True)], "a finding that blocks appends")
         cluster.hosts.limit_downlink("n3", 1_000_000_000)
-        cluster.start("n2")
+        cluster.start("n1")
         cluster.run("wait", "healthy")
         until(lambda: cluster.status()["state"] == "healthy", "the lag is over")
 
