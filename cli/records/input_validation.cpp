@@ -100,9 +100,11 @@ Result<void> validate_file(const AppendFlags& options, const std::string& path, 
         TRY_VOID(check_decoded(options, decoder, topics));
     }
 
-    // --resume holds back a last record that may be unfinished.
+    // A last record that may be unfinished is held back, so it must not stop the records before it. If it is merely
+    // invalid, the next run resumes there.
     const bool lacks_delimiter = decoder.finish();
-    if (lacks_delimiter && options.resume) return {};
+    const bool may_hold_back = options.resume || (!options.producer.empty() && path != "-");
+    if (lacks_delimiter && may_hold_back) return {};
     return check_decoded(options, decoder, topics);
 }
 

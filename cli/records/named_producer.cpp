@@ -36,13 +36,15 @@ Result<void> NamedProducer::open(const Scope& topic) {
 
 /// Prepares to skip the records that the producer has already appended.
 Result<void> NamedProducer::resume(const ProducerInfo& info, const Scope& topic) {
-    // Skipping a wrong number of records would lose or duplicate some.
+    // Skipping a wrong number of records would lose or duplicate some. The rest needs another name, because this one
+    // would then count only the rest, and the next run would skip too few records.
     if (info.is_uncertain)
         return error(
             Errc::conflict,
             fmt::format("cannot resume: the cluster no longer knows how many records {} "
                         "has appended, because the producer was dropped or the cluster was "
-                        "restored with --to; pass the records that the log lacks on standard input, without --resume",
+                        "restored with --to; stop using this name, and pass the records that the log lacks to a new "
+                        "producer on standard input, without --resume",
                         options_.producer),
             "raftctl tail");
 

@@ -152,6 +152,33 @@ class Resuming(unittest.TestCase):
             self.assertEqual(json.loads(follow(hint, cluster.dir).stdout)["data"], "four")
             self.assertEqual(data_of(cluster), ["one", "two", "three", "four"])
 
+    @long_tier
+    def test_an_unfinished_json_line_does_not_stop_the_lines_before_it(self) -> None:
+        with Cluster(1, gateways=0) as cluster, (cluster.work / "input").open("w") as writer:
+            command = ("append", "--producer", "job", "--format", "jsonl", "--file", writer.name)
+            for text, lsns in ('{"data":"a"}\n{"da', "1\n"), ('ta":"b"}\n{"data":"', "2\n"):
+                print(text, end="", file=writer, flush=True)
+                done = cluster.run(*command, check=2)
+                self.assertEqual((done.stdout, "may be unfinished" in done.stderr), (lsns, True), done.stderr)
+            print('c"}', file=writer, flush=True)
+            cluster.run(*command)
+            self.assertEqual(data_of(cluster), ["a", "b", "c"])
+
+    @long_tier
+    def test_the_rest_of_an_uncertain_file_goes_to_another_name(self) -> None:
+        with Cluster(1, gateways=0) as cluster:
+            (cluster.work / "input").write_text("same\n" * 4)
+            command = ("append", "--producer", "job", "--file", cluster.work / "input", "--batch", 1)
+            cluster.run(*command)
+            cluster.run("snapshot", "save", "../saved.tar")
+            cluster.run("snapshot", "restore", "../saved.tar", "../restored", "--to", 3, "--base-port", PORTS)
+
+            with Restored(cluster.work, cluster.work / "restored", ["n1"]) as restored:
+                self.assertIn("to a new producer on standard input", restored.run(*command, check=7).stderr)
+                restored.run("append", "--producer", "rest", stdin="same\n")
+                restored.run(*command, check=7)
+                self.assertEqual(data_of(restored), ["same"] * 4)
+
 
 if __name__ == "__main__":
     main()
