@@ -242,6 +242,13 @@ Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string
     if (cursor) return cursor;
     if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
 
+    // A topic's cursor with this name is probably the intended one, and would make the usual hint fail.
+    const auto start = client::find_new_cursor_start(client, scope, name, {});
+    if (!start && start.error().code == Errc::conflict)
+        return error(Errc::not_found,
+                     "cursor " + name + " does not exist for the entire log, but a topic has one; add --topic",
+                     "raftctl cursor list");
+
     // The cursor is missing. The hint creates it at the oldest available record.
     TRY(first, client.locate(Location::first(), scope));
     return error(

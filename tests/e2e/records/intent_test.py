@@ -74,6 +74,7 @@ class Intent(unittest.TestCase):
     def test_a_cursor_without_its_topic_is_not_created_for_the_log(self):
         self.log.append("a", topic="t")
         self.run_line("cursor set c 1 --topic t")
+        self.assertIn("add --topic\nhint: raftctl cursor list", self.run_line("tail --cursor c", check=6).stderr)
 
         message = "topic t has a cursor with that name"
         self.assertRegex(self.run_line("cursor set c 2", check=CONFLICT).stderr, message + "\nhint: .*--expect-lsn 0")
