@@ -128,6 +128,25 @@ uint64_t parse_producer_id(std::string_view text) {
     return parse_error == std::errc() && end == text.data() + text.size() ? id : 0;
 }
 
+/// Returns the state of the client's producer as of its opening, or std::nullopt unless it is named and open.
+std::optional<ProducerInfo> find_open_producer(Client::Impl& impl) {
+    const auto scope = impl.use_check.enter();
+    const client::Producer& producer = impl.session.appender().producer();
+    return producer.is_named() && producer.is_open() ? std::optional(producer.info()) : std::nullopt;
+}
+
+/// Adds the batches that were committed since the opening to `info`. A caller that resumed its input at the earlier
+/// count would append them again.
+Result<ProducerInfo> update_counts(Client::Impl& impl, ProducerInfo info) {
+    TRY(response, impl.call_leader(client::query_producer_request({}, info.id, 0)));
+    if (response.producer.id == 0)
+        return error(Errc::conflict, "the producer has expired: it was closed, or was evicted while idle");
+
+    info.last_sequence = response.producer.last_sequence;
+    info.records = response.producer.records;
+    return info;
+}
+
 /// Returns what the cluster states about the producer of `batches`, and about their epoch.
 Result<client::LeaderResponse> query_sender(Client::Impl& impl, const client::BatchRange& batches) {
     const std::string& name = batches.producer;
@@ -377,6 +396,9 @@ uint64_t Client::pending_appends() const {
 }
 
 Result<ProducerInfo> Client::open_producer() {
+    std::optional<ProducerInfo> earlier = find_open_producer(*impl_);
+    if (earlier) return update_counts(*impl_, std::move(*earlier));
+
     const auto scope = impl_->use_check.enter();
     client::Session& session = impl_->session;
     const client::Producer& producer = session.appender().producer();

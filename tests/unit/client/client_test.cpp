@@ -417,6 +417,16 @@ TEST_F(ClientResolve, NextBatchIsNotMistakenForLostBatch) {
     EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
 }
 
+TEST_F(ClientResolve, OpeningAgainCountsTheRecordsSinceTheFirstOpening) {
+    Client client = open_named();
+    const ProducerInfo first = client.open_producer().value();
+    ASSERT_TRUE(client.append({"a", "b"}));
+    const ProducerInfo second = client.open_producer().value();
+    EXPECT_EQ(second.records, first.records + 2);
+    EXPECT_EQ(second.last_sequence, first.last_sequence + 1);
+    EXPECT_EQ(second.epoch, first.epoch);
+}
+
 // The next batch has the same number and the same bytes.
 TEST_F(ClientResolve, EveryAppendOfALostCombinedBatchIsAborted) {
     Client client = open_named();
