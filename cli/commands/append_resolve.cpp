@@ -108,15 +108,6 @@ Report report_resolutions(const SequenceRange& range, const std::vector<Sequence
     Report report = is_single ? Report(batch_to_json(0)) : Report::list("batches", offsets, batch_to_json);
     for (const size_t at : offsets)
         report.line("{}{}", is_single ? "" : std::to_string(range.first + at) + "  ", format_resolution(batches[at]));
-
-    // Without an epoch, only a process that opens the name can settle a pending batch. --resume would, but it fails if
-    // the producer has an earlier input.
-    const SequenceStatus& last = batches.back();
-    if (last.status == ResolutionStatus::pending && range.epoch == 0 && !last.producer.name.empty())
-        report.hint(
-            fmt::format("fence the sender with `raftctl append --producer {} </dev/null`; if the batch is "
-                        "still pending afterward, it was not committed",
-                        shell_quote(last.producer.name)));
     return report.set_outcome(combined_outcome(batches));
 }
 

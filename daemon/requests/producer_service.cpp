@@ -414,6 +414,8 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
     if (producer != nullptr &&
         !has_access(*clients_.find(to.conn), *to.caller, {producer->is_gateway_only, producer->owner}))
         return send_error(clients_, to, foreign_producer_error(*to.caller, producer->id));
+    if (producer != nullptr && query.epoch() > producer->epoch)
+        return refuse(to, Errc::bad_input, fmt::format("producer {} has had no epoch {}", producer->id, query.epoch()));
 
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();

@@ -216,12 +216,6 @@ class Producer:
             self._unresolved = Unknown("the call was interrupted", **batch)
             status, document, lost = self.send(state, sequence, body, options, deadline)
 
-            # Only a lost attempt of this call explains a repeated batch. Otherwise the batch may be somebody else's.
-            if status == 200 and document.get("repeated") and not lost:
-                self._unresolved = None
-                raise Unknown("a proxy repeated the request, or another process uses this producer",
-                              hint="read the log to find out", **batch)
-
             if status == 200:
                 self._state, self._unresolved, self._is_open = {**state, "last_sequence": sequence}, None, True
                 if "topic" in options:

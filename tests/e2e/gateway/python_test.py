@@ -395,16 +395,25 @@ class Outcomes(OneMember):
             self.assertEqual(caught.exception.code, "condition_failed")
 
     def test_an_ambiguous_response_is_unknown(self):
-        for loses in ("timeout", 503, "duplicate"):
+        for loses in ("timeout", 503):
             with self.subTest(loses), LossyProxy(self.url) as lossy:
                 log = self.log(lossy.url, timeout=2)
                 log.append("x")
                 lossy.loses = loses
-                with self.assertRaisesRegex(raftd.Unknown, "read the log" if loses == "duplicate" else "resolve"):
+                with self.assertRaisesRegex(raftd.Unknown, "resolve"):
                     log.append(f"ambiguous {loses}")
                 lossy.loses = ""
                 log.append(f"ambiguous {loses} was followed")
                 self.assertEqual(len(self.texts(f"ambiguous {loses}")), 2)
+
+    def test_a_request_that_a_proxy_repeats_is_committed_once(self):
+        with LossyProxy(self.url) as lossy:
+            log = self.log(lossy.url)
+            log.append("x")
+            lossy.loses = "duplicate"
+            self.assertEqual(log.append("sent twice").count, 1)
+            lossy.loses = ""
+            self.assertEqual(len(self.texts("sent twice")), 1)
 
     def test_a_proxy_gets_credentials_and_its_refusal_is_reported(self):
         with LossyProxy(self.url) as lossy:

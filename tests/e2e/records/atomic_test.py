@@ -170,6 +170,7 @@ class AtomicAppend(unittest.TestCase):
             self.assertIn("aborted", cluster.run(*resolve, check=6).stdout)
             next_run = resolve[-1].replace("/2", "/4")
             self.assertEqual(cluster.run("append", "--resolve", next_run).stdout, "committed at LSN 2\n")
+            cluster.run("append", "--resolve", next_run.replace("/4", "/5"), check=2)
             old_form = next_run.replace("/", ".")
             self.assertIn("remove a suffix", cluster.run("append", "--resolve", old_form, check=2).stderr)
 
