@@ -31,9 +31,6 @@ inline constexpr const char* kColdObjectHint =
     "exclude the prefix from lifecycle rules and archive tiers; then copy the objects back to the class STANDARD with "
     "an S3 client, or save to a new prefix";
 
-/// Returns true if `failure`, an error of a bucket, means that the server has refused the request for good.
-inline bool is_refusal(const Error& failure) { return failure.code == Errc::denied || failure.code == Errc::bad_input; }
-
 /// The objects under one prefix of a bucket. A call with several objects processes them in parallel, and may have
 /// processed any of them if it fails.
 ///
@@ -51,7 +48,8 @@ public:
     virtual const std::string& location() const = 0;
     /// Returns location() together with the server, so that it differs from the same location on another server.
     virtual std::string full_location() const { return location(); }
-    /// Stores each object atomically. Replaces an object with the same name, unless the bucket forbids that.
+    /// Stores each object atomically. Replaces an object with the same name, unless the bucket forbids that, which
+    /// is an error only if the content differs.
     virtual Result<void> put(std::span<const Upload> objects) = 0;
     /// Returns the range of the first ObjectInfo::bytes bytes of each object, in the order of `objects`. The result is
     /// shorter for a shorter object, and std::nullopt for an object that does not exist.

@@ -21,13 +21,6 @@ std::span<const BackupObject* const> pop_batch(std::span<const BackupObject* con
     return batch;
 }
 
-Error discarded_upload_error(const Bucket& bucket, const std::string& name, bool exists) {
-    return error(Errc::unavailable,
-                 fmt::format("the server has accepted {}/{}, but returns {} for it", bucket.location(), name,
-                             exists ? "other content" : "nothing"),
-                 "check AWS_ENDPOINT_URL, and any proxy in front of the server");
-}
-
 }  // namespace
 
 Result<BucketCatalog> BucketChecker::load(uint64_t history) {
@@ -307,34 +300,22 @@ Result<void> BucketChecker::read_in_batches(std::span<const BackupObject* const>
 }
 
 Result<void> BucketChecker::store(std::span<const Bucket::Upload> objects) {
-    // A bucket that forbids overwriting refuses an object that an earlier attempt or another saver has stored. Each
-    // refusal aborts the other uploads, so those are repeated as long as that makes progress.
-    for (std::vector<Bucket::Upload> rest;; objects = rest) {
-        const Result<void> stored = bucket_.put(objects);
-        if (!stored && !is_refusal(stored.error())) return stored;
+    TRY_VOID(bucket_.put(objects));
 
-        // A server or proxy can acknowledge what it has not stored, so only a read proves the upload
-        // (design.md#evidence).
-        std::vector<ObjectInfo> infos;
-        for (const Bucket::Upload& object : objects) infos.push_back({object.name, object.content.size()});
-        const auto contents = bucket_.get(infos);
-        if (!contents) return stored ? contents.error() : stored.error();
-
-        std::vector<Bucket::Upload> missing;
-        for (size_t i = 0; i < objects.size(); ++i) {
-            if ((*contents)[i] != objects[i].content) {
-                if (stored) return discarded_upload_error(bucket_, objects[i].name, (*contents)[i].has_value());
-                missing.push_back(objects[i]);
-                continue;
-            }
-            lost_.erase(objects[i].name);
-            intact_.insert(objects[i].name);
-        }
-
-        if (missing.empty()) return {};
-        if (missing.size() == objects.size()) return stored;
-        rest = std::move(missing);
+    // A server or proxy can acknowledge what it has not stored, so only a read proves the upload (design.md#evidence).
+    std::vector<ObjectInfo> infos;
+    for (const Bucket::Upload& object : objects) infos.push_back({object.name, object.content.size()});
+    TRY(contents, bucket_.get(infos));
+    for (size_t i = 0; i < objects.size(); ++i) {
+        if (contents[i] != objects[i].content)
+            return error(Errc::unavailable,
+                         fmt::format("the server has accepted {}/{}, but returns {} for it", bucket_.location(),
+                                     objects[i].name, contents[i] ? "other content" : "nothing"),
+                         "check AWS_ENDPOINT_URL, and any proxy in front of the server");
+        lost_.erase(objects[i].name);
+        intact_.insert(objects[i].name);
     }
+    return {};
 }
 
 Result<void> BucketChecker::store_log(const BackupObject& object, std::string content, const LogPoint& end) {

@@ -99,8 +99,7 @@ public:
     bool needs_snapshot_before(Index index) const { return point_ && point_->log_start < index; }
     std::optional<PointEvidence> evidence() const { return point_ ? std::optional(point_->evidence) : std::nullopt; }
 
-    /// Uploads `objects` and reads them back. A refusal is no error if the bucket already has the same content. Errors:
-    /// unavailable if the bucket returns anything else.
+    /// Uploads `objects` and reads them back. Errors: unavailable if the bucket returns anything else.
     Result<void> store(std::span<const Bucket::Upload> objects);
     /// Stores the log object `object`, which ends at `end`. Extends the evidence if the object continues its point.
     Result<void> store_log(const BackupObject& object, std::string content, const LogPoint& end);

@@ -148,6 +148,7 @@ struct S3Request {
     std::string_view body;                         // The caller owns these bytes.
     size_t response_bytes_max = kS3ErrorBytesMax;  // The rest of a successful response is discarded.
     bool is_done = false;
+    bool is_refused = false;             // The server has responded with an error that no retry can cure.
     std::optional<std::string> content;  // This is the object's content, if the object exists.
     S3Page page;
 
@@ -332,27 +333,45 @@ private:
     /// Uploads an object without any data, and fails unless the server confirms its encryption.
     Result<void> test_encryption() {
         Upload test{kS3EncryptionTestName, "This object tests the option --sse.\n"};
-        const uint64_t unconfirmed_before = unconfirmed_uploads_;
-        const Result<void> result = upload({&test, 1});
-        if (result || !is_refusal(result.error()) || unconfirmed_uploads_ != unconfirmed_before) return result;
+        S3Request request = make_upload(test);
+        const Result<void> result = send({&request, 1});
+        if (result || !request.is_refused) return result;
 
         // The bucket may forbid overwriting the previous test, which proves nothing about new objects.
         test.name += fmt::format("-{}-{}", ::time(nullptr), process_.now().ns);
-        return upload({&test, 1});
+        request = make_upload(test);
+        return send({&request, 1});
     }
 
     Result<void> upload(std::span<const Upload> objects) {
         std::vector<S3Request> requests;
-        for (const Upload& object : objects) {
-            S3Request& request = requests.emplace_back(make_request("PUT", object.name));
-            request.head.headers = {{"content-type", "application/octet-stream"},
-                                    {kS3EncryptionHeader, storage_.encryption},
-                                    {"x-amz-server-side-encryption-aws-kms-key-id", storage_.kms_key},
-                                    {"x-amz-storage-class", storage_.storage_class}};
-            std::erase_if(request.head.headers, [](const auto& header) { return header.second.empty(); });
-            request.body = object.content;
+        for (const Upload& object : objects) requests.push_back(make_upload(object));
+
+        // A bucket that forbids overwriting refuses an object that an earlier attempt or another saver has stored.
+        for (;;) {
+            const Result<void> result = send(requests);
+            if (result || result.error().code == Errc::unavailable || is_encryption_in_doubt_) return result;
+            const auto refused =
+                std::ranges::find_if(requests, [](const S3Request& each) { return each.is_refused && !each.is_done; });
+            if (refused == requests.end()) return result;
+
+            const Upload& object = objects[static_cast<size_t>(refused - requests.begin())];
+            const auto stored = get(std::array{ObjectInfo{object.name, object.content.size() + 1}});
+            if (!stored || stored->front() != object.content) return result;
+            refused->is_done = true;
         }
-        return send(requests);
+    }
+
+    /// Returns a request that refers to the content of `object`.
+    S3Request make_upload(const Upload& object) const {
+        S3Request request = make_request("PUT", object.name);
+        request.head.headers = {{"content-type", "application/octet-stream"},
+                                {kS3EncryptionHeader, storage_.encryption},
+                                {"x-amz-server-side-encryption-aws-kms-key-id", storage_.kms_key},
+                                {"x-amz-storage-class", storage_.storage_class}};
+        std::erase_if(request.head.headers, [](const auto& header) { return header.second.empty(); });
+        request.body = object.content;
+        return request;
     }
 
     S3Request make_request(const char* method, std::string_view name) const {
@@ -454,12 +473,13 @@ private:
         } else if (is_missing && (is_download || request.head.method == "DELETE")) {
             request.content.reset();
         } else if (request.head.method == "GET" || !is_accepted) {
-            return response_error(transfer, code);
+            const Error failure = response_error(transfer, code);
+            request.is_refused = failure.code != Errc::unavailable;
+            return failure;
         } else if (request.head.headers.contains(kS3EncryptionHeader) &&
                    transfer.header(kS3EncryptionHeader) != storage_.encryption) {
             // The upload has succeeded, but only the response shows whether the server has encrypted the object.
             is_encryption_in_doubt_ = true;
-            ++unconfirmed_uploads_;
             return request_error(request, Errc::bad_input, "stored the object without confirming its encryption",
                                  "enable encryption in the server and delete the object, or omit --sse");
         }
@@ -564,7 +584,6 @@ private:
     CredentialCache credentials_;
     bool is_encryption_in_doubt_ = !storage_.encryption.empty();  // The server has yet to confirm it, or has failed to.
     std::set<std::string> unencrypted_;  // These objects may have been stored without the requested encryption.
-    uint64_t unconfirmed_uploads_ = 0;   // The server has stored this many objects without that confirmation.
     bool has_cold_objects_ = false;      // A listing has shown such an object.
     CURLM* const multi_ = libcurl().multi_init();
 };

@@ -738,7 +738,7 @@ TEST_F(S3Sources, RefusalByTheBucketCausesOneRefresh) {
         return response(200, fmt::format("<AccessKeyId>KEY{}</AccessKeyId>{}", index, kStsAnswer));
     });
     EXPECT_EQ(put_one(*open_with_one_retry()).error().code, Errc::denied);
-    ASSERT_EQ(server.requests().size(), 4u);
+    ASSERT_EQ(server.requests().size(), 7u);  // The last three look for an object that is already stored.
     EXPECT_PRED2(has, server.requests()[3], "Credential=KEY2/");
 }
 
