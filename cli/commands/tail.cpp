@@ -13,6 +13,7 @@
 #include "client/asio_runner.h"
 #include "client/cursor_hint.h"
 #include "client/lookups.h"
+#include "client/time_bound.h"
 #include "view/location.h"
 
 namespace raftd::cli {
@@ -45,9 +46,6 @@ constexpr uint64_t kDefaultTailRecords = 10;
 constexpr size_t kOutputBufferBytes = 128u << 10;
 constexpr Duration kTopicPollInterval = milliseconds(500);
 constexpr Duration kIdleWait = seconds(1);  // longer than the default interval between pings
-
-/// How long a follower waits after the time of --to, because a record is committed somewhat later than its timestamp.
-constexpr uint64_t kCommitMarginMs = 1000;
 
 /// The range of records selected by --from, --to, -n and --count.
 struct TailRange {
@@ -211,12 +209,6 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
     return {};
 }
 
-/// Returns true if the log's clock, which may differ from this machine's, is known to have passed `time_ms`.
-bool has_log_passed(ClusterConnection& connection, uint64_t time_ms) {
-    const auto log = connection.admin.estimate_trim(Lsn{});
-    return log && log->time_ms > time_ms;
-}
-
 /// Says so if a read of the entire log reaches back to its start, but topics may have kept earlier records. Leaves
 /// errors other than outages to the tail.
 Result<void> note_earlier_topics(const Context& context, Client& client, const TailRange& range) {
@@ -284,7 +276,6 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
     if (!options.exec.empty()) {
         TRY(cursor, prepare_cursor(context, client, range.scope, options.cursor));
         range.exec_cursor = cursor;
-        if (range.to_ms != UINT64_MAX && has_log_passed(connection, range.to_ms)) range.options.follow = false;
     } else if (!options.cursor.empty()) {
         TRY(cursor, find_cursor(client, range.scope, options.cursor));
         range.from = cursor.position;
@@ -420,12 +411,9 @@ private:
     /// that, so the end is fixed once the log's clock has passed that time.
     bool has_reached_time_bound(const Tail& tail) {
         if (!range_.options.follow || range_.to_ms == UINT64_MAX || !tail.is_caught_up()) return false;
-        if (!final_end_ && connection_.admin.now() >= next_clock_query_at_) {
-            if (has_log_passed(connection_, range_.to_ms + kCommitMarginMs)) {
-                const auto end = client_.locate(Location::end(), range_.scope.is_topic() ? range_.scope : Scope());
-                if (end) final_end_ = *end;
-            }
-            next_clock_query_at_ = connection_.admin.now() + kIdleWait;
+        if (!final_end_ && log_clock_.has_passed(connection_.admin, range_.to_ms)) {
+            const auto end = client_.locate(Location::end(), range_.scope.is_topic() ? range_.scope : Scope());
+            if (end) final_end_ = *end;
         }
 
         // The queries may have received further records.
@@ -671,7 +659,7 @@ private:
     std::string output_;
     uint64_t printed_ = 0;
     std::optional<Position> final_end_;  // no record from here on is within the time of --to
-    Instant next_clock_query_at_{};
+    client::LogClock log_clock_;
     bool is_done_ = false;            // no more records will be printed
     bool has_written_ = false;        // some output has been written to stdout
     bool output_closed_ = false;      // a write to stdout has failed

@@ -7,6 +7,7 @@
 #include "cli/records/shell_command.h"
 #include "client/cursor_hint.h"
 #include "client/lookups.h"
+#include "client/time_bound.h"
 
 namespace raftd::cli {
 namespace {
@@ -18,14 +19,9 @@ public:
         : context_(context), client_(client), options_(options), scope_(options.scope) {}
 
     Result<void> run() {
-        const Result<void> result = client_.consume(
-            options_.cursor, [this](const Record& record) { return process(record); },
-            {.follow = options_.follow,
-             .skip_trimmed = options_.skip_trimmed,
-             .should_stop = [this] { return is_interrupted() || processed_ >= options_.count || next_ > options_.to; },
-             .topic = scope_,
-             .on_warning = [this](const Error& problem) { on_warning(problem); },
-             .allow_gaps = options_.allow_gaps});
+        // Once the time in --to is over, a read without following gets the remaining records.
+        Result<void> result = consume(options_.follow);
+        if (result && has_time_passed_ && !is_done()) result = consume(false);
 
         if (!save_failure_) return state_ == State::reached_end ? Result<void>() : with_skip_hint(result);
         // Report both failures, because the hint of the first one assumes that the cursor is up to date.
@@ -39,6 +35,26 @@ private:
         reached_end,  // process() has declined a record, which it can only do by returning an error
         command_failed,
     };
+
+    Result<void> consume(bool follow) {
+        return client_.consume(options_.cursor, [this](const Record& record) { return process(record); },
+                               {.follow = follow,
+                                .skip_trimmed = options_.skip_trimmed,
+                                .should_stop = [this, follow] { return is_done() || (follow && poll_time_bound()); },
+                                .topic = scope_,
+                                .on_warning = [this](const Error& problem) { on_warning(problem); },
+                                .allow_gaps = options_.allow_gaps});
+    }
+
+    bool is_done() const { return is_interrupted() || processed_ >= options_.count || next_ > options_.to; }
+
+    /// Returns true if the log has all records up to the time in --to.
+    bool poll_time_bound() {
+        if (options_.to_ms == UINT64_MAX) return false;
+        client::Admin admin(client_);
+        has_time_passed_ = log_clock_.has_passed(admin, options_.to_ms);
+        return has_time_passed_;
+    }
 
     Result<void> process(const Record& record) {
         const Position number = record.position_in(scope_);
@@ -107,6 +123,8 @@ private:
     Position next_ = options_.stored.position;  // the first record that has not been processed
     uint64_t processed_ = 0;
     std::optional<Error> save_failure_;  // of the save that follows the end of State::running
+    client::LogClock log_clock_;
+    bool has_time_passed_ = false;
     bool has_noted_interrupt_ = false;
     bool has_noted_gap_ = false;
 };

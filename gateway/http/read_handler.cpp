@@ -24,6 +24,7 @@
 #include "gateway/backend/signer.h"
 #include "gateway/http/read_query.h"
 #include "gateway/http/request_handler.h"
+#include "gateway/http/time_bound.h"
 #include "gateway/http/topic_selector.h"
 #include "proto/control.pb.h"
 
@@ -65,6 +66,7 @@ public:
           last_event_id_(request.header("last-event-id")),
           topic_(context.session, parsed, caller),
           usage_(context.quotas, caller),
+          time_bound_(context.session, context.quotas, caller),
           headers_timeout_(context.session.pool(), context.clock.now()),
           is_complete_read_(query_.tail.linearizable && !is_bounded()) {}
     ~ReadHandler() override { close_tail(); }
@@ -99,6 +101,11 @@ public:
         if (channel_) read_channel(now);
         if (!channel_ && read_tail(now)) return true;
         if (!has_begun_) return headers_timeout_.has_expired(now) && respond_error(timeout_error());
+
+        // All records before scope_end_ have been sent.
+        const bool awaits_time = query_.tail.follow && query_.to_ms != kUnbounded && scope_end_ != Position{};
+        if (awaits_time && time_bound_.is_reached(query_.to_ms, scope(), scope_end_, now) && can_send_notice())
+            return finish(now);
 
         // A stream without records cannot tell an idle log from a partition, so LeaderProbe checks that the leader is
         // reachable.
@@ -773,6 +780,7 @@ private:
     std::string cluster_;  // starts the IDs of an event stream; empty until known
     TopicSelector topic_;
     Quotas::Usage usage_;
+    TimeBound time_bound_;
     client::LeaderTimeout headers_timeout_;  // for the response headers
     const bool is_complete_read_;            // the read is linearizable, and only the end of its scope bounds it
     std::optional<CallerCall> end_query_;    // for check_end()

@@ -9,7 +9,8 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.harness.cluster import ENVIRONMENT, Cluster, main
+from client.python import raftd
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main
 from tests.harness.tiers import long_tier
 
 RECORD_BYTES = 150_000
@@ -139,6 +140,24 @@ class TailByTime(TimedLog):
                 one.run("append", "--topic", "other", "d")
                 expected = one.run("tail", "--topic", "order/*", "--to", self.at(bound)).stdout
                 self.assertEqual(shown.result().stdout, expected)
+
+    @long_tier
+    def test_gateways_and_consumers_end_when_a_quiet_log_has_passed_the_time(self):
+        with Cluster(1) as one, raftd.Log(one.url()) as log, ThreadPoolExecutor() as pool:
+            log.append("a", topic="order/1")
+            stamp = log.get(log.append("b", topic="other").last_lsn).timestamp_ms
+            for topic, start, expected in ((None, 1, [b"a", b"b"]), ("order/1", 1, [b"a"]), ("order/*", 1, [b"a"]),
+                                           (None, "end", []), ("order/1", "end", []), ("none/*", 1, [])):
+                records = log.tail(start, follow=True, to=self.at(stamp), topic=topic, timeout=TIMEOUT)
+                self.assertEqual([record.data for record in records], expected, (topic, start))
+
+            # A later bound ends them too, and includes what is appended before it.
+            bound = self.at(int(time.time() * 1000) + 3000)
+            consumed = pool.submit(one.run, "tail", "-f", "--to", bound, "--cursor", "c", "--exec", "cat")
+            followed = pool.submit(list, log.tail(follow=True, to=bound, timeout=TIMEOUT))
+            log.append("c")
+            self.assertEqual(followed.result(), list(log.tail(to=bound)))
+            self.assertEqual(consumed.result().stdout.encode(), b"".join(record.data for record in followed.result()))
 
     def test_follow_from_future_time_skips_earlier_records(self):
         with Cluster(1) as one:
