@@ -6,6 +6,7 @@ exception has passed through it, which makes an interrupted read look complete."
 import asyncio
 import collections
 import contextlib
+import inspect
 import os
 import time
 import weakref
@@ -63,6 +64,11 @@ class Tail(_Records, Generator[Record, None, None]):
         super().__init__(log_state, follow)
         self._batches = batches
 
+    def _check_idle(self) -> None:
+        """Only Log.close() can interrupt a wait, so a request to end the tail meanwhile must not appear to succeed."""
+        if inspect.getgeneratorstate(self._batches) == inspect.GEN_RUNNING:
+            raise ValueError("the tail is waiting for a record; to interrupt it, close the Log")
+
     def __next__(self) -> Record:
         try:
             while not self._pending or "closed" in self._log_state:
@@ -83,6 +89,7 @@ class Tail(_Records, Generator[Record, None, None]):
         return next(self)
 
     def throw(self, kind: Any, value: Any = None, traceback: Any = None) -> NoReturn:
+        self._check_idle()
         self._throw(kind, value, traceback)
 
     def _release(self) -> None:

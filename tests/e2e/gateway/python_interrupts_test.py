@@ -418,6 +418,17 @@ class Interrupts(unittest.TestCase):
             self.assertRegex(str(read.exception(TIMEOUT)), "no response")
 
     @long_tier
+    def test_closing_a_waiting_tail_is_refused(self):
+        with socket.create_server(("127.0.0.1", 0)) as silent, concurrent.futures.ThreadPoolExecutor(1) as threads:
+            silent.settimeout(TIMEOUT)
+            with raftd.Log(f"http://127.0.0.1:{silent.getsockname()[1]}", timeout=TIMEOUT) as log:
+                tail = log.tail(1, follow=True)
+                read = threads.submit(next, tail, None)
+                self.enterContext(silent.accept()[0]).recv(1)
+                self.assertRaisesRegex(ValueError, "close the Log", tail.close)
+            self.assertIsNone(read.result(TIMEOUT))
+
+    @long_tier
     def test_ctrl_c_ends_a_program_that_follows_the_log(self):
         program = """if True:
             import asyncio, signal, sys, raftd
