@@ -24,7 +24,8 @@ constexpr const char* kConnectionsHint =
 constexpr const char* kTailsHint = "stop unneeded readers, or raise [limits] tails_max and send SIGHUP to the member";
 constexpr const char* kTopicsHint = "find unused topics with raftctl topic list, and run raftctl topic delete NAME";
 constexpr const char* kGatewayHint =
-    "spread the clients over more gateways, or raise connections_max and memory_bytes_max in gateway.toml";
+    "spread the clients over more gateways, or raise connections_max and memory_bytes_max in gateway.toml; if "
+    "the gateway has logged connections_limited, raise its limit on open files first";
 constexpr const char* kOffsetsHint = "find unused groups with raftctl group list, and run raftctl group delete GROUP";
 constexpr const char* kGroupsHint = "stop unneeded Kafka consumers";
 
