@@ -216,7 +216,7 @@ std::string first_cluster_problem(const std::string& extra_toml) {
 // raftctl parses the files that other users' processes name.
 TEST(ClusterSpec, RejectsKeysThatWouldOverflowTheStack) {
     std::string key = "a";
-    for (int i = 0; i < 1'000'000; ++i) key += ".a";
+    for (int i = 0; i < 120'000; ++i) key += ".a";  // nearly the largest file
     for (const std::string& line : {key + " = 1\n", " [\"=\"." + key + "]\n", "x = [\n{" + key + " = 1}]\n"})
         EXPECT_EQ(first_cluster_problem(line), "cluster.toml:1:1: the keys of this file contain more than 4096 dots");
     EXPECT_EQ(first_cluster_problem("zzzzzzzzz = \"" + key + "\"\n"),
