@@ -444,7 +444,11 @@ void Scrubber::finish() {
 }
 
 void Scrubber::add_alarms(std::vector<std::string>& alarms) const {
-    for (const std::string& file : alarms_) alarms.push_back(format_alarm(AlarmKind::corrupt, file));
+    // Repair raises the same alarm for a file that it cannot replace.
+    for (const std::string& file : alarms_) {
+        std::string alarm = format_alarm(AlarmKind::corrupt, file);
+        if (std::ranges::find(alarms, alarm) == alarms.end()) alarms.push_back(std::move(alarm));
+    }
 }
 
 bool Scrubber::check_invariants() const {

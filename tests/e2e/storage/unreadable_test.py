@@ -145,5 +145,18 @@ class Unreadable(unittest.TestCase):
         self.assertEqual(len(self.cluster.records("n3")), 800)
 
 
+@long_tier
+class OnlyMember(unittest.TestCase):
+    def test_an_unreadable_archive_raises_one_alarm(self) -> None:
+        with Cluster(1, start=False, gateways=0) as cluster:
+            page = BadPage(cluster.work)
+            self.addCleanup(page.heal)
+            cluster.run("start", prefix=page.prefix)
+            fill(cluster, parts=1, records=10)
+            page.put(archives(cluster, "n1")[0], 0)
+            cluster.run("verify", "--deep", check=8)
+            self.assertEqual(cluster.run("status").stdout.count("corrupt snapshot/"), 1)
+
+
 if __name__ == "__main__":
     main()
