@@ -42,6 +42,16 @@ std::vector<std::string> file_paths(const auto& names) {
     return paths;
 }
 
+void move_children(auto& names, const std::string& from, const std::string& to) {
+    for (auto at = names.lower_bound(from); at != names.end() && at->first.starts_with(from);) {
+        auto next = std::next(at);
+        auto child = names.extract(at);
+        child.key() = to + child.key().substr(from.size());
+        names.insert(std::move(child));
+        at = next;
+    }
+}
+
 }  // namespace
 
 std::string_view parent_of(std::string_view path) {
@@ -245,16 +255,6 @@ int SimStorage::sync_dir(std::string_view path) {
         return is_in_dir;
     });
     return 0;
-}
-
-void SimStorage::move_children(NameTable& names, const std::string& from, const std::string& to) {
-    for (auto at = names.lower_bound(from); at != names.end() && at->first.starts_with(from);) {
-        auto next = std::next(at);
-        auto child = names.extract(at);
-        child.key() = to + child.key().substr(from.size());
-        names.insert(std::move(child));
-        at = next;
-    }
 }
 
 void SimStorage::apply(NameTable& names, const NameChange& change) {

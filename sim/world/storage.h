@@ -228,7 +228,6 @@ private:
     void crash_content(Inode& file, CrashChoices& choices);
     static void crash_sector(Inode& file, const Inode::UnsyncedWrite& write, uint64_t from, uint64_t to);
     static void apply(NameTable& names, const NameChange& change);
-    static void move_children(NameTable& names, const std::string& from, const std::string& to);
     void recount_used();
 
     NameTable visible_, durable_;
