@@ -237,7 +237,8 @@ private:
                  "a majority of voters are responding, but there is no leader: " +
                  (voting.has_quorum() ? "an election is in progress, or the members cannot reach each other"
                                       : "too few voters can persist their vote: " + describe_write_failures(view_)),
-             .hint = "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs",
+             .hint = "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs, and "
+                     "check that election_timeout exceeds two round trips between the members",
              .blocks_commits = true});
     }
 

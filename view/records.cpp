@@ -51,13 +51,14 @@ std::optional<DataEncoding> find_encoding(std::string_view name) {
 
 Error RecordSplitter::too_long_error(uint64_t bytes) const {
     const char* unit = framing_ == Framing::lines ? "line" : "record";
+    // Four bytes of text amount to a length of at least 144 MiB.
+    const bool may_be_text = framing_ == Framing::length && bytes >= uint64_t{'\t'} << 24;
     return error(Errc::bad_input, Reason::too_large,
                  fmt::format("{} {} is too large: at least {} bytes, but the limit is {}", unit, record_number(), bytes,
                              record_bytes_max_),
-                 framing_ == Framing::length
-                     ? "--format length expects a big-endian u32 before each record; omit it to read one "
-                       "record per line"
-                     : "raise record_bytes_max under [log] in each member's raftd.toml (up to 16MiB)");
+                 may_be_text ? "--format length expects a big-endian u32 before each record; omit it to read one "
+                               "record per line"
+                             : "raise record_bytes_max under [log] in each member's raftd.toml (up to 16MiB)");
 }
 
 Result<void> RecordSplitter::add(ByteView record, std::vector<ByteView>& records) {

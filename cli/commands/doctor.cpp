@@ -91,7 +91,7 @@ void report_sync_times(const LocalMember& member, Duration election_timeout, con
                           .subject = member.spec.name,
                           .what = {}};
     finding.what = fmt::format(
-        "sync latency p50 {}, p99 {}, max {} over {} syncs; election_timeout is {} (recommended minimum {})",
+        "sync latency p50 {}, p99 {}, max {} over {} syncs; election_timeout is {} (this disk needs at least {})",
         format_duration(p50), format_duration(p99), format_duration(worst), times.sorted.size(),
         format_duration(election_timeout), format_duration(minimum));
     if (is_timeout_tight) finding.what += ": raise raft.election_timeout on all members";
