@@ -83,9 +83,8 @@ class Log(CheckpointMethods, RetentionMethods):
             and an older Log gets Refused with the code `fenced`, or `expired` if the cluster has dropped the producer.
             Only take_over() and resume() open the name again.
         timeout: How many seconds a call may spend without progress, including retries. The time does not count while
-            the call transfers at least 8 KiB/s. It does count while the cluster replicates an upload, so large batches
-            need a larger value if the links between the members are slow. It also counts while the call waits for
-            other calls, but starts again whenever the cluster completes one of those.
+            the call transfers at least 8 KiB/s, or while a change waits for a slow commit that is advancing. It does
+            count while the call waits for other calls, but starts again whenever the cluster completes one of those.
         headers: Extra headers for every request.
         token: An access token from `raftctl token create`.
         ca: The path of the certificate authority file that is used to verify the gateways.
