@@ -499,6 +499,13 @@ void describe_state_limits(const ClusterOptions& cluster, const auto& number) {
     number("turn_work_max", static_cast<double>(cluster.turn_work_max));
 }
 
+/// Calls `number` with the bandwidth and the round trip, unless they are those of a local network.
+void describe_links(const NetModel& net, const auto& number) {
+    if (net.bytes_per_second != NetModel{}.bytes_per_second)
+        number("link_bytes_per_s", static_cast<double>(net.bytes_per_second));
+    if (net.delay_min >= milliseconds(10)) number("round_trip_ms", 2 * net.delay_min.fractional_ms());
+}
+
 /// Calls `number` with the name and the value of each network fault parameter.
 void describe_network(const NetModel& net, const auto& number) {
     number("delay_ms", net.delay_spread.fractional_ms());
@@ -677,12 +684,10 @@ std::string Knobs::text() const {
     if (cluster.first_segment_bytes) number("first_segment_bytes", static_cast<double>(*cluster.first_segment_bytes));
     number("read_bytes_per_s", static_cast<double>(cluster.read_bytes_per_second));
     number("write_bytes_per_s", static_cast<double>(cluster.write_bytes_per_second));
-    if (net.bytes_per_second != NetModel{}.bytes_per_second)
-        number("link_bytes_per_s", static_cast<double>(net.bytes_per_second));
     number("retention_bytes", static_cast<double>(retention_bytes));
     if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));
 
-    if (net.delay_min >= milliseconds(10)) number("round_trip_ms", 2 * net.delay_min.fractional_ms());
+    describe_links(net, number);
     flag("untied", cluster.untied_members != 0);
     flag("[network]", network);
     if (network) describe_network(net, number);
