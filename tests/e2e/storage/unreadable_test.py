@@ -40,7 +40,8 @@ class Unreadable(unittest.TestCase):
         return path, [line for line in lines if line["kind"] == kind][-1][field] + blocks * BLOCK
 
     def record(self) -> Place:
-        path = [path for path in data_files(self.cluster, self.directory, "wal/*.wal") if b"tail-" in path.read_bytes()][0]
+        segments = data_files(self.cluster, self.directory, "wal/*.wal")
+        path = next(path for path in segments if b"tail-" in path.read_bytes())
         return path, path.read_bytes().index(b"tail-")
 
     def damage(self, find: Callable[[], Place]) -> set[str]:

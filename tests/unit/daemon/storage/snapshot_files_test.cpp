@@ -38,7 +38,8 @@ TEST_F(ServingFilesTest, OpensOnlyValidFileNames) {
     EXPECT_EQ(code_of(fetch_chunk("")), proto::FileCode::gone);
 }
 
-// The requester would trust `gone`, and a false alarm would make n1 refuse the file to every member.
+// The requester would trust `gone`, and a false alarm would make n1 refuse the file to every member. Only EIO
+// stands for a bad sector.
 TEST_F(ServingFilesTest, IoErrorIsNotReportedAsGoneOrCorrupt) {
     for (const std::string& name : {std::string(), archive_name_at(0), node().snapshot()->state.name,
                                     daemon::range_name(reference.end(1), reference.end(1))})
@@ -55,7 +56,7 @@ TEST_F(ServingFilesTest, IoErrorIsNotReportedAsGoneOrCorrupt) {
                     const bool is_state_file =
                         name == node().snapshot()->state.name;  // the only file that is served without decoding
                     if (short_read && is_state_file) return DiskFault{.bytes_max = 1};
-                    return DiskFault{name.starts_with("entries") ? 0 : EIO};
+                    return DiskFault{name.starts_with("entries") ? 0 : ENOMEM};
                 };
                 const Reply reply = fetch_chunk(name);
                 harness.storage.fault_hook = nullptr;
