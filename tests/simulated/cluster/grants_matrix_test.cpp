@@ -264,10 +264,10 @@ struct GrantsMatrix : testing::Test, GrantsWorld {
         join_group(bank, bank_client, "bank.g1");
         // A name that invites a spelling suggestion, a rule, a hold that raises an alarm, and cursors that have a name
         // of `shop` but records that it may not read.
-        for (const char* line :
-             {"PUT /v1/topics/shop_nearby", "PUT /v1/retention/rules?pattern=bank.*&age=7y",
-              "PUT /v1/cursors/bank.c?lsn=1&hold", "PUT /v1/retention?records=2", "PUT /v1/cursors/shop.log?lsn=1",
-              "PUT /v1/cursors/shop.c?topic=bank.t&position=1", "PUT /v1/cursors/shop.theirs?topic=bank.*&lsn=1"})
+        for (const char* line : {"PUT /v1/topics/shop_nearby", "PUT /v1/retention/rules?pattern=bank.*&age=7y",
+                                 "PUT /v1/cursors/bank.c?lsn=1&hold&expect_lsn=0", "PUT /v1/retention?records=2",
+                                 "PUT /v1/cursors/shop.log?lsn=1", "PUT /v1/cursors/shop.c?topic=bank.t&position=1",
+                                 "PUT /v1/cursors/shop.theirs?topic=bank.*&lsn=1"})
             require(admin, line);
         for (const char* topic : {"bank.t", "__all"})
             EXPECT_EQ(connect(gate, admin).commit({"shop.theirs"}, topic, 0), ErrorCode::none);
