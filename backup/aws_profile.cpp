@@ -93,11 +93,13 @@ Result<std::string> find_profile_name() {
 }
 
 /// Fails if a variable names `file`, and a mistake in that name would select another identity or region.
-Result<void> check_named_file(const AwsFile& file, const AwsProfile& profile) {
+Result<void> check_named_file(const AwsFile& file, const AwsProfile& profile, bool is_profile_named) {
     if (variable_or(file.variable).empty() || file.path == "/dev/null") return {};
     const bool has_region = !variable_or("AWS_REGION", variable_or("AWS_DEFAULT_REGION")).empty();
     if (has_region && !variable_or("AWS_ACCESS_KEY_ID").empty()) return {};
-    if (!file.sections.empty() && !(profile.credentials.empty() && profile.config.empty())) return {};
+    // A named profile that does not exist has its own error.
+    const bool has_profile = !profile.credentials.empty() || !profile.config.empty();
+    if (!file.sections.empty() && (has_profile || is_profile_named)) return {};
 
     return error(
         Errc::bad_input,
@@ -167,8 +169,8 @@ Result<AwsProfile> read_aws_profile() {
     TRY(credentials, find_aws_section(credentials_file, name, "", name));
     AwsProfile profile{name, std::move(credentials), std::move(config)};
 
-    TRY_VOID(check_named_file(config_file, profile));
-    TRY_VOID(check_named_file(credentials_file, profile));
+    TRY_VOID(check_named_file(config_file, profile, !named.empty()));
+    TRY_VOID(check_named_file(credentials_file, profile, !named.empty()));
     if (!named.empty() && profile.credentials.empty() && profile.config.empty())
         return error(
             Errc::bad_input,

@@ -220,6 +220,7 @@ TEST_F(S3, ProfileIsThatOfBotocoreOrAnError) {
         {two, {{"AWS_DEFAULT_PROFILE", "p"}, {"AWS_PROFILE", "default"}}, "different profiles"},
         {two, {{"AWS_CONFIG_FILE", "~/$D/${F}"}, {"D", ".aws"}, {"F", "config"}}, "d FILEKEY"},
         {two, {{"AWS_CONFIG_FILE", "~/none"}}, "is missing"},
+        {two, {{"AWS_CONFIG_FILE", "~/.aws/config"}, {"AWS_PROFILE", "q"}}, "profile q does not exist"},
         {two, {{"AWS_SHARED_CREDENTIALS_FILE", "~/none"}}, "is missing"},
         {two, {{"AWS_CONFIG_FILE", "/dev/null"}}, "us-east-1 FILEKEY"},
         {"\xef\xbb\xbf[default] # x\r  REGION: r\r; y\r", {}, "r FILEKEY"},
