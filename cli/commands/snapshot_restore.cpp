@@ -623,7 +623,10 @@ Report report_restore(const RestoreSource& source, const RestoredCluster& cluste
                                 cluster.spec.members.front().peer),
                     Formats::all);
     if (source.truncation)
-        report.note("this point is inside a snapshot, so the new cluster has no producers or cursors", Formats::all);
+        report.note(
+            "this point is inside a snapshot, so the new cluster has no cursors, and named producers may be unable to "
+            "resume",
+            Formats::all);
     if (retention.had_tokens)
         report.note("the new cluster has no tokens; create them again with raftctl token create", Formats::all);
     if (retention.had_kafka_groups)

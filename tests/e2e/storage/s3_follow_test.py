@@ -44,7 +44,7 @@ class Follow(unittest.TestCase):
                 refused = cluster.run("snapshot", "restore", LOCATION, "../new", "--to", point, check=6).stderr
                 self.assertRegex(refused, "is in no restorable period.*the newest restorable point is LSN 5")
             inside = cluster.run("snapshot", "restore", LOCATION, "../new", "--to", 1, "--yes").stderr
-            self.assertIn("has no producers or cursors", inside)
+            self.assertIn("has no cursors, and named producers may be unable to resume", inside)
             for point, records, expected in [(f"@{time_ms // 1000}.{time_ms % 1000:03}", "abcd", {"reader": 2}),
                                              (3, "abc", {"reader": 2}), (1, "a", {}), ("end", "abcde", {"reader": 4})]:
                 self.assertEqual(start_restored(cluster, "--to", point), dict(enumerate(records, 1)))
