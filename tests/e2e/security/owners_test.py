@@ -179,7 +179,7 @@ class Owners(unittest.TestCase):
 
         # The offsets keep it afterward, and a cursor in another topic is no way in.
         self.assertEqual(call("owner", "LeaveGroup", [member[1:]])[0], set())
-        self.cluster.run("append", "--topic", "u", "a")
+        self.cluster.run("topic", "create", "u")
         self.assertEqual(call("intruder", "OffsetCommit", -1, "", "", [["u", [[0, 1, -1, ""]]]])[0], {denied})
         self.assertEqual(self.status_of(tokens["intruder"], "PUT", "/v1/cursors/kafka%2Fshop?topic=u&position=1"), 403)
         self.assertEqual(join("intruder")[0], {denied})
@@ -214,7 +214,7 @@ class Checkpoints(unittest.TestCase):
 
             self.assertEqual([(found.name, found.upto) for found in log.checkpoints()], [("shop", 1)])
             self.assertEqual(log.load_checkpoint(name="shop").data, b"state")
-            run("delete 1 --yes")
+            run("delete 1 --yes --name shop")
             run("get --name audit", check=NOT_FOUND)
             self.assertEqual(log.put_checkpoint(2, "x", name="audit").name, "audit")
 
