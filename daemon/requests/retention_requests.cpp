@@ -114,6 +114,12 @@ void RetentionRequests::send_policy(const Requester& to, const pb::RetentionRequ
         *response.mutable_retained()->mutable_erasure() = judge_dead_records(before);
     }
 
+    // A reader takes the time as proof that no earlier record will follow, so it must not pass an entry in flight.
+    if (!asks_for_obstacle && replica_.core().last() > state_.applied()) {
+        const LogPoint oldest = replica_.buffer().point_at(state_.applied() + 1).value_or(state_.point());
+        response.mutable_retained()->set_time_ms(raw(oldest.timestamp_ms));
+    }
+
     send_response(clients_, to, response);
 }
 

@@ -7,10 +7,11 @@ import json
 import pathlib
 import re
 import subprocess
+import time
 import unittest
 import urllib.error
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from tests.harness import kafka_wire, stopped_thread, wire
 from tests.harness.cluster import ENVIRONMENT, EXPIRING, TIMEOUT, Cluster, Load, main, until, verify
@@ -63,6 +64,21 @@ class HungDisk(unittest.TestCase):
             self.assertIn(f"repair {hung}", refusal.stderr)
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), before)
             cluster.run("append", "still works")
+
+    @long_tier
+    def test_a_read_up_to_a_time_waits_for_a_record_that_commits_late(self):
+        cluster = self.cluster
+        cluster.run("wait", "healthy")
+        url = cluster.url() + "/v1/records"
+        urllib.request.urlopen(url, b"early", TIMEOUT).close()  # opens the gateway's producer
+        with ThreadPoolExecutor() as pool:
+            with self.hang(self.others[0]), self.hang(self.others[1]):
+                request = pool.submit(urllib.request.urlopen, url, b"late", TIMEOUT)
+                until(lambda: cluster.status().get("last_lsn") == 2, "the record is proposed")
+                read = pool.submit(cluster.run, "tail", "-f", "--from", 1, "--to", f"@{time.time():.3f}")
+                wait([read], timeout=2.5)  # The log's clock passes the bound meanwhile.
+            request.result().close()
+            self.assertEqual(read.result().stdout, "early\nlate\n")
 
     def test_requests_do_not_wait_for_the_disk_of_a_former_leader(self):
         """The followers commit the new producer, which the leader cannot apply. The query has to wait for it too."""
