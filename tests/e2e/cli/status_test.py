@@ -88,6 +88,7 @@ class Status(unittest.TestCase):
         cluster.run("wait", "healthy", "--timeout", "30s")
         cluster.run("append", "taken again")
 
+    @long_tier
     def test_quiet_check_prints_only_problems(self):
         cluster = self.cluster()
         cluster.run("wait", "healthy")
@@ -107,6 +108,7 @@ class Status(unittest.TestCase):
             self.assertIn("3 of 3 members up, 1000 records", cluster.run("restart").stderr)
             self.assertRegex(cluster.run("verify").stdout, r"identical on 3 of 3 members up to entry \d+, LSN 1000\n")
 
+    @long_tier
     def test_verify_with_one_member_up_compares_nothing(self):
         cluster = self.cluster()
         cluster.run("append", "x")
@@ -127,6 +129,7 @@ class Status(unittest.TestCase):
         self.assertIn("n4 was removed but is still running: raftctl stop n4", done.stdout)
         self.assertEqual(cluster.status()["config"]["voters"], ["n1", "n2", "n3"])
 
+    @long_tier
     def test_unapplied_address_changes_are_reported(self):
         cluster = self.cluster()
         file = cluster.dir / "cluster.toml"
@@ -165,6 +168,7 @@ class Status(unittest.TestCase):
         done = raftctl("--endpoint", f"unix:{socket}", "status", cwd=cluster.work, check=9)
         self.assertIn("the status of demo is unknown: access denied by n", done.stdout)
 
+    @long_tier
     def test_credentials_for_cluster_without_tls_give_a_hint(self):
         cluster = self.cluster(1)
         raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 50, "--tls", cwd=cluster.work)
@@ -211,6 +215,7 @@ class Status(unittest.TestCase):
         cluster.run("start", "n1", "--wait", "ready")
         check(["append x", "member list", "wait leader --timeout 2s"], 4, "no_leader")
 
+    @long_tier
     def test_problems_are_shown_in_color(self):
         cluster = self.cluster()
         follower = next(name for name in cluster.names if name != cluster.wait_leader())
@@ -228,6 +233,7 @@ class Status(unittest.TestCase):
             table = re.sub(r"\x1b\[\d*m", "", terminal.text).splitlines()[:4]
             self.assertLessEqual(max(map(len, table)), columns, table)
 
+    @long_tier
     def test_top_restores_terminal_settings(self):
         cluster = self.cluster()
         for key, codes in (("q", (0,)), ("\x03", (130, -signal.SIGINT))):

@@ -10,7 +10,7 @@ import subprocess
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 
 class Why(unittest.TestCase):
@@ -133,6 +133,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, injected["hint"])
         self.wait_healthy(cluster)
 
+    @long_tier
     def test_diagnoses_one_way_partition_to_leader(self):
         cluster = self.cluster()
         leader, others = self.followers(cluster)
@@ -154,6 +155,7 @@ class Why(unittest.TestCase):
         self.follow(cluster, one["hint"])
         self.wait_healthy(cluster)
 
+    @long_tier
     def test_diagnoses_joint_consensus_without_new_majority(self):
         cluster = self.cluster(5, election_timeout="6s")
         leader, others = self.followers(cluster)
@@ -273,6 +275,7 @@ class Why(unittest.TestCase):
         cluster.configure(name, "log", disk_free_min="1MiB", disk_free_reserve="1MiB")
         return other_dir
 
+    @long_tier
     def test_diagnoses_address_used_by_another_cluster(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)

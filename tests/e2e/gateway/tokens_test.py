@@ -12,6 +12,7 @@ import unittest
 
 from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl,
                                    stop_processes_in, suspend, until)
+from tests.harness.tiers import long_tier
 
 
 def send(directory, token, path="/v1/cursors", name="n1", method="GET"):
@@ -109,6 +110,7 @@ class Tokens(unittest.TestCase):
             cluster.run("start", "--wait", "ready")
             self.assertEqual(names(cluster.dir), ["bob"])
 
+    @long_tier
     def test_a_token_that_a_full_disk_refuses_is_not_reported_as_uncertain(self):
         with Cluster(1, flags=["--tls"]) as cluster:
             cluster.configure("n1", "log", disk_free_min="1TiB", disk_free_reserve="1TiB")
@@ -120,6 +122,7 @@ class Tokens(unittest.TestCase):
             until(lambda: cluster.run(*words, check=False).returncode == 4, "a refusal")
             self.assertEqual(names(cluster.dir), [])
 
+    @long_tier
     def test_a_paused_gateway_does_not_reject_a_new_token(self):
         """With this --timeout, raftctl also gives up on its first attempt and has to repeat the request."""
         with Cluster(1, flags=["--tls"]) as cluster:

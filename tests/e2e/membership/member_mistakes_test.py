@@ -89,6 +89,7 @@ class Mistakes(unittest.TestCase):
             self.assertIn("is a copy: member n1 of demo is already running", done.stderr)
             self.assertIn("raftctl snapshot save", done.stderr)
 
+    @long_tier
     def test_moved_directory_is_reported_and_fixed_by_start(self):
         cluster = self.cluster()
         cluster.dir = cluster.dir.rename(cluster.work / "elsewhere")
@@ -146,6 +147,7 @@ class Mistakes(unittest.TestCase):
         until(lambda: not cluster.alive("n3"), "n3 is rejected and exits")
         self.assertIn("raftctl member replace n3 --local", cluster.run("why", check=10).stderr)
 
+    @long_tier
     def test_interrupted_replacement_can_be_rerun(self):
         cluster = self.cluster()
         cluster.kill("n3")
@@ -161,6 +163,7 @@ class Mistakes(unittest.TestCase):
         cluster.run("member", "replace", "n3")
         cluster.run("wait", "healthy")
 
+    @long_tier
     def test_replaces_a_member_with_prepare_dir(self):
         """The command is refused while the old member runs, and completes once the new member runs."""
         cluster = self.cluster()
@@ -179,6 +182,7 @@ class Mistakes(unittest.TestCase):
         finally:
             raftctl("stop", cwd=cluster.dir.parent / "moved")
 
+    @long_tier
     def test_an_address_that_other_machines_cannot_use_is_rejected(self):
         cluster = self.cluster(nodes=1)
         wildcard = f"0.0.0.0:{BASE_PORT + 9}"
@@ -192,6 +196,7 @@ class Mistakes(unittest.TestCase):
         self.assertIn("is a wildcard address", cluster.run("member", "diff", check=8).stderr)  # the leader's check
         self.assertFalse((cluster.dir / "new").exists())
 
+    @long_tier
     def test_prepare_dir_does_not_overwrite_existing_files(self):
         cluster = self.cluster(nodes=1)
         words = ("member", "add", "n4", "--peer", "127.0.0.1:9", "--prepare-dir")
@@ -205,6 +210,7 @@ class Mistakes(unittest.TestCase):
         shutil.move(cluster.work / "other/n1", cluster.dir / "for-n4/n4")
         self.assertIn("created for another cluster", cluster.run(*words, "for-n4", check=7).stderr)
 
+    @long_tier
     def test_destroy_fails_if_a_member_starts_during_the_prompt(self):
         cluster = self.cluster(nodes=1)
         cluster.run("append", "one")
