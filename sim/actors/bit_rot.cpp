@@ -213,6 +213,9 @@ std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string
     // Prefer the newest segments, where the recovery rules are most subtle.
     size_t index = random.chance(0.5) ? segments.size() - 1 - random.below(std::min<size_t>(segments.size(), 3))
                                       : random.below(segments.size());
+    // Only the open segment has an end to lose. A spare, which has no layout, may follow it.
+    if (kind >= 7) index = segments.size() - 1;
+    if (kind >= 7 && index > 0 && !read_layout(storage, segments[index])) --index;
     std::optional<SegmentLayout> layout = read_layout(storage, segments[index]);
     if (!layout) return std::nullopt;
 

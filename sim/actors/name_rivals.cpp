@@ -83,7 +83,7 @@ private:
         options.automatic_batching = random_.chance(0.3);
         options.seed = random_.next();
 
-        Process& process = process_.emplace();
+        Process& process = process_.emplace(Process{});
         process.id = checker_.add_session();
         process.machine = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, host_, random_.next());
         io::World& io = process.machine->io();
