@@ -62,8 +62,9 @@ TEST(ProducerEpochs, StoredHistoryHasAFixedFormatAndIsValidated) {
     const std::string key("h/\0\0\0\0\0\0\0\1", 10), holder("\2\0\0\0", 4), end("\1\0\0\0\0\0\0\0", 8);
     EXPECT_EQ(rig.save().keys[key], holder + end);
 
-    for (const std::string& value :
-         {std::string(), std::string(4, '\0') + end, holder + "x", holder + end + end, holder + holder + holder}) {
+    const std::string values[] = {"", std::string(4, '\0') + end, holder + "x", holder + end + end,
+                                  holder + holder + holder};
+    for (const std::string& value : values) {
         snapshot::MemoryStore store = rig.save();
         store.keys[key] = value;
         EXPECT_FALSE(state::State::load(rig.kLimits, store)) << value.size();
