@@ -71,8 +71,8 @@ Result<void> NamedProducer::resume(const ProducerInfo& info, const Scope& topic)
     print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer,
                                      options_.has_plain_lines() ? "line" : "record", info.records + 1));
     if (skipper_.unchecked() > 0)
-        print_important_warning(fmt::format("only the last {} of the {} skipped records can be compared with the input",
-                                            info.records - skipper_.unchecked(), info.records));
+        print_note(context_, fmt::format("only the last {} of the {} skipped records can be compared with the input",
+                                         info.records - skipper_.unchecked(), info.records));
     return {};
 }
 
