@@ -116,7 +116,7 @@ class Resuming(unittest.TestCase):
     def test_a_restore_to_an_earlier_point_keeps_the_names(self) -> None:
         with Cluster(1, gateways=0) as cluster:
             def append_file(target: Cluster, name: str, check: int = 0) -> subprocess.CompletedProcess[str]:
-                return target.run("append", "-q", "--producer", name, "--file", cluster.work / name, "--batch", 1,
+                return target.run("append", "--producer", name, "--file", cluster.work / name, "--batch", 1,
                                   check=check)
 
             for name in "early", "cut", "new":
