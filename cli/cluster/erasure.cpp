@@ -117,10 +117,8 @@ Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection&
 void note_remnants(const Context& context, Report& report, const pb::Erasure& erasure) {
     for (const pb::Erasure::Obstacle& remnant : erasure.remnants()) {
         const std::string text = remnant.message() + "; " + add_cluster_flag(context, remnant.hint());
-        // What remains in a topic that is or was compacted is a surprise, which the exit code does not show.
-        const std::string& kind = remnant.kind();
-        if (kind == proto::kObstacleCompactionOff || kind == proto::kRemnantTombstonesKept ||
-            kind == proto::kRemnantTombstoneAge)
+        // A value in a topic that used to lose its values is the greatest surprise.
+        if (remnant.kind() == proto::kObstacleCompactionOff)
             print_important_warning(text);
         else
             report.note(text, Formats::all);
