@@ -313,7 +313,7 @@ class TopicRetention(unittest.TestCase):
         self.assertNotIn("tombstones", self.run_("trim", "--erase", "--timeout", "60s").stderr)
         self.run_("append", "--topic", "table", "--key", "k", "--tombstone")
         self.assertIn("deleted keys remain in topic table,",
-                      self.run_("trim", "--erase", "--timeout", "60s", "-q").stderr)
+                      self.run_("trim", "--erase", "--timeout", "60s").stderr)
         for topic in "plain", "table":
             done = self.run_("trim", "--topic", topic, "--before", 1, "--erase", "--timeout", "60s")
             self.assertEqual("tombstones" in done.stderr, topic == "table")
