@@ -10,6 +10,21 @@
 #include "proto/control.pb.h"
 
 namespace raftd::client {
+namespace {
+
+/// Returns `failure`, the error of a lookup of `name`. If that topic is missing, the hint names the topics that may
+/// have been its partitions.
+Error with_separate_topics(Client& client, const std::string& name, Error failure) {
+    if (failure.reason != Reason::no_topic) return failure;
+    const Result<std::vector<TopicInfo>> others = find_remaining_partitions(client, name);
+    if (!others) return failure;
+
+    failure.hint = "without partition 0, each topic must be deleted by its own name: " + others->front().name;
+    if (others->size() > 1) failure.hint += " and " + std::to_string(others->size() - 1) + " more";
+    return failure;
+}
+
+}  // namespace
 
 Result<void> check_partitioned_name(std::string_view name) {
     TRY_VOID(check_topic_name(name));
@@ -47,11 +62,9 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
         if (!name) continue;
         TRY_VOID(check_partitioned_name(*name));
 
-        // A topic behind a missing partition, such as `user:42` beside `user`, is a topic of its own.
-        Result<std::vector<TopicInfo>> partitions = find_partitions(client, *name);
-        if (!partitions && partitions.error().reason == Reason::no_topic)
-            partitions = find_remaining_partitions(client, *name);
-        if (!partitions) return partitions.error();
+        // A topic behind a missing partition, such as `user:42`, is a topic of its own, even if `user` is missing too.
+        const Result<std::vector<TopicInfo>> partitions = find_partitions(client, *name);
+        if (!partitions) return with_separate_topics(client, *name, partitions.error());
         topics.insert(topics.end(), partitions->begin(), partitions->end());
     }
 

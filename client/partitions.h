@@ -45,9 +45,8 @@ Result<std::vector<TopicInfo>> find_topics_by_name(Client& client, const std::ve
 /// Client::topic(), but with Reason::no_topic only if no partition exists.
 Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name);
 
-/// Returns each topic that `names` select once. `NAME@*` selects the partitions up to the first missing one, or all
-/// that remain if partition 0 is gone. Fails with the errors of Client::topic(), and for the bare name of a partitioned
-/// topic.
+/// Returns each topic that `names` select once. `NAME@*` selects the partitions up to the first missing one. Fails
+/// with the errors of Client::topic(), also if partition 0 is missing, and for the bare name of a partitioned topic.
 Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names);
 
 /// Fails if `batch` has a key for the bare name of a partitioned topic. A session checks this by itself unless the

@@ -30,8 +30,9 @@ Result<void> check_no_next_partition(const TopicTable& topics, std::string_view 
     const auto [base, index] = partition_of(name);
     const std::string next = partition_name(base, static_cast<uint64_t>(index) + 1);
     if (topics.find(next) == nullptr) return {};
-    return error(Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", next),
-                 fmt::format("delete the partitions that remain with raftctl topic delete {} --all-partitions", base));
+    return error(
+        Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", next),
+        fmt::format("choose another name, or delete the old partitions that raftctl topic list {}: shows", base));
 }
 
 }  // namespace

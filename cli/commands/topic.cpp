@@ -253,7 +253,8 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
         if (!partitions && partitions.error().reason == Reason::no_topic)
             return wrap_error(
                 exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
-                fmt::format("delete the partitions that remain with raftctl topic delete {} --all-partitions", name));
+                fmt::format("choose another name, or delete the old partitions that raftctl topic list {}: shows",
+                            name));
         if (partitions)
             for (TopicInfo& partition : *partitions) partition.may_be_new = exists.code == Errc::unknown;
     }
@@ -356,7 +357,7 @@ Result<void> check_no_partition_remains(Client& client, const std::vector<std::s
     std::erase_if(remaining,
                   [&](const auto& name) { return std::ranges::count(selected, name, &TopicInfo::name) != 0; });
     if (remaining.empty()) return {};
-    return remaining_partitions_error(remaining, "add --all-partitions, or name these partitions too");
+    return remaining_partitions_error(remaining, "name these partitions too, or write NAME@0 to keep them");
 }
 
 /// Returns `failure` with a hint for a user who repeats a command that deleted the topic but could not erase it.

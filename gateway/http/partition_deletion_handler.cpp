@@ -1,7 +1,6 @@
 // Serves `DELETE /v1/topics/NAME@*`. The handler looks up the partitions, and deletes them by their IDs with one
 // command, so that either all of them are deleted or none. Single-threaded.
 // Read next: gateway/http/control_handler.h.
-#include "base/kafka_numbers.h"
 #include "client/partitions.h"
 #include "gateway/http/control_handler.h"
 #include "proto/control.pb.h"
@@ -14,7 +13,7 @@ public:
     using ControlHandler::ControlHandler;
 
 private:
-    enum class Step : uint8_t { finding, listing, deleting };
+    enum class Step : uint8_t { finding, deleting };
 
     std::optional<HttpError> start() override {
         pb::Request request;
@@ -29,27 +28,14 @@ private:
 
         const pb::Topics& found = response.message->topics();
         for (const pb::TopicInfo& topic : found.topics()) {
-            if (partition_of(topic.name()).first != name_) continue;
             deletion_.mutable_delete_topics()->add_topics()->set_id(topic.id());
             context_.session.topics().forget(topic.name(), TopicId{topic.id()});
         }
 
-        if (step_ == Step::finding && found.topics().empty()) return list_remaining({});
-        if (step_ == Step::listing && found.more()) return list_remaining(found.topics().rbegin()->name());
         if (!deletion_.has_delete_topics()) return respond_error(no_topic_error(name_));
 
         step_ = Step::deleting;
         send(deletion_.SerializeAsString());
-        return false;
-    }
-
-    /// Looks for the partitions that remain after the deletion of partition 0, among the names that follow `after`.
-    bool list_remaining(const std::string& after) {
-        pb::Request request;
-        request.mutable_get_topics()->set_prefix(name_ + ":");
-        request.mutable_get_topics()->set_after(after);
-        step_ = Step::listing;
-        send(request.SerializeAsString());
         return false;
     }
 

@@ -124,9 +124,6 @@ class CompleteReads(unittest.TestCase):
         self.log.delete_topic("v@*")
         self.log.delete_topic("w@0")
         self.assertEqual(self.names(), ["w:1", "w:2"])
-        self.run_line("topic create w:x w:1:2")
-        self.log.delete_topic("w@*")  # Partition 0 is already gone.
-        self.assertEqual(self.names(), ["w:1:2", "w:x"])
         self.assertRaisesRegex(raftd.Refused, "does not exist", self.log.delete_topic, "w@*")
 
     @long_tier

@@ -9,7 +9,7 @@ from client.python import raftd
 from tests.harness.cluster import TIMEOUT, Cluster, main
 from tests.harness.tiers import long_tier
 
-USAGE, CONFLICT = 2, 7
+USAGE, NOT_FOUND, CONFLICT = 2, 6, 7
 
 
 class Intent(unittest.TestCase):
@@ -42,6 +42,12 @@ class Intent(unittest.TestCase):
 
         self.run_line("topic delete t user --all-partitions --yes")
         self.assertEqual(self.http("DELETE", "/v1/topics/u@*")[0], 204)
+        self.assertEqual(self.topic_names(), ["t:3", "u:3", "user:42"])
+
+        # A repetition finds no partition 0, and must not take the separate topics for the remaining partitions.
+        self.assertIn("user:42", self.run_line("topic delete user --all-partitions --yes", check=NOT_FOUND).stderr)
+        self.assertEqual(self.http("DELETE", "/v1/topics/u@*")[0], 404)
+        self.assertRaisesRegex(raftd.Refused, "does not exist", self.log.delete_topic, "t@*")
         self.assertEqual(self.topic_names(), ["t:3", "u:3", "user:42"])
 
     @long_tier

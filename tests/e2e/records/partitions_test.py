@@ -115,8 +115,8 @@ class Partitions(unittest.TestCase):
         self.run_line("topic delete t missing --all-partitions --yes", check=6)
         self.assertEqual(self.run_line("topic delete t --all-partitions --yes").stderr, "")
         self.assertEqual(self.names(), [*SIMILAR, "u:1", "u:2"])
-        self.run_line("topic create u:5")
-        self.run_line("topic delete u --all-partitions --yes")  # Partition 0 is already gone.
+        self.assertIn("u:1 and 1 more", self.run_line("topic delete u --all-partitions --yes", check=6).stderr)
+        self.run_line("topic delete u:1 u:2 --yes")
         self.run_line("topic delete t --all-partitions --yes", check=6)
         self.assertEqual(self.names(), list(SIMILAR))
 
