@@ -4,6 +4,7 @@
 // The consumer of a topic names the topic by its ID in every request, so it never continues in a newer topic of the
 // same name. The consumer of a pattern also moves its cursor past the records of other topics, because a trim of those
 // could otherwise look like a loss. Saving a cursor consumes no LSN, so an idle consumer writes nothing.
+#include <algorithm>
 #include <set>
 
 #include "base/pattern.h"
@@ -13,8 +14,10 @@
 namespace raftd {
 namespace {
 
-constexpr uint64_t kUnsavedRecordsMax = 100;
-constexpr Duration kUnsavedTimeMax = seconds(1);
+/// A busy consumer processes records for kWorkPerSave times as long as its last save took, within these limits. Saving
+/// therefore takes a small part of its time even on a slow link.
+constexpr Duration kUnsavedTimeMin = milliseconds(100), kUnsavedTimeMax = seconds(1);
+constexpr int64_t kWorkPerSave = 10;
 constexpr std::chrono::milliseconds kStopPollInterval{100};
 constexpr Duration kRetryPause = milliseconds(500);  // after an outage or a missing topic
 
@@ -107,25 +110,25 @@ private:
                                                 .as_of = as_of_,
                                                 .allow_gaps = options_.allow_gaps});
 
-        uint64_t unsaved = 0;  // records since the last attempt to save
+        bool has_unsaved = false;  // a record was processed since the last attempt to save
         while (!tail.has_ended() && !should_stop()) {
             const Result<std::optional<Record>> record = tail.next(kStopPollInterval);
             if (record && *record) {
                 const Result<void> handled = handler_(**record);
                 has_handler_failed_ = !handled;
                 if (!handled) return handled;
-                ++unsaved;
+                has_unsaved = true;
             }
 
             next_ = tail.next_position().value_or(next_);
             reported_loss_ = tail.accepted_loss();
             if (!record) return record.error();
 
-            // Save after enough records or time, and also on catching up, so that an idle consumer has no unsaved
-            // progress.
-            const bool is_due = unsaved >= kUnsavedRecordsMax || impl_.now() - saved_at_ >= kUnsavedTimeMax;
-            if (!is_due && (unsaved == 0 || !tail.is_caught_up())) continue;
-            unsaved = 0;
+            // Save after some time, and also on catching up, so that an idle consumer has no unsaved progress. Passing
+            // only the records of other topics is less urgent, because a crash then repeats no work.
+            const bool is_due = impl_.now() - saved_at_ >= (has_unsaved ? save_interval_ : kUnsavedTimeMax);
+            if (!is_due && (!has_unsaved || !tail.is_caught_up())) continue;
+            has_unsaved = false;
             // The tail may already have received records that were trimmed since. Otherwise the tail reports the gap.
             if (const Result<void> saved = save(); !saved && saved.error().reason != Reason::trimmed) return saved;
         }
@@ -135,9 +138,11 @@ private:
     /// Advances the cursor to next_. Fails with Reason::cursor_moved if another client has moved the cursor, and with
     /// Reason::trimmed if a trim has passed next_.
     Result<void> save() {
+        const Instant started_at = impl_.now();
         const Result<void> result = advance_cursor();
         has_save_failed_ = !result && result.error().reason != Reason::trimmed;
         saved_at_ = impl_.now();
+        save_interval_ = std::clamp((saved_at_ - started_at) * kWorkPerSave, kUnsavedTimeMin, kUnsavedTimeMax);
         if (result) return {};
 
         Error failure = result.error();
@@ -241,6 +246,7 @@ private:
     Lsn accepted_loss_{}, saved_loss_{}, reported_loss_{};
     Index as_of_{};  // for a pattern: Cursor::as_of when the consumer started
     Instant saved_at_{};
+    Duration save_interval_ = kUnsavedTimeMin;
     bool has_handler_failed_ = false;
     bool has_save_failed_ = false;
     bool is_stopping_ = false;

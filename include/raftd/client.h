@@ -540,9 +540,9 @@ public:
     /// A missing cursor is created at position 1 of ConsumeOptions::topic, or else at the oldest available record. In
     /// the latter case, consume() fails with `conflict` if a topic has a cursor with the same name.
     ///
-    /// Each record is processed at least once. The cursor is saved at least every 100 records or every second,
-    /// whenever the consumer has caught up, and when the loop ends. After a crash, the records since the last save
-    /// are processed again.
+    /// Each record is processed at least once. The cursor is saved about every 100 ms (at least every second on a slow
+    /// link), whenever the consumer has caught up, and when the loop ends. After a crash, the records since the last
+    /// save are processed again.
     ///
     /// If `handler` returns an error or throws, the cursor stays at that record and consume() returns the error or
     /// propagates the exception. Fails with `conflict` and Reason::cursor_moved if a save finds that another client
