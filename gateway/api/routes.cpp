@@ -88,7 +88,7 @@ const std::vector<Route> kRoutes{
       {"to", ParamType::location, "where to stop, inclusive: an LSN, `end`, `@TIME` or `-2h`"},
       {"count", ParamType::number, "stop after this many records"},
       {"follow", ParamType::flag, "keep the response open and send new records as they are committed"},
-      {"format", ParamType::format, "`jsonl` (default), `lines`, `nul`, `length` or `raw`"},
+      {"format", ParamType::format, "`jsonl` (default), `packed`, `lines`, `nul`, `length` or `raw`"},
       {"data", ParamType::encoding, "how `jsonl` encodes the record data: `auto` (default), `text` or `base64`"},
       {"bytes", ParamType::number,
        "truncate each record to this many bytes (`jsonl` only); `size` gives the full length. A key of more than "
@@ -112,9 +112,9 @@ const std::vector<Route> kRoutes{
      "Returns the raw bytes of one record. LSN may also be `first`, `@TIME`, `-2h`, or `end` for the last record. "
      "The response has the headers `Raftd-Lsn`, `Raftd-Term` and "
      "`Raftd-Timestamp-Ms`, as well as `Raftd-Topic-Id` and `Raftd-Position` if the record belongs to a topic. "
-     "`Raftd-Tombstone` marks a tombstone, and `Raftd-Has-Metadata` a record with a key or headers, which "
-     "`GET /v1/records` returns.",
-     {{"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
+     "`Raftd-Tombstone` marks a tombstone, and `Raftd-Has-Metadata` a record with a key or headers.",
+     {{"format", ParamType::format, "respond like `GET /v1/records`"},
+      {"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
       kReadTopic,
       kTopicId},
      "URL/v1/records/1"},
@@ -436,7 +436,7 @@ const std::vector<Route> kRoutes{
 };
 
 const std::vector<std::string_view> kFramings{"lines", "nul", "length", "jsonl"};
-const std::vector<std::string_view> kFormats{"jsonl", "lines", "nul", "length", "raw"};
+const std::vector<std::string_view> kFormats{"jsonl", "lines", "nul", "length", "raw", "packed"};
 const std::vector<std::string_view> kEncodings{"auto", "text", "base64"};
 
 /// Accepts only numbers below 2^53, which every JSON parser reads exactly.

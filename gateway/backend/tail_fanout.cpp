@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "gateway/backend/packed_records.h"
 #include "view/json.h"
 
 namespace raftd::gateway {
@@ -42,6 +43,8 @@ struct BinaryHeader {
 
 void RecordFormat::encode(std::string& text, const client::StreamRecord& record, std::string_view id_suffix) const {
     if (kind == Kind::framed) return view::write_record(text, framing, record.data, false);
+    // The reader of one topic knows the name.
+    if (kind == Kind::packed) return append_packed_record(text, record, scope.is_topic() ? "" : record.topic_name);
 
     if (kind == Kind::binary) {
         const BinaryHeader header{record.timestamp_ms, record.base_time_ms, static_cast<uint32_t>(record.data.size()),
@@ -64,6 +67,8 @@ void RecordFormat::encode(std::string& text, const client::StreamRecord& record,
 }
 
 std::string RecordFormat::encode_gap(Lsn begin, Lsn end, std::string_view id_suffix) const {
+    if (kind == Kind::packed) return encode_packed_notice(view::Json::object().add("next", end));
+
     const view::Json range = view::Json::object().add("first_lsn", begin).add("last_lsn", end - 1);
     const std::string line = view::Json::object().add("gap", range).to_line();
     if (kind == Kind::event_stream)

@@ -32,7 +32,7 @@ inline constexpr Duration kStaleTimeMax = seconds(5);
 /// Describes how records are encoded in a response body.
 struct RecordFormat {
     /// `binary` keeps the data, times and metadata of a record for decode_binary().
-    enum class Kind : uint8_t { framed, json_lines, event_stream, binary, none };
+    enum class Kind : uint8_t { framed, json_lines, event_stream, packed, binary, none };
     Kind kind = Kind::json_lines;
     view::Framing framing = view::Framing::lines;                 // for Kind::framed
     view::DataEncoding encoding = view::DataEncoding::automatic;  // of the record data in JSON

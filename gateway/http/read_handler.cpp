@@ -13,6 +13,9 @@
 // positions of a compacted topic also have gaps, but only before the records that TailFanout can deliver. So does
 // the entire log, whose gaps are never silent: a notice takes their place among the encoded records, or the headers
 // announce them, or the response is aborted.
+//
+// With `format=packed`, notices replace the headers and the event IDs. They tell the client all that it needs to
+// resume.
 #include <algorithm>
 
 #include "base/check.h"
@@ -21,9 +24,11 @@
 #include "base/record_metadata.h"
 #include "gateway/backend/caller_requests.h"
 #include "gateway/backend/leader_probe.h"
+#include "gateway/backend/packed_records.h"
 #include "gateway/backend/signer.h"
 #include "gateway/http/read_query.h"
 #include "gateway/http/request_handler.h"
+#include "gateway/http/response_writer.h"
 #include "gateway/http/time_bound.h"
 #include "gateway/http/topic_selector.h"
 #include "proto/control.pb.h"
@@ -43,12 +48,24 @@ constexpr Duration kTimeSlice = milliseconds(100), kStallTimeout = seconds(1);
 /// An idle tail of a topic does not report the log's progress. If TailFanout rejects such a tail, the reader opens a
 /// new one after this time.
 constexpr Duration kResubscribeDelay = milliseconds(250);
-/// An event stream reports its progress through positions without records at most this often.
+/// An event stream or a packed response reports its progress through positions without records at most this often.
 constexpr Duration kProgressInterval = seconds(1);
 /// A reader that waits for its topic awaits this ID, which no record has. The gateway wakes all such readers together
 /// once per second, so their lookups share requests to the leader.
 constexpr TopicId kFutureTopic{UINT64_MAX};
 constexpr Position kNoLast{UINT64_MAX};
+
+HttpError gap_error(Position missing) {
+    return {410,
+            error(Errc::not_found, Reason::trimmed,
+                  fmt::format("cannot read LSN {}: its record was deleted from its topic", missing),
+                  "a read that allows gaps returns the next records"),
+            {{"gap_lsn", raw(missing)}}};
+}
+
+bool has_loss(const Scope& scope, const Error& failure) {
+    return scope.is_pattern() && failure.reason == Reason::trimmed;
+}
 
 /// Sends the records that one request asks for.
 ///
@@ -62,6 +79,7 @@ public:
     ReadHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
                 const std::string& caller)
         : RequestHandler(context, id),
+          response_(context.http, id),
           query_(parsed, request, unix_ms(context.clock.wall())),
           last_event_id_(request.header("last-event-id")),
           topic_(context.session, parsed, caller),
@@ -100,6 +118,7 @@ public:
         // A reader that its channel can no longer serve continues with its own tail.
         if (channel_) read_channel(now);
         if (!channel_ && read_tail(now)) return true;
+        response_.flush();
         if (!has_begun_) return headers_timeout_.has_expired(now) && respond_error(timeout_error());
 
         // All records before scope_end_ have been sent.
@@ -114,11 +133,11 @@ public:
             usage_.stop_waiting(kDownload);
         }
         if (context_.probe.is_partitioned_since(progress_at_, now)) {
-            context_.http.abort_response(id_);  // lets the client try another gateway
+            response_.abort();  // lets the client try another gateway
             return true;
         }
 
-        if (has_gaps_ && !scope().is_log() && is_event_stream()) send_progress(now);
+        if (has_gaps_ && !scope().is_log() && is_resumable()) send_progress(now);
         if (now >= heartbeat_at_) send_heartbeat(now);
 
         update_usage();
@@ -158,7 +177,11 @@ private:
         bool is_record;
     };
 
+    /// Whether check_end() has found that no later record has replaced one in the range.
+    enum class End : uint8_t { unchecked, checked };
+
     bool is_event_stream() const { return query_.record_format.kind == FormatKind::event_stream; }
+    bool is_resumable() const { return is_event_stream() || query_.is_packed(); }
     bool is_bounded() const { return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded; }
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
     /// Returns true if text other than records can be sent, because no record is partly sent and the client keeps up.
@@ -177,8 +200,8 @@ private:
             const std::string event_id = query_.start_in_future_topic();
             begin_response(now);
             if (is_event_stream())
-                context_.http.send_body(id_, ": waiting for topic " + topic_.name() + "\n" +
-                                                 (event_id.empty() ? "" : "id: " + event_id + "\n") + "\n");
+                response_.send(": waiting for topic " + topic_.name() + "\n" +
+                               (event_id.empty() ? "" : "id: " + event_id + "\n") + "\n");
         }
 
         if (now >= heartbeat_at_) send_heartbeat(now);
@@ -190,6 +213,7 @@ private:
         is_awaiting_topic_ = false;
         progress_at_ = now;
 
+        if (query_.is_packed()) response_.send(encode_packed_notice(describe_range()));
         if (!is_event_stream()) return;
         const Location& start = query_.tail.from;
         send_id(start.number() ? std::to_string(raw(*start.number()) - 1)
@@ -298,11 +322,11 @@ private:
             query_.set_source(cluster_, topic_.scope());
         }
 
-        // The headers wait as long as possible, because the search may still end with an error. An event stream starts
-        // earlier, because its client resumes where the search has stopped.
+        // The headers wait as long as possible, because the search may still end with an error. A resumable response
+        // starts earlier, because its client resumes where the search has stopped.
         const bool is_searching =
             is_empty && !tail.has_ended() && tail.last_position() != Position{} && tail.next_position() != Position{};
-        const Instant begin_at = is_event_stream() ? opened_at_ + kProgressInterval : headers_timeout_.deadline();
+        const Instant begin_at = is_resumable() ? opened_at_ + kProgressInterval : headers_timeout_.deadline();
         if (!has_begun_ && is_searching && now >= begin_at) {
             if (!query_.tail.follow) last_ = std::min(last_, tail.last_position());
             set_start_without_records(tail, now);
@@ -328,12 +352,13 @@ private:
         // If the log has no gaps after the range, no later record can have replaced one in the range.
         const pb::Topics& found = response->message->topics();
         const Lsn log_last = scope().is_pattern() ? as_lsn(last_) : log_last_;
-        if (Lsn{found.gapless_lsn()} <= log_last + 1) return finish(now);
+        if (Lsn{found.gapless_lsn()} <= log_last + 1) return finish(now, End::checked);
         if (scope().is_topic() && found.topics().empty()) return abort();
+        // A packed response tells its client whether the range is complete, so it can end normally.
         for (const pb::TopicInfo& topic : found.topics())
-            if (is_table_with_later_records(topic)) return abort();
+            if (is_table_with_later_records(topic)) return query_.is_packed() ? finish(now) : abort();
 
-        if (!found.more()) return finish(now);
+        if (!found.more()) return finish(now, End::checked);
         query_topics(found.topics().rbegin()->name());
         context_.clock.wake_at(now);
         return false;
@@ -383,7 +408,7 @@ private:
 
         options.allow_gaps = query_.tail.allow_gaps || is_finding_end();
         options.with_trim_check = !has_begun_ && !is_finding_end();
-        options.with_topic_names = !query_.is_single && query_.record_format.kind != FormatKind::framed;
+        options.with_topic_names = !query_.is_bare_record && query_.record_format.kind != FormatKind::framed;
 
         const bool is_short = query_.count == 1 || is_finding_end();
         options.window_bytes = is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
@@ -445,7 +470,7 @@ private:
         log_last_ = tail.caught_up_lsn();
         set_position(first.position_in(scope()));
 
-        if (query_.is_single) return begin_single(first, now);
+        if (query_.is_bare_record) return begin_single(first, now);
         if (has_begun_) return false;
 
         begin_response(now);
@@ -566,7 +591,7 @@ private:
         while (!text.empty()) {
             if (is_blocked()) return false;
             const std::string_view chunk = text.substr(0, chunk_bytes_max());
-            context_.http.send_body(id_, chunk);
+            response_.send(chunk);
             text.remove_prefix(chunk.size());
             unsent_bytes_ = text.size();
             sent_at_ = progress_at_ = now;
@@ -577,27 +602,30 @@ private:
     }
 
     void send_id(const std::string& position) {
-        context_.http.send_body(
-            id_, "id: " + query_.record_format.id_prefix + position + query_.id_suffix(query_.count) + "\n\n");
+        response_.send("id: " + query_.record_format.id_prefix + position + query_.id_suffix(query_.count) + "\n\n");
     }
 
-    /// Tells the client that the event stream of a pattern or a compacted topic has no further record before next_.
+    /// Tells the client that the resumable response of a pattern or a compacted topic has no further record before
+    /// next_.
     void send_progress(Instant now) {
         if (next_ <= reported_ || now < report_at_ || !can_send_notice()) return;
 
         reported_ = next_;
         report_at_ = now + kProgressInterval;
+        if (query_.is_packed()) return response_.send(encode_packed_notice(describe_range()));
+
         const view::Json progress = view::Json::object().add(std::string("next_") + scope().key(), next_);
-        context_.http.send_body(id_, "event: progress\ndata: " + progress.to_line());
+        response_.send("event: progress\ndata: " + progress.to_line());
         send_id(std::to_string(raw(next_) - 1));
     }
 
-    /// Sends a comment in an event stream, or a space in JSON lines, which parsers skip. The other formats
-    /// cannot carry a heartbeat.
+    /// Sends a comment in an event stream, an empty notice among packed records, or a space in JSON lines, which
+    /// parsers skip. The other formats cannot carry a heartbeat.
     void send_heartbeat(Instant now) {
         heartbeat_at_ = now + kHeartbeatInterval;
         if (!query_.tail.follow || query_.record_format.kind == FormatKind::framed || !can_send_notice()) return;
-        context_.http.send_body(id_, is_event_stream() ? ":\n\n" : " ");
+        if (query_.is_packed()) return response_.send(encode_packed_notice(view::Json::object()));
+        response_.send(is_event_stream() ? ":\n\n" : " ");
     }
 
     /// Begins the response for a single record, whose attributes become headers. Returns true if it has sent the body
@@ -635,6 +663,14 @@ private:
 
     /// Sends the headers of a response with a range of records.
     void begin_response(Instant now) {
+        if (query_.is_packed()) {
+            io::HttpResponse head{200,
+                                  {{"Content-Type", std::string(kPackedType)}, {"X-Content-Type-Options", "nosniff"}}};
+            if (query_.tail.follow) head.headers.emplace_back("X-Accel-Buffering", "no");
+            send_headers(std::move(head), now);
+            return response_.send(encode_packed_notice(describe_range()));
+        }
+
         const char* type = "application/octet-stream";
         if (is_event_stream())
             type = "text/event-stream";
@@ -667,32 +703,52 @@ private:
 
         send_headers(response_head, now);
         if (first != Position{} && is_event_stream() && scope().is_topic())  // an EventSource cannot read headers
-            context_.http.send_body(
-                id_, "event: trimmed\ndata: " + view::Json::object().add("first_position", first).to_line() + "\n");
+            response_.send("event: trimmed\ndata: " + view::Json::object().add("first_position", first).to_line() +
+                           "\n");
     }
 
-    void send_headers(const io::HttpResponse& response_head, Instant now) {
-        context_.http.begin_response(id_, response_head);
+    /// Returns the notice from which the client of a packed response knows where and how to resume.
+    view::Json describe_range() const {
+        view::Json notice = view::Json::object();
+        if (const auto& cluster = context_.session.pool().cluster()) notice.add("cluster", short_cluster_id(*cluster));
+        if (topic_.id() != kNoTopic) notice.add("topic_id", topic_.id());
+        if (scope().is_pattern())
+            notice.add("accepted_loss", query_.tail.accepted_loss).add("as_of", query_.tail.as_of);
+
+        if (next_ != Position{}) notice.add("next", next_);
+        if (last_ != kNoLast) notice.add("last", last_);
+        if (has_gaps_) notice.add("has_gaps", true);
+        const Position first = tail_ ? context_.session.tail(*tail_).trimmed_before() : Position{};
+        if (first != Position{}) notice.add("trimmed_before", first);
+        return notice;
+    }
+
+    void send_headers(io::HttpResponse response_head, Instant now) {
+        response_.begin(std::move(response_head), query_.is_packed() && !query_.tail.follow);
         has_begun_ = true;
         sent_at_ = progress_at_ = now;
         heartbeat_at_ = now + kHeartbeatInterval;
     }
 
     /// Ends a complete response. Always returns true.
-    bool finish(Instant now) {
+    bool finish(Instant now, End end = End::unchecked) {
         query_.count = 0;
         if (!has_begun_) begin_response(now);
         if (is_event_stream()) {
-            context_.http.send_body(id_, ": end\n");
+            response_.send(": end\n");
             send_id(std::to_string(std::max<uint64_t>(raw(next_), 1) - 1));
         }
-        context_.http.end_response(id_);
+        if (query_.is_packed()) {
+            const bool is_complete = is_complete_read_ && (end == End::checked || !needs_end_check());
+            response_.send(encode_packed_notice(view::Json::object().add("end", true).add("complete", is_complete)));
+        }
+        response_.end();
         return true;
     }
 
     /// Ends an incomplete response. Always returns true.
     bool abort() {
-        context_.http.abort_response(id_);
+        response_.abort();
         return true;
     }
 
@@ -722,7 +778,8 @@ private:
         // Reading an empty log, or starting right after the last record, gives an empty result, not an error.
         const std::optional<Position> start = query_.tail.from.number();
         const bool is_next = start == tail.nearest_position() + 1 && !query_.is_single;
-        const bool is_empty = failure && failure->code == Errc::not_found && !has_loss(*failure) && (!start || is_next);
+        const bool is_empty =
+            failure && failure->code == Errc::not_found && !has_loss(scope(), *failure) && (!start || is_next);
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
 
         const bool is_in_gap = query_.is_single && has_gaps_ && (start || query_.tail.from.count());
@@ -738,16 +795,6 @@ private:
         return finish(now);
     }
 
-    HttpError gap_error(Position missing) const {
-        return {410,
-                error(Errc::not_found, Reason::trimmed,
-                      fmt::format("cannot read LSN {}: its record was deleted from its topic", missing),
-                      "a read that allows gaps returns the next records"),
-                {{"gap_lsn", raw(missing)}}};
-    }
-
-    bool has_loss(const Error& failure) const { return scope().is_pattern() && failure.reason == Reason::trimmed; }
-
     HttpError timeout_error() const {
         if (tail_) return to_http_error(error(Errc::unavailable, "timed out waiting for a member to respond"));
         return quota_error("timed out waiting for enough free memory to read the records",
@@ -758,7 +805,7 @@ private:
         HttpError http_error = to_http_error(failure);
         if (failure.code != Errc::not_found) return http_error;
 
-        if (has_loss(failure)) {
+        if (has_loss(scope(), failure)) {
             Error loss = failure;
             loss.hint =
                 "to get the remaining records, read with from=first, or repeat the read with this error's "
@@ -775,6 +822,7 @@ private:
         return http_error;
     }
 
+    ResponseWriter response_;
     ReadQuery query_;  // query_.count is the number of records that remain from next_ on
     const std::string last_event_id_;
     std::string cluster_;  // starts the IDs of an event stream; empty until known

@@ -38,14 +38,16 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     : is_single(parsed.route->operation == Operation::get_record) {
     const bool is_event_stream = accepts_event_stream(request, parsed.route);
     const std::string format = parsed.text("format");
+    is_bare_record = is_single && format.empty();
     if (!format.empty() && format != "jsonl") record_format.kind = FormatKind::framed;
+    if (format == "packed") record_format.kind = FormatKind::packed;
     if (is_event_stream) record_format.kind = FormatKind::event_stream;
 
     if (is_event_stream && !format.empty() && format != "jsonl")
         parse_error = bad_request(fmt::format("cannot use format={} with an event stream", format),
                                   "remove `format` or the Accept header");
     for (const char* name : {"data", "bytes"})
-        if (parsed.has(name) && record_format.kind == FormatKind::framed)
+        if (parsed.has(name) && !format.empty() && format != "jsonl")
             parse_error = bad_request(fmt::format("`{}` applies only to format=jsonl", name));
     if (!is_event_stream && !request.header("last-event-id").empty())
         parse_error = bad_request("Last-Event-ID applies only to an event stream",

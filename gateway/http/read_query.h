@@ -37,9 +37,12 @@ struct ReadQuery {
     /// reconnecting client keeps that start, or an empty string if the start has not changed.
     std::string start_in_future_topic();
 
+    bool is_packed() const { return record_format.kind == RecordFormat::Kind::packed; }
+
     RecordFormat record_format;
     client::TailRequest tail;
-    bool is_single = false;                           // the request is for the bytes of one record
+    bool is_single = false;                           // the request is for one record
+    bool is_bare_record = false;                      // the body is that record's data, and its attributes are headers
     uint64_t count = kUnbounded, to_ms = kUnbounded;  // maximum number of records; latest timestamp
     std::optional<HttpError> parse_error;
 

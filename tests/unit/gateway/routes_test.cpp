@@ -31,7 +31,7 @@ TEST(Routes, SuggestSimilarNames) {
     EXPECT_EQ(describe_routing("GET", "/v1/records?form=1"),
               "400 GET /v1/records has no parameter `form`; did you mean format?");
     EXPECT_EQ(describe_routing("GET", "/v1/records?format=json"),
-              "400 invalid value `json` for `format`: expected one of jsonl, lines, nul, length, raw; did "
+              "400 invalid value `json` for `format`: expected one of jsonl, lines, nul, length, raw, packed; did "
               "you mean jsonl?");
     EXPECT_EQ(describe_routing("GET", "/healthz?x=1"),
               "400 GET /healthz has no parameter `x`; this request takes no parameters");
