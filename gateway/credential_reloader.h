@@ -74,7 +74,7 @@ private:
 /// their files have changed.
 class CredentialReloader final : public io::Handler {
 public:
-    /// `reissue_command` is the hint that is logged if the key file has no signing secret.
+    /// `reissue_command` is the hint if the key file has no signing secret.
     CredentialReloader(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway, io::asio::LogFile& log,
                        KeySource keys, std::string reissue_command)
         : loop_(loop),
@@ -84,10 +84,18 @@ public:
           keys_(std::move(keys)),
           reissue_command_(std::move(reissue_command)),
           secret_file_(gateway.settings().signing_secret_file),
-          secret_watcher_({secret_file_}),
-          requires_auth_(!keys_.files.key.empty()) {
-        reload_secret();
+          secret_watcher_({secret_file_}) {}
+
+    /// Gives the gateway its signing secret. Fails without effect if callers must authenticate and there is no valid
+    /// secret. The gateway must not serve requests before this has succeeded once.
+    Result<void> load_secret() {
+        if (secret_file_.empty() && keys_.files.key.empty()) return {};
+        TRY(secret, secret_file_.empty() ? load_signing_secret(keys_.files.key, reissue_command_)
+                                         : conf::read_signing_secret(secret_file_));
+        gateway_.set_signing_secret(std::move(secret));
+        return {};
     }
+
     void handle(io::Event& event) override { gateway_.handle(event); }
     void end_turn(Instant now) override {
         poll(now);
@@ -116,16 +124,9 @@ private:
         return {};
     }
 
-    /// Keeps the previous secret if the file that gateway.toml names is invalid.
+    /// Keeps the previous secret if the new one is missing or invalid.
     void reload_secret() {
-        if (secret_file_.empty()) {
-            if (requires_auth_)
-                gateway_.set_signing_secret(load_signing_secret(keys_.files.key, reissue_command_, log_));
-        } else if (auto secret = conf::read_signing_secret(secret_file_)) {
-            gateway_.set_signing_secret(std::move(*secret));
-        } else {
-            log_reload_failure(log_, secret.error());
-        }
+        if (const Result<void> loaded = load_secret(); !loaded) log_reload_failure(log_, loaded.error());
     }
 
     io::asio::Loop& loop_;
@@ -135,7 +136,6 @@ private:
     KeySource keys_;
     const std::string reissue_command_, secret_file_;
     io::asio::FileWatcher secret_watcher_;
-    const bool requires_auth_;  // callers must authenticate
     Instant poll_at_{};
 };
 

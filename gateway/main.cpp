@@ -616,6 +616,7 @@ int run(const Arguments& arguments, const Directories& directories) {
     CredentialReloader credentials(
         loop, http, gateway, log, std::move(source),
         "raftctl tls gateway " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
+    if (auto loaded = credentials.load_secret(); !loaded) return report_fatal(loaded.error());
     log_start(log, *options->self);
     io::asio::notify_service_manager("READY=1");
 

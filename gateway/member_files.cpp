@@ -51,14 +51,12 @@ Result<void> share_files(const std::string& config) {
     return {};
 }
 
-std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command, LogSink& log) {
-    const auto text = conf::read_text_file(key_file);
-    std::string secret = text ? conf::find_signing_secret(*text) : std::string();
-    if (secret.empty())
-        LogLine(log, LogLevel::warn, "no_signing_secret")(
-            "message", fmt::format("{} has no signing secret, so callers can forge producer keys", key_file))(
-            "hint", reissue_command);
-    return secret;
+Result<std::string> load_signing_secret(const std::string& key_file, const std::string& reissue_command) {
+    TRY(text, conf::read_text_file(key_file));
+    std::string secret = conf::find_signing_secret(text);
+    if (!secret.empty()) return secret;
+    return error(Errc::bad_input, key_file + " has no signing secret, so callers could forge producer keys",
+                 fmt::format("run {}, or set signing_secret_file in gateway.toml", reissue_command));
 }
 
 }  // namespace raftd::gateway

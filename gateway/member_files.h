@@ -4,7 +4,6 @@
 
 #include <string>
 
-#include "base/log.h"
 #include "base/result.h"
 
 namespace raftd::gateway {
@@ -15,8 +14,7 @@ namespace raftd::gateway {
 /// cannot be protected.
 Result<void> share_files(const std::string& config);
 
-/// Returns the signing secret in `key_file`. If there is none, logs a warning that recommends
-/// `reissue_command` and returns an empty string.
-std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command, LogSink& log);
+/// Returns the signing secret in `key_file`. If there is none, fails with a hint that recommends `reissue_command`.
+Result<std::string> load_signing_secret(const std::string& key_file, const std::string& reissue_command);
 
 }  // namespace raftd::gateway

@@ -135,9 +135,10 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     conf::NodeSettings settings = conf::parse_node_settings(text, path, problems);
     if (!problems.empty()) return problems;
     for (const std::string& warning : conf::find_warnings(settings)) warnings.push_back({path, warning, ""});
-    // This is no error, because the file may be meant for another machine.
-    if (const auto access = io::asio::load_access_rules(settings.listen_users, path, false); !access)
-        warnings.push_back({path, "listen.users: " + access.error().message, ""});
+    // A member with TLS disregards the users, and any other refuses to start with an unknown one.
+    const auto access = io::asio::load_access_rules(settings.listen_users, path, false);
+    if (!access && settings.tls.dir.empty())
+        problems.push_back({path, "listen.users: " + access.error().message, access.error().hint});
 
     std::string cluster_file = conf::resolve_relative_to_file(path, settings.cluster);
     auto spec = conf::load_complete_cluster_spec(cluster_file);

@@ -294,12 +294,15 @@ class Security(unittest.TestCase):
             key, file = open_key("n1"), cluster.dir / "n2/tls/gate.key"
             self.assertEqual(open_key("n2"), key)
             file.write_text(file.read_text().partition("raftgate signing secret")[0])
+            until(lambda: "has no signing secret" in (cluster.dir / "n2/raftgate.log").read_text(), "the reload")
+            self.assertEqual(open_key("n2"), key)
+
             kill_gateway(cluster, "n2")
-            cluster.run("start")
-            self.assertNotEqual(open_key("n2"), key)
-            self.assertRegex((cluster.dir / "n2/raftgate.log").read_text(), "no_signing_secret.*tls gateway n2")
+            self.assertRegex(cluster.run("start", check=False).stderr, "(?s)no signing secret.*tls gateway n2")
+            self.assertRaises(OSError, open_key, "n2")
             cluster.run("tls", "gateway", "n2")
-            until(lambda: open_key("n2") == key, "the gateway loads the secret")
+            cluster.run("start")
+            self.assertEqual(open_key("n2"), key)
 
     def test_a_gateway_never_runs_without_its_certificate(self):
         with Cluster(1, start=False, flags=["--tls"]) as cluster:

@@ -133,6 +133,19 @@ class Resuming(unittest.TestCase):
                 restored.run("append", "--producer", "new", "--resume", "--file", cluster.work / "new")
                 self.assertEqual(data_of(restored), ["early 1", "early 2", "cut 1", "new 1", "new 2"])
 
+    @long_tier
+    def test_a_raw_or_atomic_file_is_refused_while_it_is_written(self) -> None:
+        with Cluster(1, gateways=0) as cluster:
+            for name, flag in ("raw", "--format=raw"), ("atomic", "--atomic"):
+                command = "append", "--producer", name, flag, "--file", cluster.work / name
+                with (cluster.work / name).open("w") as writer:
+                    print("debit", file=writer, flush=True)
+                    self.assertIn("still being written", cluster.run(*command, check=2).stderr)
+                    print("credit", file=writer)
+                for _ in range(2):
+                    cluster.run(*command)
+            self.assertEqual(cluster.run("tail", "-n", "all").stdout.split(), ["debit", "credit"] * 2)
+
     def test_a_first_run_holds_back_the_last_line_only_while_it_is_written(self) -> None:
         with Cluster(1, gateways=0) as cluster:
             file = cluster.work / "input"

@@ -207,7 +207,7 @@ class Ports(LocalUsersTest):
                 done = cluster.run("config", "check", check=2)
                 self.assertIn("listen.users", done.stdout + done.stderr)
             cluster.configure("n1", "listen", users=["no-such-user"])
-            done = cluster.run("config", "check")
+            done = cluster.run("config", "check", check=2)
             self.assertIn("no user `no-such-user`", done.stdout + done.stderr)
             self.assertIn("no user `no-such-user`", cluster.run("restart", check=2).stderr)
             self.assertTrue(cluster.alive("n1"))
