@@ -1,5 +1,6 @@
 raftd_add_library(raftd_gateway PCH raftd_proto_pch
     SOURCES
+        api/append_list.cpp
         api/openapi.cpp
         api/responses.cpp
         api/routes.cpp
@@ -13,6 +14,7 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         backend/tail_fanout.cpp
         gateway.cpp
         http/append_handler.cpp
+        http/append_list_handler.cpp
         http/atomic_append.cpp
         http/auth.cpp
         http/checkpoint_handler.cpp

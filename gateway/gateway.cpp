@@ -2,6 +2,7 @@
 
 #include "base/check.h"
 #include "gateway/api/responses.h"
+#include "gateway/http/append_list_handler.h"
 #include "gateway/http/read_query.h"
 #include "gateway/page_html.h"
 #include "proto/serialize.h"
@@ -345,6 +346,7 @@ HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, con
                                  const std::string& caller) {
     switch (parsed.route->operation) {
         case Operation::append: return make_append_handler(context_, id, parsed, request, caller);
+        case Operation::append_list: return make_append_list_handler(context_, http_, id, parsed, request, caller);
         case Operation::read_records:
         case Operation::get_record: return make_read_handler(context_, id, parsed, request, caller);
         case Operation::list_topics:

@@ -522,6 +522,26 @@ const ObjectSchema kErrorDetailsSchema{
 
 const ObjectSchema kErrorSchema{"Error", {{"error", kObject, "", "The error.", kAlways, &kErrorDetailsSchema}}};
 
+/// Returns the fields of one result of POST /v1/appends, which has those of either an append's result or an error.
+std::vector<FieldSchema> item_result_fields() {
+    std::vector<FieldSchema> fields{
+        {"item", kInteger, "1", "The number of the append in the request, starting at 1."},
+        {"status", kInteger, "200", "The status with which POST /v1/records would have responded."},
+        {"retry_after_s", kInteger, "", "The `Retry-After` header of that response, if any.", kOptional},
+        {"schema", kInteger, "1", "The format's version."},
+        {"error", kObject, "", "The error, unless `status` is 200.", kOptional, &kErrorDetailsSchema}};
+    for (FieldSchema field : kAppendResultSchema.fields) {
+        field.presence = field.is_nullable() ? kOptionalNullable : kOptional;
+        fields.push_back(field);
+    }
+    return fields;
+}
+
+const ObjectSchema kItemResultSchema{"ItemResult", item_result_fields()};
+const ObjectSchema kItemResultsSchema{
+    "ItemResults",
+    {{"results", kObjects, "", "The results in the order of the appends.", kAlways, &kItemResultSchema}}};
+
 // Operations
 
 constexpr std::string_view kJsonType = "application/json", kBytesType = "application/octet-stream",
@@ -540,6 +560,10 @@ const std::vector<OperationSchema> kOperationSchemas{
      "appendRecords",
      {json_response("The records were committed.", kAppendResultSchema)},
      {404, 409, 411, 412, 413, 422, 424, 507}},
+    {Operation::append_list,
+     "appendIndependently",
+     {json_response("Each append has a result, which may be an error.", kItemResultsSchema)},
+     {413}},
     {Operation::read_records,
      "readRecords",
      {{200,

@@ -75,6 +75,15 @@ const std::vector<Route> kRoutes{
       kEpoch,
       kSequence},
      "--data-binary 'hello' URL/v1/records"},
+    {"POST",
+     "/v1/appends",
+     Operation::append_list,
+     Permission::append,
+     "Executes up to 64 independent appends, in any order. For each, the body of at most 64 KiB has a line `LENGTH "
+     "QUERY` and LENGTH bytes, as for `POST /v1/records`. Each result is that request's response. Any status of the "
+     "gateway other than 200 means that nothing was appended.",
+     {},
+     "--data-binary $'2 topic=a\\nhi3 topic=b\\nbye' URL/v1/appends"},
     {"GET",
      "/v1/records",
      Operation::read_records,
@@ -596,13 +605,10 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
         return bad_request(fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
                            "encode a literal percent sign as %25");
 
-    std::vector<std::string_view> names;
-    const Parameter* match = nullptr;
-    for (const Parameter& parameter : route.parameters) {
-        names.push_back(parameter.name);
-        if (parameter.name == *name) match = &parameter;
-    }
-    if (match == nullptr) {
+    const auto match = std::ranges::find(route.parameters, std::string_view(*name), &Parameter::name);
+    if (match == route.parameters.end()) {
+        std::vector<std::string_view> names;
+        for (const Parameter& parameter : route.parameters) names.push_back(parameter.name);
         const auto suggestion = conf::closest_match(*name, names);
         std::string hint = fmt::format("valid parameters: {}", fmt::join(names, ", "));
         if (names.empty()) hint = "this request takes no parameters";

@@ -22,6 +22,7 @@ inline constexpr uint64_t kCheckpointBytesMax = 16u << 20;
 /// The action that a route performs. Selects the request handler and the responses in gateway/api/responses.cpp.
 enum class Operation : uint8_t {
     append,
+    append_list,
     read_records,
     get_record,
     list_topics,
@@ -107,7 +108,8 @@ std::span<const Route> routes();
 std::string_view placeholder_of(const Route& route);
 /// Returns true if requests for `route` have a body.
 inline bool has_body(const Route& route) {
-    return route.operation == Operation::append || route.operation == Operation::put_checkpoint;
+    return route.operation == Operation::append || route.operation == Operation::append_list ||
+           route.operation == Operation::put_checkpoint;
 }
 /// Returns the allowed values of a parameter, or an empty span if `type` is not an enumeration.
 std::span<const std::string_view> choices_of(ParamType type);

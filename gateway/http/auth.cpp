@@ -97,6 +97,7 @@ Result<void> check_caller(const ParsedRequest& parsed, const Principal& caller, 
         // The handler checks the topic of each line.
         case Operation::append:
             return parsed.has_topics_in_body() ? check(needed, Subject::some()) : check(needed, topic);
+        case Operation::append_list: return check(needed, Subject::some());  // see authorize_item()
         case Operation::read_records:
         case Operation::get_record:
         case Operation::trim: return check(needed, topic);
@@ -202,6 +203,11 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
                                    permission_name, text_of(auth.self.permissions)),
                        fmt::format("raftctl tls gateway {} --permissions {}", auth.self.name, permission_name))};
     return std::nullopt;
+}
+
+std::optional<HttpError> authorize_item(const ParsedRequest& item) {
+    const Result<void> allowed = check_caller(item, *item.caller, *item.route->permission);
+    return allowed ? std::nullopt : std::optional(HttpError{403, allowed.error()});
 }
 
 std::string_view strip_authority(std::string_view target) {

@@ -29,6 +29,9 @@ bool is_allowed_origin(std::string_view origin, std::span<const std::string> ori
 /// valid. The same holds for a certificate, except on /metrics, whose handler checks the members' revocations.
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request, ParsedRequest& parsed,
                                    Instant arrived_at = {});
+/// Checks that `item.caller` may make the append `item`, which is a part of an authorized POST /v1/appends. Returns an
+/// error with status 403 if it may not.
+std::optional<HttpError> authorize_item(const ParsedRequest& item);
 /// Returns true if a gateway that is cut off from the leader may authorize the request with its last known tokens. That
 /// is the case for status, metrics and stale reads.
 bool allows_stale_tokens(const ParsedRequest& parsed);

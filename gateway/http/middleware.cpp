@@ -26,7 +26,7 @@ constexpr Duration kUnreadTimeout = seconds(60);
 /// Returns true if executing a request of `route` late could undo what its client has done since it gave up. A late
 /// append or checkpoint replaces nothing, and its client is better served by a response.
 bool can_overwrite(const Route& route) {
-    return route.method != "GET" && route.operation != Operation::append &&
+    return route.method != "GET" && route.operation != Operation::append && route.operation != Operation::append_list &&
            route.operation != Operation::put_checkpoint;
 }
 
@@ -123,13 +123,22 @@ std::optional<HttpError> Middleware::admit(io::HttpId id, const std::string& cal
     server_.mark_authenticated(id, caller);
     Quotas::Usage& usage = requests_.at(id).usage.emplace(quotas_, caller);
 
-    if (!usage.try_add(Resource::connections, 1))
-        return quota_error(fmt::format("{} has too many requests in progress", caller),
-                           "caller_connections_max and connections_max");
+    if (std::optional<HttpError> refusal = admit_item(id)) return refusal;
     if (is_stream && !usage.try_add(Resource::streams, 1))
         return quota_error(fmt::format("{} has too many open streams", caller),
                            "caller_streams_max and connections_max");
     return std::nullopt;
+}
+
+std::optional<HttpError> Middleware::admit_item(io::HttpId id) {
+    Quotas::Usage& usage = *requests_.at(id).usage;
+    if (usage.try_add(Resource::connections, 1)) return std::nullopt;
+    return quota_error(fmt::format("{} has too many requests in progress", usage.caller()),
+                       "caller_connections_max and connections_max");
+}
+
+void Middleware::count_rejected_item(io::HttpId id, int status, std::string_view document) {
+    if (const RequestState* request = find(id)) count_rejection(*request, status, document);
 }
 
 void Middleware::attach(io::HttpId id, const RequestHandler& handler) {

@@ -35,6 +35,11 @@ public:
     /// Counts an authenticated request against the quotas of `caller`. Returns a 429 error if a quota is
     /// exhausted, and std::nullopt otherwise.
     std::optional<HttpError> admit(io::HttpId id, const std::string& caller, bool is_stream);
+    /// Counts a further append in an admitted request as one more request of its caller, until the response. Returns a
+    /// 429 error if the quota is exhausted.
+    std::optional<HttpError> admit_item(io::HttpId id);
+    /// Counts and logs the error `document` of one append in a request that succeeds as a whole.
+    void count_rejected_item(io::HttpId id, int status, std::string_view document);
     /// Associates `handler` with the request, so that the handler's buffers count against the upload quota.
     void attach(io::HttpId id, const RequestHandler& handler);
     /// Passes `chunk` to `handler`, and charges the time and the resulting buffers to the request's caller.

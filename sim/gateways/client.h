@@ -109,6 +109,10 @@ std::unique_ptr<GatewayClient> make_kafka_admin(ClientContext& context, uint32_t
 /// Returns a client that appends to `topic`. If `is_sequenced`, it opens a producer and retries its batches.
 std::unique_ptr<GatewayClient> make_http_appender(ClientContext& context, uint32_t number, std::string topic,
                                                   bool is_sequenced);
+/// Returns a client that sends the appends of several producers in one request. It appends to both topics without a
+/// condition, and to a topic of its own with conditions.
+std::unique_ptr<GatewayClient> make_http_list_appender(ClientContext& context, uint32_t number, std::string kept_topic,
+                                                       std::string recreated_topic);
 /// Returns a client that follows `topic`.
 std::unique_ptr<GatewayClient> make_http_reader(ClientContext& context, uint32_t number, std::string topic);
 

@@ -5,6 +5,11 @@
 namespace raftd::sim {
 namespace {
 
+/// Returns the query parameters for the producer that `opened` describes.
+std::string producer_query(const fakes::FakeResponse& opened) {
+    return fmt::format("producer={}&key={}&epoch={}", opened.value("id"), opened.value("key"), opened.value("epoch"));
+}
+
 class HttpClient : public GatewayClient {
 public:
     using GatewayClient::GatewayClient;
@@ -98,8 +103,7 @@ private:
         const int status = response.status;
         if (value_.empty()) {
             if (status != 200) return false;
-            producer_ = fmt::format("producer={}&key={}&epoch={}", response.value("id"), response.value("key"),
-                                    response.value("epoch"));
+            producer_ = producer_query(response);
             sequence_ = 1;
             return true;
         }
@@ -127,6 +131,130 @@ private:
     std::string producer_;  // the query parameters of the open producer
     uint64_t sequence_ = 0;
     std::string value_;  // the record that is being appended
+};
+
+/// Sends one append for each of its lanes in a POST /v1/appends, and repeats those that have no final result.
+class HttpListAppender final : public HttpClient {
+public:
+    HttpListAppender(ClientContext& context, uint32_t number, std::string kept_topic, std::string recreated_topic)
+        : HttpClient(context, number, "lister"),
+          lanes_{{.topic = kept_topic},
+                 {.topic = std::move(recreated_topic)},
+                 {.topic = "ledger", .next_position = 1},
+                 {.topic = std::move(kept_topic), .is_sequenced = false}} {
+        for (const Lane& lane : lanes_) on_progress(lane.activity(), {});
+    }
+
+private:
+    struct Lane {
+        std::string topic;
+        bool is_sequenced = true;
+        int64_t next_position = 0;  // as far as the client knows; 0 if the lane's appends have no condition
+        std::string producer = {};  // the query parameters of the open producer
+        uint64_t sequence = 0;
+        std::string value = {}, condition = {};  // of the append in progress
+        bool is_invalid = false;                 // That append must fail.
+        bool is_lost = false;                    // An attempt may have stored that append without reporting it.
+
+        std::string activity() const {
+            return fmt::format("append {} to {}", is_sequenced ? "once" : "plainly", topic);
+        }
+        bool needs_producer() const { return is_sequenced && producer.empty(); }
+    };
+
+    void reset() override {
+        HttpClient::reset();
+        for (Lane& lane : lanes_) lane.producer = lane.value = "";
+    }
+
+    void send_next() override {
+        if (std::ranges::any_of(lanes_, &Lane::needs_producer)) return send("POST", "/v1/producers");
+
+        // The lanes change places, so that an outcome that is reported for the wrong item is detected.
+        std::swap(lanes_.front(), lanes_[random_.below(lanes_.size())]);
+        std::string body;
+        for (Lane& lane : lanes_) {
+            if (lane.value.empty()) start_append(lane);
+            body += fmt::format("{} topic={}{}", lane.value.size(), lane.topic, lane.condition);
+            if (lane.is_sequenced) body += fmt::format("&{}&sequence={}", lane.producer, lane.sequence);
+            body.append("\n").append(lane.value);
+        }
+        send("POST", "/v1/appends", std::move(body));
+    }
+
+    void start_append(Lane& lane) {
+        lane.value = create_record(lane.is_sequenced);
+        lane.is_lost = false;
+        lane.is_invalid = random_.chance(0.1);
+        lane.condition = lane.is_invalid ? "&misspelled" : "";
+        if (lane.next_position != 0)
+            lane.condition = fmt::format("&expect_position={}", lane.is_invalid ? 1'000'000 : lane.next_position);
+        if (lane.is_invalid) checker_.on_refused(lane.value);
+    }
+
+    bool on_response(const fakes::FakeResponse& response) override {
+        if (const auto lane = std::ranges::find_if(lanes_, &Lane::needs_producer); lane != lanes_.end()) {
+            if (response.status != 200) return false;
+            lane->producer = producer_query(response);
+            lane->sequence = 1;
+            return true;
+        }
+
+        bool is_gateway_working = true;
+        for (size_t index = 0; index < lanes_.size(); ++index) {
+            const fakes::FakeResponse result = response.status == 200 ? find_result(response, index + 1) : response;
+            on_result(lanes_[index], result);
+            is_gateway_working &= result.status != 0 && result.status != 401 && result.status < 424;
+        }
+        return is_gateway_working;
+    }
+
+    fakes::FakeResponse find_result(const fakes::FakeResponse& response, size_t number) const {
+        fakes::FakeResponse result;
+        const size_t start = response.body.find(fmt::format("{{\"item\":{},", number));
+        if (start == std::string::npos) {
+            checker_.fail(GatewayCheck::protocol, "{} got no result for item {}", name_, number);
+            return result;
+        }
+
+        result.body = response.body.substr(start, response.body.find("{\"item\":", start + 1) - start);
+        result.status = std::stoi(result.value("status"));
+        return result;
+    }
+
+    void on_result(Lane& lane, const fakes::FakeResponse& result) {
+        const int status = result.status;
+        if (status == 200) return on_committed(lane, result);
+        if (status == 400 && !lane.is_invalid)
+            checker_.fail(GatewayCheck::protocol, "the valid append {} failed: {}", lane.value, result.body);
+
+        // An append with a sequence number is repeated until its result is final.
+        const bool is_stale = status == 404 || status == 409;  // The topic or the producer is gone.
+        const bool is_final = is_stale || status == 400 || status == 412 || !lane.is_sequenced;
+        lane.is_lost |= status == 0 || status == 424 || status == 502 || status == 504;
+        if (!is_final) return;
+
+        // A refusal says nothing about a lost attempt, which may still use the sequence number.
+        if (!lane.is_lost) checker_.on_refused(lane.value);
+        if (lane.is_lost || is_stale) lane.producer.clear();
+        if (status == 412) lane.next_position = std::stoll(result.value("next_position"));
+        lane.value.clear();
+    }
+
+    void on_committed(Lane& lane, const fakes::FakeResponse& result) {
+        // A repeated batch may lack its position.
+        checker_.on_acked(lane.topic, std::atoll(result.value("first_position").c_str()) - 1, {lane.value});
+        if (lane.next_position != 0) {
+            checker_.on_acked(lane.topic, lane.next_position - 1, {lane.value});
+            ++lane.next_position;
+        }
+
+        on_progress(lane.activity(), checker_.created_at(lane.value));
+        ++lane.sequence;
+        lane.value.clear();
+    }
+
+    std::vector<Lane> lanes_;
 };
 
 class HttpReader final : public HttpClient {
@@ -188,6 +316,11 @@ private:
 std::unique_ptr<GatewayClient> make_http_appender(ClientContext& context, uint32_t number, std::string topic,
                                                   bool is_sequenced) {
     return std::make_unique<HttpAppender>(context, number, std::move(topic), is_sequenced);
+}
+
+std::unique_ptr<GatewayClient> make_http_list_appender(ClientContext& context, uint32_t number, std::string kept_topic,
+                                                       std::string recreated_topic) {
+    return std::make_unique<HttpListAppender>(context, number, std::move(kept_topic), std::move(recreated_topic));
 }
 
 std::unique_ptr<GatewayClient> make_http_reader(ClientContext& context, uint32_t number, std::string topic) {

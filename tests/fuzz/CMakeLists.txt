@@ -47,6 +47,7 @@ raftd_add_fuzz_test(save ci raftd_backup_format raftd_sim_world)
 raftd_add_fuzz_test(restore core raftd_backup_format raftd_sim_world)
 raftd_add_fuzz_test(bucket ci raftd_bucket_layout)
 raftd_add_fuzz_test(http ci raftd_gateway raftd_http_parser)
+raftd_add_fuzz_test(append_list ci raftd_gateway)
 raftd_add_fuzz_test(kafka ci raftd_gateway)
 
 if(NOT RAFTD_FUZZ)

@@ -364,6 +364,7 @@ def main():
         "settings/cluster": b'format = 1\n[cluster]\nname = "demo"\nid = "6f1c00000000000000000000000000aa"\n'
                             b'config_index = 1\n[[member]]\nid = 1\nname = "n1"\npeer = "127.0.0.1:7101"\n'
                             b'client = "127.0.0.1:7201"\nrole = "voter"\npriority = 0\ndata = "n1"\n',
+        "append_list/items": b"2 topic=a&expect_position=1\nhi0\n4 format=lines&topic=%62\n1\nb\n",
         "http/append": b"POST /v1/records?format=lines&expect_lsn=5 HTTP/1.1\r\nHost: localhost:7301\r\n"
                        b"Origin: http://localhost:7301\r\nContent-Length: 4\r\nExpect: 100-continue\r\n\r\na\nb\n"
                        b"GET /v1/records/1 HTTP/1.1\r\nHost: [::1]\r\n\r\n",

@@ -137,6 +137,8 @@ class OpenApi(unittest.TestCase):
         client.call("POST", "/v1/records", b"\xff\x00\xfe")
         client.call("POST", "/v1/records?format=lines", b"")
         client.call("POST", "/v1/records?expect_lsn=1", b"late", status=412)
+        results = client.call("POST", "/v1/appends", b"0 format=lines\n4 expect_lsn=1\nlate")[1]["results"]
+        self.assertEqual([result["status"] for result in results], [200, 412])
         records = client.call("GET", "/v1/records?from=first&bytes=4")[1]
         self.assertEqual((records[0]["size"], records[1]["data_base64"]), (5, "/wD+"))
         client.call("GET", "/v1/records?format=lines")

@@ -492,11 +492,26 @@ struct HttpMatrix : GrantsMatrix {
                                      tenant.fill(row.request), text};
                 }};
     }
+    /// Returns a probe that sends the append `row` as the only item of a list.
+    Probe item_probe_of(const TextProbe& row) {
+        const std::string query =
+            std::string(row.request).substr(std::min(kAppendPrefix.size(), std::string_view(row.request).size()));
+        return {"POST /v1/appends", row.needs, row.shows, [this, query](const Tenant& tenant) {
+                    const std::string body = fmt::format("11 {}\nshop.record", tenant.fill(query));
+                    const fakes::FakeResponse& reply = finish(begin_http("POST /v1/appends", {}, "shop", body));
+                    const int status = reply.status == 200 ? std::stoi(reply.value("status")) : reply.status;
+                    return Exchanged{verdict_of(status, 200, 403, {404, 409}), body, reply.body};
+                }};
+    }
+    static constexpr std::string_view kAppendPrefix = "POST /v1/records?";
 };
 
 TEST_F(HttpMatrix, TenantsAreIsolated) {
     std::vector<Probe> probes;
-    for (const TextProbe& row : kHttpProbes) probes.push_back(probe_of(row));
+    for (const TextProbe& row : kHttpProbes) {
+        probes.push_back(probe_of(row));
+        if (probes.back().request == "POST /v1/records") probes.push_back(item_probe_of(row));
+    }
     std::set<std::string> requests;
     for (const Route& route : routes()) requests.insert(row_of(route));
     run_matrix(probes, requests);

@@ -1,6 +1,7 @@
 raftd_add_unit_tests(gateway ci
     SOURCES
         api_docs_test.cpp
+        append_list_test.cpp
         append_queue_test.cpp
         append_test.cpp
         auth_test.cpp

@@ -34,6 +34,7 @@ const struct {
     const char *method, *target, *allowed;
 } kPermissionCases[] = {
     {"POST", "/v1/records", "a+*"},
+    {"POST", "/v1/appends", "a+*"},
     {"GET", "/v1/records", "r+*"},
     {"GET", "/v1/records/1", "r+*"},
     {"POST", "/v1/records?topic=t", "a+*"},
