@@ -40,13 +40,17 @@ sequence=$(field last_sequence)
 committed=$(field records)
 
 number=0
-while IFS= read -r line || [ -n "$line" ]; do
+while IFS= read -r line; do
     number=$((number + 1))
     if [ "$number" -gt "$committed" ]; then
         sequence=$((sequence + 1))
         post "/v1/records?$producer&sequence=$sequence" "$line"
     fi
 done
+if [ -n "$line" ]; then
+    echo "the last line may be unfinished, so it was not appended; end it with a newline, and run this again" >&2
+    exit 1
+fi
 if [ "$number" -lt "$committed" ]; then
     echo "the input has $number lines, but $name has appended $committed" >&2
     exit 1

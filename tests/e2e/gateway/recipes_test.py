@@ -401,14 +401,16 @@ class Recipes(unittest.TestCase):
                          ["erase 17"] * 3 + ["register 17", "register 18", "store 17", "store 17", "store 18"])
 
     def test_retry(self):
-        lines = ["one", "@two  \\n %s", "", "-four", "five", "six", "no newline"]
+        lines = ["one", "@two  \\n %s", "", "-four", "five", "six", "seven"]
         command, file = "append_lines.sh import", self.cluster.work / "input.txt"
         first_lsn = self.log.retention().last_lsn + 1
         file.write_text("\n".join(lines[:2]) + "\n")
         self.run_through_leader_kill(command, stdin=file)
         file.write_text("\n".join(lines[:4]) + "\n")
         self.crash(command, stdin=file)
-        file.write_text("\n".join(lines))
+        file.write_text("\n".join(lines[:4]) + "\nfi")
+        self.finish(self.start(command, stdin=file), "may be unfinished")
+        file.write_text("\n".join(lines) + "\n")
         self.race(command, command, '"fenced"', stdin=file)
         self.assertEqual(self.run_example(command, stdin=file), "appended 0 of 7 lines\n")
         self.assertEqual([record.data.decode() for record in self.log.tail(first_lsn)], lines)
