@@ -179,24 +179,17 @@ Result<void> store_cursor(Client& client, const CursorFlags& options, const Scop
 /// Returns the first position at which `cursor` can be stored. A hold needs the complete log.
 Result<Position> locate_first(Client& client, const Scope& scope, const Cursor& cursor) {
     if (!cursor.hold) return client.locate(Location::first(), scope);
-    TRY(start, client::find_hold_start(client));
-    return start.position;
+    TRY(log, client.retention());
+    return as_position(log.gapless_lsn);
 }
 
-/// Like resolve_location() for the new position of `cursor`, but `first` has the meaning of locate_first().
+/// Like resolve_location() for the new position of `cursor`, but a hold at `first` passes a gap at the log's start.
 Result<Position> resolve_cursor_location(const Context& context, Client& client, const Scope& scope,
                                          const Cursor& cursor, const Location& location, const std::string& text) {
-    if (location != Location::first()) return resolve_location(context, client, scope, location, text);
-    TRY(position, locate_first(client, scope, cursor));
-    print_note(context, fmt::format("{} is {} {}", text, scope.unit(), position));
-
-    if (!cursor.hold) return position;
-    TRY(oldest, client.locate(Location::first(), scope));
-    if (oldest < position)
-        print_warning(context, fmt::format("a hold cannot start where the log may have gaps, so the cursor skips "
-                                           "the remaining records from LSN {} to {}",
-                                           oldest, position - 1));
-    return position;
+    if (!cursor.hold || location != Location::first()) return resolve_location(context, client, scope, location, text);
+    TRY(start, client::find_hold_start(client));
+    print_note(context, fmt::format("{} is LSN {}", text, start.position));
+    return start.position;
 }
 
 /// Returns the flag that changes the hold, with a leading space, or an empty string.

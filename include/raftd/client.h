@@ -575,7 +575,7 @@ public:
     /// reached, and with `conflict` and Reason::cursor_moved if a condition in `options` is false. The cursor of a
     /// topic or a pattern accepts a trimmed position, and reading from it then fails. If `next` is Location::first() or
     /// a time, the cursor of a pattern accepts the losses so far. A hold must not precede RetentionInfo::gapless_lsn,
-    /// which is what Location::first() means if CursorOptions::hold is true. If a topic has a cursor called `name`,
+    /// so a hold at Location::first() fails if a record does precede that LSN. If a topic has a cursor called `name`,
     /// creating one for the entire log fails with `conflict` unless CursorOptions::must_not_exist is true.
     [[nodiscard]] Result<void> set_cursor(std::string_view name, Location next, const CursorOptions& options = {});
     /// Creates the cursor `name` of `topic` or of the entire log, or moves it forward to locate(`next`). Never moves

@@ -171,10 +171,12 @@ class TopicRetention(unittest.TestCase):
         self.assertIn("for LSN 3 or later", self.run_("checkpoint", "put", "--name", "app", "-", "--upto", 2, stdin="x",
                                                       check=6).stderr)
         self.assertEqual(self.document("cursor", "set", "c", "first")["lsn"], 1)
-        self.assertEqual(self.document("cursor", "set", "c", "first", "--hold")["lsn"], 4)
-        self.assertIn("skips the remaining records from LSN 1 to 3",
-                      self.run_("cursor", "set", "d", "first", "--hold").stderr)
+        self.assertIn("before LSN 4", self.run_("cursor", "set", "c", "first", "--hold", check=6).stderr)
         self.assertIn("up to 3 records", self.run_("status", check=False).stdout)
+
+        # Once no record precedes the gaps, a hold skips nothing.
+        self.run_("topic", "delete", "stays", "--yes")
+        self.assertEqual(self.document("cursor", "set", "d", "first", "--hold")["lsn"], 4)
 
     @long_tier
     def test_erasure_names_the_cursors_that_would_meet_gaps(self):

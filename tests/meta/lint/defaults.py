@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from tree import Tree, rule
 
 # The number of calls of print_warning() and print_important_warning(). Lower it when you remove one; never raise it.
-WARNING_CALLS_MAX = 55
+WARNING_CALLS_MAX = 54
 WARNING_CALL = re.compile(r"(?<!void )\bprint_(?:important_)?warning\(")
 
 # The requests that delete records, or that set a limit which does.

@@ -748,7 +748,8 @@ TEST_F(SimGatewayGaps, AGapIsTrimmedForWhoeverNeedsEveryRecord) {
     EXPECT_EQ(gate.call("PUT", "/v1/checkpoints/2?name=app", "state").value("gapless_lsn"), "7");
     EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=2&hold").value("gapless_lsn"), "7");
     EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=-1h&hold").status, 410);
-    EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=first&hold").status, 204);
+    EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=first&hold").status, 410);
+    EXPECT_EQ(gate.call("PUT", "/v1/cursors/c?lsn=7&hold").status, 204);
     EXPECT_EQ(gate.get("/v1/cursors/c").value("lsn"), "7");
 }
 
