@@ -3,10 +3,12 @@
 _dial.py opens the connections, _transfer.py moves the bytes, and _responses.py and _stream.py interpret them."""
 
 import contextlib
+import re
 import socket
 import ssl
 import time
 import urllib.parse
+from collections.abc import Mapping
 
 from ._deadline import Attempt, Deadline
 from ._dial import connect
@@ -20,6 +22,17 @@ _SLOW_FAILURES_MAX = 3  # Repeating a transfer is not progress, so only this man
 _SILENCE_S = 1.0  # After this time without a byte, a gateway has as long again to respond to a health check.
 _MONITORED_BYTES_MAX = 64 << 10  # On a slow link, a larger body looks like silence and also delays the health check.
 PAUSE_MIN_S, PAUSE_MAX_S = 0.05, 1.0
+_is_unreserved = re.compile(r"[\w.~-]*", re.ASCII).fullmatch
+
+
+def _quote(value: object) -> str:
+    return urllib.parse.quote(value if isinstance(value, bytes) else str(value), safe="")
+
+
+def encode_query(query: Mapping[str, object]) -> str:
+    """Returns the same text as urlencode() with quote(), in a fraction of the time. The names must need no quoting."""
+    return "&".join([f"{name}={value}" if type(value) is int or (type(value) is str and _is_unreserved(value))
+                     else f"{name}={_quote(value)}" for name, value in query.items()])
 
 
 class _NoResponse(Exception):
@@ -57,6 +70,14 @@ class Gateways:
     @property
     def is_closed(self):
         return "closed" in self._state
+
+    def get_preferred(self) -> int:
+        """Returns the index of the gateway that gets the next request."""
+        return self._current
+
+    def prefer_next(self, index: int) -> None:
+        """Directs later requests away from the gateway `index`, which has failed."""
+        self._current = (index + 1) % len(self._targets)
 
     def interrupt_reads(self):
         for sock in self._reading.copy():
@@ -227,11 +248,11 @@ class Gateways:
 
             yield response
             if response.status >= 500:
-                self._current = (index + 1) % len(self._targets)
+                self.prefer_next(index)
             is_reusable = response.isclosed() and not response.will_close and not headers
 
         except LINK_ERRORS as reason:
-            self._current = (index + 1) % len(self._targets)
+            self.prefer_next(index)
             if isinstance(reason, LinkTimeout):
                 self._response_s = self._get_patience()
             was_sent = connection is not None and not isinstance(reason, OtherCluster)
@@ -249,7 +270,7 @@ class Gateways:
         """Repeats a request until it gets a final response, or until `deadline`. Returns the last status, the last
         document, and the number of attempts that may have had an effect without reporting it. A request that is
         not repeatable gets no attempt after such a one."""
-        path += "?" + urllib.parse.urlencode(query, quote_via=urllib.parse.quote) if query else ""
+        path += "?" + encode_query(query) if query else ""
         lost, slow_failures, pause = 0, 0, PAUSE_MIN_S
         share_s, attempt_s = self.get_share(deadline.get_left()), _ATTEMPT_S
         unextended = Deadline(deadline.get_left())

@@ -21,11 +21,8 @@ _Job = tuple[concurrent.futures.Future[Any], Callable[..., Any], tuple[Any, ...]
 
 def is_held(lock: "threading.RLock") -> bool:
     """Returns True if this thread holds `lock`. An interrupt could leave a separate record of the owner wrong."""
-    try:
-        threading.Condition(lock).notify(0)
-    except RuntimeError:
-        return False
-    return True
+    # threading.Condition relies on the same method, but creating one would slow down each append.
+    return bool(lock._is_owned())  # type: ignore[attr-defined]
 
 
 def wake_tasks(waiters: Iterable[asyncio.Future[None]]) -> None:
