@@ -54,14 +54,8 @@ void EvictedProducers::enforce_limit() {
 
 void EvictedProducers::cut_off(Index last) {
     for (auto& [key, name] : names_)
-        if (name.last_result.index == 0 || Index{name.last_result.index} > last) name = {name.name_hash, 0, 0, {}};
-}
-
-void EvictedProducers::forget_all() {
-    names_.clear();
-    by_hash_.clear();
-    tally_ = {};
-    incomplete_ = true;
+        if (name.last_result.index == 0 || Index{name.last_result.index} > last)
+            name = {name.name_hash, 0, kLostCount, {}};
 }
 
 void EvictedProducers::remove(std::string_view name) {

@@ -23,13 +23,16 @@ struct BatchResultRecord {
 };
 static_assert(sizeof(BatchResultRecord) == 48);
 
+/// Replaces the record count of a name whose records a restore has cut off. As a part of the count, the mark survives
+/// appends and evictions at every feature level. A member that does not know the mark reports more records than any
+/// input has, so resuming fails there too.
+inline constexpr uint64_t kLostCount = uint64_t{1} << 62;
+
 /// The summary that is kept for a named producer after its eviction.
 struct EvictedProducerRecord {
     uint64_t name_hash;               // XXH3-64
     uint64_t last_sequence, records;  // copied from the ProducerRecord
     BatchResultRecord last_result;    // result of batch last_sequence; all zeros if unknown
-    /// Returns true if the record only marks the name's count as unknown.
-    bool is_uncertain() const { return records == 0; }
 };
 static_assert(sizeof(EvictedProducerRecord) == 72);
 
@@ -48,18 +51,15 @@ public:
 
     explicit EvictedProducers(uint64_t names_max) : names_max_(names_max) {}
 
-    /// Remembers a removed producer. `newest` is the result of its last batch and may be null. If `records`
-    /// is 0, the name becomes uncertain.
+    /// Remembers a removed producer. `newest` is the result of its last batch and may be null.
     void add(uint64_t owner, std::string_view name, uint64_t last_sequence, uint64_t records,
              const BatchResultRecord* newest);
     void remove(std::string_view name);
     /// Drops the names that exceed a share or the limit. Call this only after an entry is completely applied,
     /// because the entry may also reopen one of the names.
     void enforce_limit();
-    /// Makes every name uncertain whose last batch is not known to be at or before `last`.
+    /// Gives kLostCount to every name whose last batch is not known to be at or before `last`.
     void cut_off(Index last);
-    /// Drops all names, and makes is_incomplete() true.
-    void forget_all();
     /// Returns the history of producer `name`, or nullptr if there is none. Unless is_incomplete() is true,
     /// nullptr means that no removed producer with this name appended any records.
     const EvictedProducer* find(std::string_view name) const;

@@ -205,7 +205,6 @@ ProducerResult ProducerRegistry::open(const EntryHeader& header, const pb::Comma
 void ProducerRegistry::restore_history(Producer& added) {
     if (const EvictedProducer* evicted = evicted_.find(added.name); evicted != nullptr) {
         added.records = evicted->records;
-        added.history_unknown = evicted->is_uncertain();
         // Restore the last result, which lets the client verify that it is resuming the same input.
         if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
             add_result(added, {evicted->last_result});
@@ -347,21 +346,15 @@ bool ProducerRegistry::remove(uint64_t id) {
 
 /// Keeps the history of a producer that is being removed, so that it can resume when its name is opened again.
 void ProducerRegistry::remember_name(const Producer& producer) {
-    // Without records, the producer is like a new one, unless it is uncertain and a new one would not be.
-    const bool has_own_mark = producer.history_unknown && !evicted_.is_incomplete(producer.owner);
-    if (producer.name.empty() || (producer.records == 0 && !has_own_mark)) return;
+    if (producer.name.empty() || producer.records == 0) return;
     evicted_.add(producer.owner, producer.name, producer.last_sequence, producer.records,
                  producer.result_of(producer.last_sequence));
 }
 
-void ProducerRegistry::cut_off(Index last, uint32_t feature_level) {
-    if (feature_level >= kEpochEndsLevel) {
-        for (const auto& [id, producer] : all()) remember_name(producer);
-        evicted_.cut_off(last);
-        evicted_.enforce_limit();
-    } else if (!by_name_[false].empty() || evicted_.size() != 0) {
-        evicted_.forget_all();
-    }
+void ProducerRegistry::cut_off(Index last) {
+    for (const auto& [id, producer] : all()) remember_name(producer);
+    evicted_.cut_off(last);
+    evicted_.enforce_limit();
 
     last_found_ = nullptr;
     by_id_.clear();

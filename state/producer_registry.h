@@ -39,8 +39,7 @@ struct ProducerLimits {
 /// when they are idle.
 inline constexpr uint64_t kProducerQuotaMin = 16;
 
-/// From this feature level on, a named producer has an EpochHistory, results expire only if there are many, and a
-/// restore to an earlier point keeps the names.
+/// From this feature level on, a named producer has an EpochHistory, and results expire only if there are many.
 inline constexpr uint32_t kEpochEndsLevel = 6;
 inline constexpr size_t kEpochEndsMax = 64;
 
@@ -84,7 +83,7 @@ struct Producer {
     uint64_t id = 0;             // index of the entry that registered it; never reused
     uint32_t epoch = 1;          // incremented on each reopen, which fences the previous owner
     uint64_t last_sequence = 0;  // the sequence number of the latest batch
-    uint64_t records = 0;        // the total number of records appended; used to resume an input
+    uint64_t records = 0;        // the total number of records appended; used to resume an input; see kLostCount
     uint64_t opened_index = 0;   // the entry that started the current epoch
     LogTime last_used_ms{};      // the log time of the producer's latest entry
     std::string name;
@@ -164,8 +163,8 @@ public:
     /// result_count() from before that entry.
     uint64_t finish_entry(Index index, uint64_t results_before, uint32_t feature_level);
     /// Removes all producers, for a restore that keeps the log up to `last`. A name keeps its history if that ends at
-    /// or before `last`, and otherwise becomes uncertain.
-    void cut_off(Index last, uint32_t feature_level);
+    /// or before `last`, and otherwise gets kLostCount.
+    void cut_off(Index last);
 
     /// Returns the producer with this ID, or nullptr if there is none.
     const Producer* find(uint64_t id) const;

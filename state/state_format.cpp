@@ -141,7 +141,7 @@ std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view va
     ByteReader reader(as_bytes(value));
     auto record = reader.get<EvictedProducerRecord>();
     if (evicted_owner_of(value) != 0) reader.get<uint64_t>();
-    if (!reader.is_at_end()) return std::nullopt;
+    if (!reader.is_at_end() || record.records == 0) return std::nullopt;
     return record;
 }
 

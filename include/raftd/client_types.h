@@ -45,7 +45,7 @@ struct ProducerInfo {
     uint64_t records = 0;        // total committed records; the offset at which to resume an input
     std::string name;            // empty for an anonymous producer
     /// True if the cluster may have discarded the history of this name, for example in a restore to an earlier point.
-    /// `records` is then 0 even though the producer may have appended before.
+    /// `records` may then be too low.
     bool is_uncertain = false;
 };
 

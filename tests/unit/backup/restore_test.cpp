@@ -213,23 +213,18 @@ TEST(Restore, RemembersThatArchivesWereTrimmed) {
 
 // Otherwise `append --resume` would restart from the first record for a producer name that the restore
 // dropped.
-TEST(Restore, RestorePointMarksDroppedProducerNamesIncomplete) {
-    for (const bool has_names : {true, false}) {
-        RestoreRig rig;
-        rig.cluster.apply_entry(rig.cluster.log.close_producer(rig.cluster.state.producers().find("job")->id, 1));
-        rig.cluster.apply_entry(rig.cluster.log.open_producer());
-        rig.make_backup([&](StateKeys& keys) {
-            if (!has_names) {
-                EXPECT_EQ(keys.erase(state::state_key(state::kEvictedProducerKeys, 1)), 1u);
-            }
-        });
-        ASSERT_TRUE(rig.set_restore_point(rig.last_lsn()));
-        auto state = rig.restore_and_load();
-        ASSERT_TRUE(state) << state.error().message;
-        EXPECT_EQ(state->producers().count(), 0u);
-        EXPECT_EQ(state->producers().evicted().find("job"), nullptr);
-        EXPECT_EQ(state->producers().evicted().is_incomplete(), has_names);
-    }
+TEST(Restore, RestorePointKeepsProducerNames) {
+    RestoreRig rig;
+    const uint64_t records = rig.cluster.state.producers().find("job")->records;
+    rig.cluster.apply_entry(rig.cluster.log.open_producer());
+    rig.make_backup();
+    ASSERT_TRUE(rig.set_restore_point(rig.last_lsn()));
+    auto state = rig.restore_and_load();
+    ASSERT_TRUE(state) << state.error().message;
+    EXPECT_EQ(state->producers().count(), 0u);
+    ASSERT_NE(state->producers().evicted().find("job"), nullptr);
+    EXPECT_EQ(state->producers().evicted().find("job")->records, records);
+    EXPECT_FALSE(state->producers().evicted().is_incomplete());
 }
 
 // The state does not record how much of an upload had arrived at the restore point.

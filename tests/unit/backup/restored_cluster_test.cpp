@@ -113,7 +113,7 @@ TEST(Restore, TargetLsnKeepsOnlyCompleteBatches) {
         for (const auto& [lsn, record] : records) EXPECT_EQ(record, backup_source().records.at(lsn).text);
         state::State state = load_snapshot_state(files, dir);
         EXPECT_EQ(state.producers().count(), 0u);
-        EXPECT_TRUE(state.producers().evicted().is_incomplete()) << "`job` must not restart from its first record";
+        EXPECT_NE(state.producers().evicted().find("job"), nullptr) << "`job` must not restart from its first record";
         EXPECT_EQ(state.retention().cursors().of_log().size(), 0u);
         EXPECT_EQ(state.archives().open_first(), dir.base.index + 1);
         uint64_t bytes = 0;

@@ -106,14 +106,16 @@ TEST(ProducerEpochs, RestoreKeepsTheCountOfANameOrMarksItForGood) {
     const Index point = log.end.index;
     for (const char* name : {"late", "late closed"}) run(log.batch(ids[name], 1, 2));
     for (const char* name : {"early closed", "late closed"}) run(log.close_producer(ids[name], 1));
-    producers.cut_off(point, kEpochEndsLevel);
+    producers.cut_off(point);
 
-    // Each round opens the names without appending, and removes them again.
-    for (int round = 0; round < 3; ++round)
+    // Each round opens the names, appends to them, and removes them again.
+    for (uint64_t round = 0; round < 3; ++round)
         for (const std::string_view name : {"early", "early closed", "late", "late closed", "new"}) {
             const state::Producer& opened = *producers.find(run(log.open_producer(std::string(name))));
-            EXPECT_EQ(opened.records, name.starts_with("early") ? 10u : 0u) << name;
-            EXPECT_EQ(opened.history_unknown, name.starts_with("late")) << name;
+            const uint64_t restored = name.starts_with("early") ? 10 : 0;
+            EXPECT_EQ(opened.records, (name.starts_with("late") ? state::kLostCount : restored) + round) << name;
+            EXPECT_FALSE(opened.history_unknown) << name;
+            run(log.batch(opened.id, 1, opened.last_sequence + 1, 1));
             run(log.close_producer(opened.id, 1));
         }
 }
