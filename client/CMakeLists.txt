@@ -21,6 +21,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         session/endpoint_comparison.cpp
         session/leader_call.cpp
         session/locator.cpp
+        session/log_clock.cpp
         session/member_call.cpp
         session/producer.cpp
         session/sequenced_appender.cpp

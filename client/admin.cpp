@@ -151,6 +151,11 @@ Result<std::vector<BatchInfo>> Admin::last_batches() {
 
 Result<std::vector<SequenceStatus>> Admin::resolve(const BatchRange& batches) { return impl_->resolve(batches, false); }
 
+bool Admin::has_log_passed(uint64_t to_ms, Instant since) {
+    const auto scope = impl_->use_check.enter();
+    return to_ms != UINT64_MAX && impl_->session.log_clock().has_passed(to_ms, since);
+}
+
 void Admin::omit_topic_names() { impl_->with_topic_names = false; }
 
 void Admin::start_tails_lazily() { impl_->awaits_tail_start = false; }

@@ -143,6 +143,8 @@ public:
 
     // Reads.
 
+    /// Returns LogClock::has_passed() without blocking. The query proceeds during other calls of the client.
+    bool has_log_passed(uint64_t to_ms, Instant since);
     /// Makes later tails of the entire log leave Record::topic empty, which saves the member from sending the names.
     void omit_topic_names();
     /// Makes Client::tail() return without waiting for a member to report the end. A tail that follows from the end

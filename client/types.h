@@ -213,7 +213,7 @@ struct TopicProgress {
 struct TailRequest {
     Location from = Location::first();  // the start; with `follow`, it may be beyond the end
     std::optional<Position> to = {};    // the last record to read
-    uint64_t to_ms = UINT64_MAX;        // the latest timestamp to read
+    uint64_t to_ms = UINT64_MAX;        // the latest timestamp to read; also ends `follow` on a quiet log
     bool follow = false;                // wait for new records at the end of the log
     bool linearizable = true;           // include all previously acknowledged appends; ignored with `follow`
     /// For a read that is not linearizable, the maximum staleness in milliseconds. The read fails with

@@ -13,7 +13,6 @@
 #include "client/asio_runner.h"
 #include "client/cursor_hint.h"
 #include "client/lookups.h"
-#include "client/time_bound.h"
 #include "view/location.h"
 
 namespace raftd::cli {
@@ -286,11 +285,13 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
 }
 
 /// Replaces `range` with the result of resolve_range(). With -f, waits for a leader, and waits for a missing topic and
-/// then starts at its first record. Returns false if the wait was interrupted or standard output was closed.
+/// then starts at its first record. Returns false if the wait was interrupted, standard output was closed, or the time
+/// in --to is over.
 Result<bool> wait_for_range(const Context& context, const TailFlags& options, ClusterConnection& connection,
                             TailRange& range) {
     // With --exec, the records do not go to standard output, so the wait does not end when that is closed.
     const auto wait = options.exec.empty() ? sleep_while_following : sleep_interruptibly;
+    const Instant started_at = connection.admin.now();
     auto resolved = resolve_range(context, options, connection, range);
 
     // Only a missing topic and an outage are worth waiting for. Each is announced at most once.
@@ -311,7 +312,9 @@ Result<bool> wait_for_range(const Context& context, const TailFlags& options, Cl
         }
 
         if (!wait(kTopicPollInterval)) return false;
+        const bool is_time_over = connection.admin.has_log_passed(range.to_ms, started_at);
         resolved = resolve_range(context, options, connection, range);
+        if (is_time_over && !resolved && resolved.error().reason == Reason::no_topic) return false;
     }
 
     if (!resolved) return resolved.error();
@@ -357,8 +360,6 @@ public:
 
             if (tail.has_ended()) {
                 if (const auto exit = reopen_or_end(tail)) return *exit;
-            } else if (has_reached_time_bound(tail)) {
-                is_done_ = true;
             } else if (!wait_for_records(tail)) {
                 return finish_output(ExitCode::success);
             }
@@ -374,6 +375,7 @@ public:
 private:
     Tail open_tail() {
         TailOptions options = range_.options;
+        if (range_.to_ms != UINT64_MAX) options.to = From::unix_ms(range_.to_ms);
         if (range_.to) options.to = client::in_scope(*range_.to, range_.scope);
         options.topic = range_.scope;
         return client_.tail(client::in_scope(range_.from, range_.scope), options);
@@ -405,19 +407,6 @@ private:
         if (!has_skipped) return fail_tail(*failure, nearest);
         tail = open_tail();
         return std::nullopt;
-    }
-
-    /// Returns true if a following tail has every record up to the time in --to. On a quiet log, no later record shows
-    /// that, so the end is fixed once the log's clock has passed that time.
-    bool has_reached_time_bound(const Tail& tail) {
-        if (!range_.options.follow || range_.to_ms == UINT64_MAX || !tail.is_caught_up()) return false;
-        if (!final_end_ && log_clock_.has_passed(connection_.admin, range_.to_ms)) {
-            const auto end = client_.locate(Location::end(), range_.scope.is_topic() ? range_.scope : Scope());
-            if (end) final_end_ = *end;
-        }
-
-        // The queries may have received further records.
-        return final_end_ && tail.is_caught_up() && tail.last_position().value_or(Position{}) + 1 >= *final_end_;
     }
 
     /// Waits for activity or an interrupt. Returns false if a follower's reader has gone. Any other read continues
@@ -513,10 +502,6 @@ private:
     }
 
     void on_record(const Tail& tail, const Record& record) {
-        // A time in --to is applied here, because open_tail() passes on only an end that is a position.
-        is_done_ = timestamp_ms(record) > range_.to_ms;
-        if (is_done_) return;
-
         if (printed_ == 0) note_if_limited_by_default(tail, record);
         format_record(tail, record);
         ++printed_;
@@ -658,8 +643,6 @@ private:
     bool escape_;
     std::string output_;
     uint64_t printed_ = 0;
-    std::optional<Position> final_end_;  // no record from here on is within the time of --to
-    client::LogClock log_clock_;
     bool is_done_ = false;            // no more records will be printed
     bool has_written_ = false;        // some output has been written to stdout
     bool output_closed_ = false;      // a write to stdout has failed

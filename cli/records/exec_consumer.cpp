@@ -7,7 +7,6 @@
 #include "cli/records/shell_command.h"
 #include "client/cursor_hint.h"
 #include "client/lookups.h"
-#include "client/time_bound.h"
 
 namespace raftd::cli {
 namespace {
@@ -50,9 +49,7 @@ private:
 
     /// Returns true if the log has all records up to the time in --to.
     bool poll_time_bound() {
-        if (options_.to_ms == UINT64_MAX) return false;
-        client::Admin admin(client_);
-        has_time_passed_ = log_clock_.has_passed(admin, options_.to_ms);
+        has_time_passed_ = admin_.has_log_passed(options_.to_ms, started_at_);
         return has_time_passed_;
     }
 
@@ -123,7 +120,8 @@ private:
     Position next_ = options_.stored.position;  // the first record that has not been processed
     uint64_t processed_ = 0;
     std::optional<Error> save_failure_;  // of the save that follows the end of State::running
-    client::LogClock log_clock_;
+    client::Admin admin_{client_};
+    const Instant started_at_ = admin_.now();
     bool has_time_passed_ = false;
     bool has_noted_interrupt_ = false;
     bool has_noted_gap_ = false;

@@ -20,6 +20,7 @@ Session::Session(io::Network& network, io::Clock& clock, SessionOptions options)
       options_(with_pin(std::move(options))),
       pool_(network_, options_),
       topics_(network_, pool_, options_, last_request_stream_),
+      log_clock_(network_, pool_, options_, last_request_stream_),
       appender_(network_, pool_, topics_, options_, last_request_stream_) {
     open_leader_call();
 }
@@ -34,6 +35,7 @@ void Session::handle(io::Event& event) {
             return appender_.on_append_done(frame.conn, frame.bytes.view(), event.now);
         case proto::FrameType::response:
             if (appender_.on_response(frame, event.now) || topics_.on_frame(frame, event.now)) return;
+            if (log_clock_.on_frame(frame, event.now)) return;
             for (LeaderCall& leader_call : leader_calls_)
                 if (leader_call.on_frame(frame, event.now)) return;
             return;  // response to an abandoned request
@@ -49,12 +51,13 @@ void Session::handle(io::Event& event) {
 }
 
 void Session::end_turn(Instant now) {
-    // The resolver runs last, so that the lookups that appends and tails start are sent in the same turn.
+    // The resolver and the clock run last, so that the queries that appends and tails start are sent in the same turn.
     pool_.expire(now);
     appender_.run(now);
     for (LeaderCall& leader_call : leader_calls_) leader_call.run(now);
     for (auto& [id, tail] : tails_) tail->run(now);
     topics_.run(now);
+    log_clock_.run(now);
 
     // Open the connections that the components need.
     ConnectionDemand demand;
@@ -62,11 +65,12 @@ void Session::end_turn(Instant now) {
     demand.leader = needs_leader_;
     appender_.add_demand(demand);
     topics_.add_demand(demand);
+    log_clock_.add_demand(demand);
     for (const LeaderCall& leader_call : leader_calls_) leader_call.add_demand(demand);
     for (const auto& [id, tail] : tails_) tail->add_demand(demand);
     pool_.dial(now, demand);
 
-    Instant earliest = std::min({pool_.deadline(), appender_.deadline(), topics_.deadline()});
+    Instant earliest = std::min({pool_.deadline(), appender_.deadline(), topics_.deadline(), log_clock_.deadline()});
     for (const LeaderCall& leader_call : leader_calls_) earliest = std::min(earliest, leader_call.deadline());
     for (const auto& [id, tail] : tails_) earliest = std::min(earliest, tail->deadline());
     for (MemberCall& call : member_calls_) earliest = std::min(earliest, call.run(now));
@@ -85,8 +89,8 @@ void Session::close_producer() {
 
 TailId Session::open_tail(TailRequest options) {
     TailId id{++last_tail_id_};
-    tails_.emplace(
-        id, std::make_unique<TailStream>(network_, pool_, topics_, options_, std::move(options), last_tail_stream_));
+    tails_.emplace(id, std::make_unique<TailStream>(network_, pool_, topics_, log_clock_, options_, std::move(options),
+                                                    last_tail_stream_));
     return id;
 }
 

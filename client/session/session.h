@@ -39,6 +39,8 @@ public:
     /// Returns the resolver that the session's appends and tails use. Other callers may share it.
     TopicResolver& topics() { return topics_; }
 
+    /// Returns the clock with which the session's tails end at a time. Other readers may share it.
+    LogClock& log_clock() { return log_clock_; }
     TailId open_tail(TailRequest options);
     /// Returns the open tail with `id`. The reference is valid until close_tail().
     TailStream& tail(TailId id) { return *tails_.at(id); }
@@ -84,6 +86,7 @@ private:
     ConnectionPool pool_;
     uint32_t last_request_stream_ = 0;  // last stream ID of a control request
     TopicResolver topics_;
+    LogClock log_clock_;
     Appender appender_;
     std::list<LeaderCall> leader_calls_;
     std::list<MemberCall> member_calls_;

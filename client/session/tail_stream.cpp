@@ -67,11 +67,12 @@ Result<void> check_pattern_start(const TailRequest& tail) {
 
 }  // namespace
 
-TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const SessionOptions& options,
-                       TailRequest tail, uint32_t& last_stream)
+TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, LogClock& log_clock,
+                       const SessionOptions& options, TailRequest tail, uint32_t& last_stream)
     : network_(network),
       pool_(pool),
       topics_(topics),
+      log_clock_(log_clock),
       options_(options),
       tail_options_(std::move(tail)),
       last_stream_(last_stream),
@@ -186,9 +187,8 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     // Only the first stream asks for the omission. Otherwise a series of deletions could keep the tail from ending.
     const bool omits_deleted = tail_options_.omits_deleted && scope().is_log() && !received_.log_point;
     proto::TailOpen params{};
-    if (tail_options_.follow) params.flags = proto::kTailFollow;
-    if (tail_options_.linearizable && (!tail_options_.follow || omits_deleted))
-        params.flags |= proto::kTailLinearizable;
+    if (awaits_records()) params.flags = proto::kTailFollow;
+    if (tail_options_.linearizable && (!awaits_records() || omits_deleted)) params.flags |= proto::kTailLinearizable;
     if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
     if (scope().is_pattern()) params.flags |= proto::kTailPattern;
     if (reads_set()) params.flags |= proto::kTailTopicSet;
@@ -200,7 +200,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         params.to_lsn = raw(last_sparse_lsn());
     }
 
-    params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
+    params.max_lag_ms = awaits_records() || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
     // The frames that are still buffered from an earlier stream count toward the window.
     params.credit = tail_options_.window_bytes - std::min(buffer_.bytes, tail_options_.window_bytes);
     if (is_finding_first()) {
@@ -361,12 +361,25 @@ void TailStream::resolve_topic(Instant now) {
     state_ = State::connecting;
 }
 
-/// Schedules another lookup of the missing topic.
+/// Schedules another lookup of the missing topic, unless its records would be too late.
 void TailStream::await_topic(Instant now) {
+    if (is_time_over_) return finish({});
     topic_.lookup.reset();
     failover_.retry_at = now + kMissingTopicPollInterval;
     tail_options_.from = tail_options_.from.in_new_topic();
     if (next_ == Position{}) next_ = tail_options_.from.number().value_or(Position{});
+}
+
+/// Once the log has all records up to the tail's time, replaces the following stream with one that reads to the end.
+void TailStream::check_time_bound(Instant now) {
+    // A lookup that began before that moment cannot show that the topic has no such records.
+    if (!awaits_records() || tail_options_.to_ms == UINT64_MAX || topic_.lookup) return;
+    if (!started_at_) started_at_ = now;
+    if (!log_clock_.has_passed(tail_options_.to_ms, *started_at_)) return;
+
+    is_time_over_ = true;
+    tail_options_.linearizable = true;
+    close();
 }
 
 /// Ends the tail, unless the ID came from the cache and the name may belong to a newer topic.
@@ -384,6 +397,7 @@ void TailStream::on_beyond_end(Position last) {
     topic_.is_confirmed = topic_.id != kNoTopic;
     if (received_.log_point || received_.topic_position != Position{})
         return finish({});  // resumed after the last record
+    if (is_time_over_) return finish({});
     if (last == Position{})
         return finish(error(Errc::not_found, std::string("the ") + scope().noun() + " has no records yet"));
     finish(error(Errc::not_found, beyond_end_error(scope(), last).message));
@@ -403,8 +417,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
             // If no entries were sent, this is the only report of the commit position.
             last_ = std::max(last_, Position{tail_end.lsn});
             if (is_sparse()) return on_sparse_end(now);
-            if (tail_options_.follow && !tail_options_.to)
-                return retry(now, Errc::unavailable, name + " ended the tail");
+            if (awaits_records() && !tail_options_.to) return retry(now, Errc::unavailable, name + " ended the tail");
             return finish({});
         case TailCode::trimmed: return on_trimmed(Position{tail_end.lsn}, now);
         case TailCode::has_gaps: return on_has_gaps(Lsn{tail_end.lsn}, now);
@@ -564,6 +577,7 @@ void TailStream::run(Instant now) {
     progress_.at = std::max(progress_.at, progress_.transfer_at);
 
     if (check_timeout(now)) return;
+    check_time_bound(now);
 
     if (now >= failover_.retry_at) failover_.retry_at = kDistantPast;
     if (now >= failover_.avoid_until) failover_.avoid_until = kDistantPast;

@@ -25,6 +25,7 @@
 #include "base/backoff.h"
 #include "base/codec.h"
 #include "base/compacted_batch.h"
+#include "client/session/log_clock.h"
 #include "client/session/topic_resolver.h"
 #include "proto/client.h"
 
@@ -60,8 +61,8 @@ namespace raftd::client {
 class TailStream {
 public:
     /// Creates a tail that starts in the next turn. `last_stream` is the session's counter for stream IDs.
-    TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, const SessionOptions& options,
-               TailRequest tail, uint32_t& last_stream);
+    TailStream(io::Network& network, ConnectionPool& pool, TopicResolver& topics, LogClock& log_clock,
+               const SessionOptions& options, TailRequest tail, uint32_t& last_stream);
 
     /// Stores received records in `out` and returns their number, which is 0 if none is available. The data
     /// of the records is valid until the next call.
@@ -209,6 +210,7 @@ private:
 
     bool is_streaming() const { return state_ == State::streaming; }
     bool is_finished() const { return state_ == State::finished; }
+    bool awaits_records() const { return tail_options_.follow && !is_time_over_; }
     bool reads_commands() const { return tail_options_.commands_from != Index{}; }
     bool reads_set() const { return !tail_options_.topics.empty(); }
     std::pair<proto::TailFrom, uint64_t> next_start() const;
@@ -227,6 +229,7 @@ private:
     void enqueue(QueuedFrame frame, Position last, uint32_t flags, Instant now);
     void resolve_topic(Instant now);
     void await_topic(Instant now);
+    void check_time_bound(Instant now);
     bool is_finding_first() const;
     void check_start(Position start, Position last);
     void on_no_topic();
@@ -267,6 +270,7 @@ private:
     io::Network& network_;
     ConnectionPool& pool_;
     TopicResolver& topics_;
+    LogClock& log_clock_;
     const SessionOptions& options_;
     TailRequest tail_options_;
     uint32_t& last_stream_;
@@ -279,6 +283,8 @@ private:
     Received received_;
     Buffer buffer_;
     std::optional<Entry> entry_;
+    std::optional<Instant> started_at_;  // set only if the tail follows up to a time
+    bool is_time_over_ = false;          // the log has all records up to that time
 
     Position first_{};  // the oldest available record when the tail started; 0 if not reported
     Position next_{};   // earlier records are skipped; 0 if unknown

@@ -29,7 +29,6 @@
 #include "gateway/http/read_query.h"
 #include "gateway/http/request_handler.h"
 #include "gateway/http/response_writer.h"
-#include "gateway/http/time_bound.h"
 #include "gateway/http/topic_selector.h"
 #include "proto/control.pb.h"
 
@@ -84,7 +83,6 @@ public:
           last_event_id_(request.header("last-event-id")),
           topic_(context.session, parsed, caller),
           usage_(context.quotas, caller),
-          time_bound_(context.session, context.quotas, caller),
           headers_timeout_(context.session.pool(), context.clock.now()),
           is_complete_read_(query_.tail.linearizable && !is_bounded()) {}
     ~ReadHandler() override { close_tail(); }
@@ -108,6 +106,7 @@ public:
             topic_.require_id(query_.tail.scope.id());
         }
 
+        check_time_bound();
         if (is_awaiting_topic_ || (!has_begun_ && !tail_)) {
             if (const auto http_error = topic_.resolve(now)) return handle_lookup_error(*http_error, now);
             if (!topic_.is_resolved()) return false;
@@ -120,11 +119,6 @@ public:
         if (!channel_ && read_tail(now)) return true;
         response_.flush();
         if (!has_begun_) return headers_timeout_.has_expired(now) && respond_error(timeout_error());
-
-        // All records before scope_end_ have been sent.
-        const bool awaits_time = query_.tail.follow && query_.to_ms != kUnbounded && scope_end_ != Position{};
-        if (awaits_time && time_bound_.is_reached(query_.to_ms, scope(), scope_end_, now) && can_send_notice())
-            return finish(now);
 
         // A stream without records cannot tell an idle log from a partition, so LeaderProbe checks that the leader is
         // reachable.
@@ -183,11 +177,20 @@ private:
     bool is_event_stream() const { return query_.record_format.kind == FormatKind::event_stream; }
     bool is_resumable() const { return is_event_stream() || query_.is_packed(); }
     bool is_bounded() const { return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded; }
+    bool follows_to_time() const { return query_.tail.follow && query_.to_ms != kUnbounded; }
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
     /// Returns true if text other than records can be sent, because no record is partly sent and the client keeps up.
     bool can_send_notice() const { return unsent_bytes_ == 0 && !is_blocked(); }
     Position awaited() const { return next_ != Position{} ? next_ : scope_end_; }
     const Scope& scope() const { return query_.tail.scope; }
+
+    /// A tail ends at the time in `to` by itself, so the reader stops waiting without a tail once that time is over.
+    void check_time_bound() {
+        // A lookup that began before that moment cannot show that the topic has no such records.
+        if (!follows_to_time() || is_time_over_ || topic_.deadline() != kNever) return;
+        is_time_over_ = context_.session.log_clock().has_passed(query_.to_ms, started_at_);
+        if (is_time_over_) channel_.reset();
+    }
 
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
@@ -204,6 +207,7 @@ private:
                                (event_id.empty() ? "" : "id: " + event_id + "\n") + "\n");
         }
 
+        if (is_time_over_) return finish(now);
         if (now >= heartbeat_at_) send_heartbeat(now);
         return false;
     }
@@ -406,6 +410,7 @@ private:
             if (!has_gaps_ && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
 
+        if (follows_to_time()) options.to_ms = query_.to_ms;
         options.allow_gaps = query_.tail.allow_gaps || is_finding_end();
         options.with_trim_check = !has_begun_ && !is_finding_end();
         options.with_topic_names = !query_.is_bare_record && query_.record_format.kind != FormatKind::framed;
@@ -491,6 +496,7 @@ private:
 
     /// Replaces the tail of a reader that has caught up with a TailFanout channel, if possible.
     void wait_at_end(const client::TailStream& tail) {
+        if (is_time_over_) return;  // The tail is about to end.
         has_used_slice_ = true;
         scope_end_ = tail.last_position() + 1;
 
@@ -768,6 +774,7 @@ private:
         }
         if (is_deleted) return respond_error(topic_.deleted_error());
 
+        if (has_begun_ && follows_to_time()) return finish(now);
         if (has_begun_ && next_ == Position{}) return finish(now);  // `to` was reached before the start time
         if (has_begun_) {  // The member lacks records that the response still needs.
             close_tail();
@@ -828,7 +835,7 @@ private:
     std::string cluster_;  // starts the IDs of an event stream; empty until known
     TopicSelector topic_;
     Quotas::Usage usage_;
-    TimeBound time_bound_;
+    const Instant started_at_ = context_.clock.now();
     client::LeaderTimeout headers_timeout_;  // for the response headers
     const bool is_complete_read_;            // the read is linearizable, and only the end of its scope bounds it
     std::optional<CallerCall> end_query_;    // for check_end()
@@ -843,6 +850,7 @@ private:
     bool has_gaps_ = false;            // the scope is a pattern, or a member has reported that it may have gaps
     bool has_announced_gaps_ = false;  // the headers say that the log may have gaps
     bool has_sent_count_ = false;      // the headers state the exact number of records
+    bool is_time_over_ = false;        // the log has all records up to the time in `to`
     bool is_awaiting_topic_ = false;   // the response has begun, but the topic does not exist yet
 
     std::optional<client::TailId> tail_;
