@@ -131,14 +131,9 @@ std::span<const AppendReceipt> Admin::poll_receipts(Duration wait) {
     return last_receipts();
 }
 
-UnresolvedAppends Admin::unresolved() const {
+void Admin::cancel_appends() {
     const auto scope = impl_->use_check.enter();
-    return impl_->session.appender().unresolved();
-}
-
-void Admin::cancel_unsent() {
-    const auto scope = impl_->use_check.enter();
-    impl_->session.cancel_unsent(error(Errc::unavailable, "the request was canceled before it was sent"));
+    impl_->session.cancel_appends();
 }
 
 Result<std::vector<BatchInfo>> Admin::last_batches() {

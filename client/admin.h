@@ -126,10 +126,8 @@ public:
     std::span<const AppendReceipt> last_receipts() const;
     /// Polls like Client::poll(), but with a `wait` that may be shorter than a millisecond. Returns last_receipts().
     std::span<const AppendReceipt> poll_receipts(Duration wait);
-    /// Returns a summary of the batches that may have reached a leader but have no outcome yet.
-    UnresolvedAppends unresolved() const;
-    /// Refuses all queued batches that cannot have reached a leader's log. Client::poll() reports them as refused.
-    void cancel_unsent();
+    /// Ends every unfinished append. Client::poll() reports it as unknown if it may be in a log, and else as refused.
+    void cancel_appends();
     /// Returns the latest batches that the cluster remembers for the client's producer, newest first, as of
     /// the time when the producer was opened. The producer must be open.
     Result<std::vector<BatchInfo>> last_batches();

@@ -157,7 +157,6 @@ struct BatchInfo {
 /// What the cluster knows about the batch with one sequence number of a producer.
 struct SequenceStatus : Resolution {
     uint32_t count = 0;  // the number of records in a committed batch; 0 if no longer remembered
-    ProducerInfo producer;
 };
 
 /// Returns the stable name of `status` that is used in machine-readable output.
@@ -170,14 +169,6 @@ constexpr const char* status_name(ResolutionStatus status) {
     }
     return "?";
 }
-
-/// A summary of the appends that were sent but have no outcome yet, with their range of sequence numbers.
-struct UnresolvedAppends {
-    uint64_t records = 0;
-    uint64_t producer = 0;  // 0 if the appends were sent without a producer
-    uint64_t first_sequence = 0, last_sequence = 0;
-    uint32_t epoch = 0;  // of the last batch; those of earlier epochs are committed, so it resolves them too
-};
 
 /// Returns `location` in the form that Client accepts for `scope`: a position in the entire log becomes an LSN.
 inline Location in_scope(const Location& location, const Scope& scope) {

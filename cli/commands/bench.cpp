@@ -108,7 +108,6 @@ public:
         stats_.longest_gap = std::max(stats_.longest_gap, admin_.now() - last_ack_);
 
         // Appends still in flight are not measured, but wait for their results before closing the connection.
-        admin_.cancel_unsent();
         is_draining_ = true;
         while (client_.pending_appends() > 0 && !is_interrupted()) on_results(admin_.poll_receipts(milliseconds(100)));
         return std::move(stats_);

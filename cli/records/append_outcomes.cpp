@@ -86,9 +86,11 @@ void AppendOutcomes::collect() {
 }
 
 void AppendOutcomes::on_failed(const AppendResult& result) {
-    const BatchId id = result.id.value_or(BatchId{});
-    if (result.outcome == Outcome::unknown)
-        in_doubt_.add({result.count, id.producer, id.sequence, id.sequence, id.epoch});
+    if (result.outcome == Outcome::unknown) {
+        last_unknown_ = result.id.value_or(BatchId{});
+        if (unknown_records_ == 0) first_unknown_ = last_unknown_;
+        unknown_records_ += result.count;
+    }
     // A failed condition reports where the log or the topic actually ends.
     if (result.next_lsn) observed_ = as_position(*result.next_lsn);
     if (result.next_position) observed_ = *result.next_position;
@@ -166,15 +168,12 @@ std::string AppendOutcomes::describe_committed() const {
 }
 
 ExitCode AppendOutcomes::finish() {
-    // Refuse the batches that cannot have reached a leader. Any batch that then still lacks a result has an unknown
-    // outcome.
-    admin_.cancel_unsent();
+    admin_.cancel_appends();  // An interrupt may have left some.
     collect();
-    in_doubt_.add(admin_.unresolved());
 
     // Report only the most serious problem. An unknown outcome comes first, because the user must resolve it before
     // appending the same records again.
-    if (in_doubt_.records > 0) return fail_unknown();
+    if (unknown_records_ > 0) return fail_unknown();
     if (failure_) {
         const char* rest = committed_ == 0 ? ": " : "; the remaining records were refused: ";
         if (observed_ != Position{} && options_.expected() && failure_->hint.empty())
@@ -204,14 +203,13 @@ ExitCode AppendOutcomes::fail_unknown() {
     Error failure =
         error(Errc::unknown, fmt::format("the outcome of {} is unknown: the append may or may not have been "
                                          "committed; before it, {}",
-                                         format_count(in_doubt_.records, "record"), describe_committed()));
-    if (in_doubt_.first != 0)
-        failure.message +=
-            in_doubt_.first == in_doubt_.last
-                ? fmt::format("; producer {}, sequence {}", in_doubt_.producer, in_doubt_.first)
-                : fmt::format("; producer {}, sequences {} to {}", in_doubt_.producer, in_doubt_.first, in_doubt_.last);
-    if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
-    if (failure_) failure.message += " (" + failure_->message + ")";
+                                         format_count(unknown_records_, "record"), describe_committed()));
+    const uint64_t producer = last_unknown_.producer, first = first_unknown_.sequence, last = last_unknown_.sequence;
+    if (first != 0)
+        failure.message += first == last ? fmt::format("; producer {}, sequence {}", producer, first)
+                                         : fmt::format("; producer {}, sequences {} to {}", producer, first, last);
+    failure.message =
+        is_interrupted() ? "interrupted: " + failure.message : failure.message + " (" + failure_->message + ")";
 
     // Suggest the most reliable way to learn the outcome: resuming a named producer, else looking up the batches,
     // else reading the log.
@@ -219,10 +217,10 @@ ExitCode AppendOutcomes::fail_unknown() {
     failure.hint = fmt::format("raftctl tail{} {}", topic_flag(scope_), from);
     if (const std::optional<std::string> command = named_producer_.resume_command())
         failure.hint = *command;  // resumes after the committed records
-    else if (in_doubt_.first != 0)
-        failure.hint = fmt::format("raftctl append --resolve {}:{}{}{}", in_doubt_.producer, in_doubt_.first,
-                                   in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last),
-                                   session_suffix(admin_, in_doubt_.epoch));
+    else if (first != 0)  // The last epoch also resolves the batches of earlier ones, because those are committed.
+        failure.hint =
+            fmt::format("raftctl append --resolve {}:{}{}{}", producer, first,
+                        first == last ? "" : fmt::format("-{}", last), session_suffix(admin_, last_unknown_.epoch));
     return fail(context_, explain_failure(failure));
 }
 

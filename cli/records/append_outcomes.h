@@ -12,21 +12,6 @@ namespace raftd::cli {
 /// Is defined in cli/commands/append_resolve.cpp.
 std::string session_suffix(const client::Admin& admin, uint32_t epoch);
 
-/// The range of a producer's sequence numbers whose outcome is unknown.
-struct InDoubtRange {
-    uint64_t records = 0, producer = 0, first = 0, last = 0;
-    uint32_t epoch = 0;  // the latest one, which also resolves the batches of earlier ones, because those are committed
-    void add(const client::UnresolvedAppends& added) {
-        records += added.records;
-        // Without a producer, a batch has no sequence number.
-        if (added.first_sequence == 0) return;
-        producer = added.producer;
-        first = first == 0 ? added.first_sequence : std::min(first, added.first_sequence);
-        last = std::max(last, added.last_sequence);
-        epoch = std::max(epoch, added.epoch);
-    }
-};
-
 class AppendOutcomes {
 public:
     /// `scope` is that of --topic. Like the other arguments, it must outlive this object.
@@ -84,8 +69,9 @@ private:
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
     Lsn first_{}, last_{};
     Position first_position_{}, last_position_{};
-    InDoubtRange in_doubt_;
-    Position observed_{};  // if the condition failed, the next position in its scope
+    uint64_t unknown_records_ = 0;
+    BatchId first_unknown_, last_unknown_;  // have the sequence number 0 without a producer
+    Position observed_{};                   // if the condition failed, the next position in its scope
     std::optional<Error> failure_, input_error_;
     uint64_t invalid_record_ = 0;  // the number of the record that caused `input_error_`, or 0
 };

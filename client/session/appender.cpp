@@ -167,29 +167,9 @@ void Appender::share_result() {
     }
 }
 
-void Appender::cancel_unsent(const Error& cause) {
-    const auto shared = std::make_shared<const Error>(cause);
-    if (options_.stop_on_failure && !halt_error_) halt_error_ = shared;
-    refuse_unsent(shared, progress_at_);
-}
-
-UnresolvedAppends Appender::unresolved() const {
-    UnresolvedAppends summary;
-    for (const Pending& pending : window_) {
-        if (pending.state == State::done || !(pending.state == State::sent || pending.is_in_doubt)) continue;
-        summary.records += pending.batch.count;
-
-        if (pending.sequence() == 0) continue;
-        summary.producer = pending.result.producer;
-        if (summary.first_sequence == 0) summary.first_sequence = pending.sequence();
-        summary.last_sequence = pending.sequence();
-        summary.epoch = pending.result.epoch;
-    }
-    return summary;
-}
-
 Slice Appender::make_close_frame() const {
-    const bool has_settled_batches = window_.empty() && !had_unknown_;
+    // The caller may still resolve an unknown batch.
+    const bool has_settled_batches = window_.empty() && !producer_.has_reported_unknown();
     if (!producer_.is_open() || producer_.is_named() || !has_settled_batches) return {};
     return make_request_frame(0, close_producer_request(producer_.id(), producer_.epoch()));
 }
@@ -229,10 +209,7 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     }
 
     if (outcome != Outcome::committed && pending.batch.series) pending.batch.series->has_failed = true;
-    if (outcome == Outcome::unknown) {
-        had_unknown_ = true;
-        producer_.mark_reported_unknown(pending.sequence());
-    }
+    if (outcome == Outcome::unknown) producer_.mark_reported_unknown(pending.sequence());
     if (outcome != Outcome::committed && options_.stop_on_failure && !halt_error_) {
         halt_error_ = make_shared_error(pending.result.error->code,
                                         "the batch was not sent because an earlier append was not committed");
@@ -504,16 +481,13 @@ void Appender::renumber(uint64_t from) {
 // Producer state changes, timeouts and sending.
 
 bool Appender::on_response(const io::Frame& frame, Instant now) {
-    if (producer_.on_frame(frame, now)) {
-        if (producer_.take_opened()) on_producer_opened(now);
-        if (producer_.state() == Producer::State::not_found) on_producer_expired(now);
-        return true;
-    }
+    if (!producer_.on_frame(frame, now)) return false;
+    const std::optional<LeaderResponse> response = producer_.take_response();
+    if (!response) return true;
 
-    // Otherwise the frame may answer the query of resolve_fenced(), which concerns the oldest batch in doubt.
-    if (!query_.on_frame(frame, now)) return false;
-    if (const auto response = query_.take_response()) on_resolution(window_[next_unsent_], *response, now);
-    skip_done();
+    if (producer_.is_open()) on_producer_opened(now);
+    if (producer_.state() == Producer::State::fenced) on_producer_fenced(*response, now);
+    if (producer_.state() == Producer::State::not_found) on_producer_expired(now);
     return true;
 }
 
@@ -550,34 +524,28 @@ void Appender::on_producer_expired(Instant now) {
     producer_.expire();
 }
 
-/// Handles a fenced producer: queries the outcome of each batch that may be in the log, one at a time. Refuses the
-/// other batches first, because they would hold up the outcomes of those after them.
-void Appender::resolve_fenced(Instant now) {
-    refuse_unsent(producer_.terminal_error(), now);
-    if (!has_unsent()) return;
-
-    const AppendReceipt& oldest = window_[next_unsent_].result;
-    if (!query_.is_active())
-        query_.start(query_producer_request({}, oldest.producer, oldest.sequence, 0, oldest.epoch));
-    query_.run(now);
-}
-
-void Appender::on_resolution(Pending& pending, const LeaderResponse& response, Instant now) {
-    const ResolutionStatus status = resolve_sequence(response, pending.sequence(), pending.result.epoch).status;
-    if (status == ResolutionStatus::aborted) return refuse(pending, producer_.terminal_error(), now);
-    if (status != ResolutionStatus::committed) {
-        pending.result.error =
-            make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
-        return finish(pending, Outcome::unknown, now);
+/// Ends all batches, because another session has opened the name. `response` states where this session's epoch has
+/// ended, and has the results of the batches up to there.
+void Appender::on_producer_fenced(const LeaderResponse& response, Instant now) {
+    for (Pending& pending : window_) {
+        if (pending.state != State::queued || !pending.is_in_doubt) continue;
+        const ResolutionStatus status = resolve_sequence(response, pending.sequence(), pending.result.epoch).status;
+        if (status == ResolutionStatus::committed) {
+            const uint64_t back = response.epoch_end.value_or(0) - pending.sequence();
+            const BatchInfo batch =
+                back < response.earlier_batches.size() ? response.earlier_batches[back] : BatchInfo{};
+            pending.result.first_position = batch.first_position;
+            on_committed(pending, {0, AppendCode::repeated, raw(batch.first_lsn), raw(batch.term), batch.timestamp_ms},
+                         now);
+        } else if (status == ResolutionStatus::aborted) {
+            pending.is_in_doubt = false;
+        } else {
+            pending.result.error =
+                make_shared_error(Errc::unknown, "the cluster no longer knows the outcome of the append");
+            finish(pending, Outcome::unknown, now);
+        }
     }
-
-    const BatchInfo batch = response.batch.value_or(BatchInfo{});
-    pending.result.first_lsn = batch.first_lsn;
-    pending.result.first_position = batch.first_position;
-    pending.result.term = batch.term;
-    pending.result.timestamp_ms = batch.timestamp_ms;
-    pending.result.is_duplicate = true;
-    finish(pending, Outcome::committed, now);
+    refuse_unsent(producer_.terminal_error(), now);
 }
 
 /// Returns true if batches can be sent, because the producer is open or none is needed. Otherwise starts
@@ -587,9 +555,9 @@ bool Appender::ensure_producer(Instant now) {
     switch (producer_.state()) {
         case Producer::State::open: return true;
         case Producer::State::not_found:
-        case Producer::State::unopened: producer_.request_open(now); break;
+        case Producer::State::unopened: producer_.request_open(); break;
         case Producer::State::opening: break;
-        case Producer::State::fenced: resolve_fenced(now); return false;
+        case Producer::State::fenced:
         case Producer::State::expired:
         case Producer::State::refused: refuse_unsent(producer_.terminal_error(), now); return false;
     }
@@ -604,7 +572,6 @@ void Appender::record_slow_progress() {
     if (slow_runs_ <= kSlowAttemptsMax) progress_at_ = pool_.leader_progress_at();
 }
 
-/// Ends every unfinished batch after a timeout: as unknown if it may be in a log, and otherwise as refused.
 void Appender::on_timeout(Instant now) {
     // Choose the most specific cause for the batches that cannot be in a log.
     std::shared_ptr<const Error> cause;
@@ -621,9 +588,12 @@ void Appender::on_timeout(Instant now) {
 
     if (ConnectionPool::Link* link = pool_.find_ready(connection_.id); link != nullptr && run_.in_flight > 0)
         pool_.fail(*link, now, Errc::unavailable, "did not respond to appends in time");
+    abandon(cause, "timed out waiting for a response", now);
+}
 
-    // Abandoning the connection shows which batches are in doubt. Those become unknown, and all others are refused.
-    auto unknown_error = make_shared_error(Errc::unknown, "timed out waiting for a response");
+void Appender::abandon(const std::shared_ptr<const Error>& cause, const std::string& unknown_message, Instant now) {
+    // Leaving the connection shows which batches are in doubt.
+    auto unknown_error = make_shared_error(Errc::unknown, unknown_message);
     on_connection_lost(unknown_error, now);
     rewind(now);
     for (Pending& pending : window_) {
@@ -632,8 +602,6 @@ void Appender::on_timeout(Instant now) {
         finish(pending, Outcome::unknown, now);
         producer_.require_reopen();  // to learn the next sequence number
     }
-
-    query_.cancel();
     refuse_unsent(cause, now);
 }
 
@@ -855,7 +823,6 @@ void Appender::run(Instant now) {
 
     if (run_.drain && run_.in_flight == 0) rewind(now);
     producer_.run(now);
-    query_.run(now);
 
     bool registering = is_producer_required_ && (producer_.state() == Producer::State::unopened ||
                                                  producer_.state() == Producer::State::opening);
@@ -894,15 +861,12 @@ void Appender::add_demand(ConnectionDemand& demand) const {
 
     demand.leader |= has_unsent() || run_.in_flight > 0 || (is_producer_required_ && !producer_.is_open());
     producer_.add_demand(demand);
-    query_.add_demand(demand);
 }
 
 Instant Appender::deadline() const {
-    Instant call_deadline = std::min(producer_.deadline(), query_.deadline());
-    if (!has_unsent() && run_.in_flight == 0) return call_deadline;
+    if (!has_unsent() && run_.in_flight == 0) return producer_.deadline();
 
-    Instant earliest = std::min(progress_at_ + options_.timeout, call_deadline);
-    if (has_unsent()) earliest = std::min(earliest, producer_.next_open_at());
+    Instant earliest = std::min(progress_at_ + options_.timeout, producer_.deadline());
     bool is_backing_off = has_unsent() && !run_.drain && retry_.until != kDistantPast;
     return is_backing_off ? std::min(earliest, retry_.until) : earliest;
 }

@@ -42,12 +42,10 @@ namespace raftd::client {
 /// again and starts the next run.
 ///
 /// A batch is in doubt while an earlier attempt may be in a log. This is independent of its state, and prevents the
-/// batch from being canceled or refused at a timeout. With a producer, a batch gets its sequence number when it is
+/// batch from being refused at a timeout. With a producer, a batch gets its sequence number when it is
 /// first sent. It gets a new one only if no attempt under the old number can be committed anymore.
 ///
-/// Two conditions keep queued batches from being sent. After a failure with SessionOptions::stop_on_failure, the
-/// appender refuses every queued batch that is not in doubt. While the producer is fenced, the batches in doubt stay
-/// queued, and the appender queries their outcomes instead.
+/// After a failure with SessionOptions::stop_on_failure, the appender refuses every queued batch that is not in doubt.
 ///
 /// Invariants, which check_invariants() asserts:
 /// - The batches before `reportable_` are done, and the one at `reportable_` is not.
@@ -65,17 +63,15 @@ public:
           pool_(pool),
           topics_(topics),
           options_(options),
-          producer_(network, pool, options, last_stream),
-          query_(network, pool, options, last_stream) {}
+          producer_(network, pool, options, last_stream) {}
 
     /// Queues `batch` for the next turn and returns its ticket. Returns 0 and queues nothing if the window is
     /// full (SessionOptions::window_batches and window_bytes). A malformed batch gets a ticket and is refused.
     uint64_t submit(EncodedBatch&& batch, Instant now);
     /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
     bool take_result(AppendReceipt& into);
-    /// Refuses, with `cause`, all queued batches that cannot be in a leader's log. With stop_on_failure, no other batch
-    /// gets a new number or epoch afterward, so unresolved() identifies those batches for good.
-    void cancel_unsent(const Error& cause);
+    /// Ends every unfinished batch. A batch that may be in a log is unknown, and any other is refused with `cause`.
+    void abandon(const std::shared_ptr<const Error>& cause, const std::string& unknown_message, Instant now);
     /// Makes the appender open its producer even if there is no batch to send.
     void require_producer() { is_producer_required_ = true; }
     const Producer& producer() const { return producer_; }
@@ -99,8 +95,6 @@ public:
     bool empty() const { return window_.empty(); }
     size_t size() const { return window_.size(); }
     uint64_t bytes() const { return bytes_; }
-    /// Returns a summary of the batches that may have reached a leader but have no outcome yet.
-    UnresolvedAppends unresolved() const;
     uint32_t in_flight() const { return run_.in_flight; }
     /// Returns how many times a batch was requeued to be sent again.
     uint64_t resent_count() const { return resent_count_; }
@@ -182,8 +176,7 @@ private:
     bool ensure_producer(Instant now);
     void on_producer_opened(Instant now);
     void on_producer_expired(Instant now);
-    void resolve_fenced(Instant now);
-    void on_resolution(Pending& pending, const LeaderResponse& response, Instant now);
+    void on_producer_fenced(const LeaderResponse& response, Instant now);
 
     void record_slow_progress();
     void on_timeout(Instant now);
@@ -208,7 +201,6 @@ private:
     TopicResolver& topics_;
     const SessionOptions& options_;
     Producer producer_;
-    LeaderCall query_;  // resolves the batches of a fenced producer, one at a time
     bool is_producer_required_ = false;
 
     std::deque<Pending> window_;  // window_[i] has the ticket first_ticket_ + i
@@ -226,7 +218,6 @@ private:
     TopicId deleted_topic_ = kNoTopic;  // from the latest `no_topic` response
 
     std::shared_ptr<const Error> halt_error_;  // set once SessionOptions::stop_on_failure refuses all new batches
-    bool had_unknown_ = false;                 // the caller may still resolve a batch, so the producer stays open
     uint64_t resent_count_ = 0;
 
     std::vector<Slice> send_buffers_;

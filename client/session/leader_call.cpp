@@ -90,7 +90,6 @@ Slice make_request_frame(uint32_t stream, std::string_view request) {
 
 SequenceStatus resolve_sequence(const LeaderResponse& response, uint64_t sequence, uint32_t epoch) {
     SequenceStatus resolution;
-    resolution.producer = response.producer;
     resolution.status = decide_outcome(response, sequence, epoch);
     if (resolution.status != ResolutionStatus::committed || !response.batch) return resolution;
 

@@ -29,7 +29,7 @@ struct LeaderResponse {
     ProducerInfo producer;  // the ID is 0 if there is no such producer
     std::optional<Error> error;
     std::optional<BatchInfo> batch;                      // the queried batch, if the cluster remembers it
-    std::vector<BatchInfo> earlier_batches;              // preceding batches, if requested; newest first
+    std::vector<BatchInfo> earlier_batches;              // before `batch`, or up to `epoch_end` if fenced; newest first
     bool fenced = false;                                 // the producer was not opened because its epoch differs
     bool may_have_created = false;                       // a lost attempt may have created the topics that exist
     std::shared_ptr<const pb::RetentionInfo> retention;  // for retention, cursor and checkpoint requests

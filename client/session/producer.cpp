@@ -8,10 +8,8 @@ std::shared_ptr<const Error> make_shared_error(Errc code, std::string message, s
     return std::make_shared<const Error>(error(code, std::move(message), std::move(hint)));
 }
 
-void Producer::request_open(Instant now) {
-    if (state_ != State::unopened || now < retry_at_) return;
+void Producer::request_open() {
     state_ = State::opening;
-    retry_at_ = kDistantPast;
     terminal_error_ = nullptr;
     call_.start(open_producer_request(options_.producer, info_.id, info_.epoch, holder_));
 }
@@ -36,16 +34,16 @@ void Producer::expire() {
     reported_unknown_max_ = 0;
 }
 
-bool Producer::on_frame(const io::Frame& frame, Instant now) {
-    if (!call_.on_frame(frame, now)) return false;
-    const auto response = call_.take_response();
-    if (response && state_ == State::opening) on_open_response(*response, now);
-    return true;
+std::optional<LeaderResponse> Producer::take_response() {
+    std::optional<LeaderResponse> response = call_.take_response();
+    if (!response || state_ != State::opening) return std::nullopt;
+    on_open_response(*response);
+    return response;
 }
 
 /// Handles the response to a request to open the producer. The state returns to `unopened` if the request must be
 /// repeated.
-void Producer::on_open_response(const LeaderResponse& response, Instant now) {
+void Producer::on_open_response(const LeaderResponse& response) {
     // The appends need a definite answer, which another request gets.
     if (response.error && response.error->code == Errc::unknown) {
         state_ = State::unopened;
@@ -67,8 +65,8 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
         (!is_reopen || received.id == info_.id) &&
         (!is_reopen || (response.fenced ? received.epoch > info_.epoch : received.epoch == info_.epoch + 1));
     if (!is_valid) {
-        state_ = State::unopened;
-        retry_at_ = now + options_.backoff_max;
+        state_ = State::refused;
+        terminal_error_ = make_shared_error(Errc::failed, "the leader sent a malformed response");
         return;
     }
 
@@ -88,7 +86,6 @@ void Producer::on_open_response(const LeaderResponse& response, Instant now) {
     next_sequence_ = received.last_sequence + 1;
     in_doubt_max_ = 0;
     state_ = State::open;
-    just_opened_ = true;
 }
 
 }  // namespace raftd::client

@@ -43,9 +43,8 @@ public:
     /// Returns the error that caused the state fenced, not_found, expired or refused.
     const std::shared_ptr<const Error>& terminal_error() const { return terminal_error_; }
 
-    /// Starts opening the producer if it is unopened and not backing off. The state changes to open in a
-    /// later turn.
-    void request_open(Instant now);
+    /// Starts opening the producer, which must be unopened. The state changes to open in a later turn.
+    void request_open();
     /// Returns the next sequence number and advances it.
     uint64_t assign_sequence() { return next_sequence_++; }
     /// Makes `sequence` and all later numbers available again. Their batches must not be in any log.
@@ -53,6 +52,7 @@ public:
     /// Records that the batch with `sequence` was reported as unknown, so the application may resolve it at
     /// any time.
     void mark_reported_unknown(uint64_t sequence) { reported_unknown_max_ = std::max(reported_unknown_max_, sequence); }
+    bool has_reported_unknown() const { return reported_unknown_max_ != 0; }
     /// Returns true if the next sequence number was already reported as unknown. Reusing it would make
     /// Client::resolve() describe a different batch, so the caller switches to a new producer with expire().
     /// Always returns false for a named producer, which cannot switch.
@@ -68,24 +68,19 @@ public:
     /// registers again under a new ID.
     void expire();
 
-    /// Returns true once after each successful open. The caller must then compare the sequence numbers of its
-    /// pending batches with info().last_sequence.
-    bool take_opened() { return std::exchange(just_opened_, false); }
     /// Handles a response frame. Returns false if `frame` does not belong to the open request.
-    bool on_frame(const io::Frame& frame, Instant now);
+    bool on_frame(const io::Frame& frame, Instant now) { return call_.on_frame(frame, now); }
+    /// Moves to the state that the response to the open request states, and returns that response if it has arrived.
+    /// The caller must then settle its pending batches.
+    std::optional<LeaderResponse> take_response();
     void run(Instant now) { call_.run(now); }
     void add_demand(ConnectionDemand& demand) const { call_.add_demand(demand); }
     Instant deadline() const { return call_.deadline(); }
-    /// Returns the time until which request_open() is backing off, or kNever if it is not.
-    Instant next_open_at() const {
-        bool is_backing_off = state_ == State::unopened && retry_at_ != kDistantPast;
-        return is_backing_off ? retry_at_ : kNever;
-    }
     /// Returns the error of the latest failed attempt to open the producer, or nullptr if none has failed.
     const std::shared_ptr<const Error>& last_error() const { return call_.last_error(); }
 
 private:
-    void on_open_response(const LeaderResponse& response, Instant now);
+    void on_open_response(const LeaderResponse& response);
 
     const SessionOptions& options_;
     LeaderCall call_;
@@ -95,8 +90,6 @@ private:
     uint32_t holder_ = 0;                // from the last successful open
     uint64_t in_doubt_max_ = 0;          // since the last successful open
     uint64_t reported_unknown_max_ = 0;  // for the current producer ID
-    bool just_opened_ = false;
-    Instant retry_at_ = kDistantPast;  // backoff after an invalid response
     std::shared_ptr<const Error> terminal_error_;
 };
 

@@ -30,8 +30,11 @@ public:
     uint64_t submit(EncodedBatch batch) { return appender_.submit(std::move(batch), clock_.now()); }
     /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
     bool take_result(AppendReceipt& into) { return appender_.take_result(into); }
-    /// Refuses, with `cause`, all queued batches that cannot be in a leader's log.
-    void cancel_unsent(const Error& cause) { appender_.cancel_unsent(cause); }
+    /// Ends every unfinished batch. A batch that may be in a log is unknown, and any other is refused.
+    void cancel_appends() {
+        appender_.abandon(make_shared_error(Errc::unavailable, "the request was canceled before it was sent"),
+                          "the request was canceled before the response arrived", clock_.now());
+    }
     const Appender& appender() const { return appender_; }
     /// Makes the session open its producer even if there is no batch to send.
     void require_producer() { appender_.require_producer(); }

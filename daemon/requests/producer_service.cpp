@@ -36,6 +36,27 @@ Error foreign_producer_error(const Principal& caller, uint64_t producer) {
                  "send the request through a gateway, or use a certificate with the admin permission");
 }
 
+void fill_result(pb::SequenceInfo& out, const state::BatchResult& result) {
+    out.set_lsn_first(result.lsn_first);
+    out.set_record_count(result.record_count);
+    out.set_term(result.term);
+    out.set_timestamp_ms(result.timestamp_ms);
+    out.set_body_checksum(result.body_checksum);
+    out.set_position(raw(result.position));
+}
+
+/// Adds the results of up to `count` batches that end with batch `last`, as far as they are still retained.
+void add_results(pb::ProducerResponse& out, const state::Producer& producer, uint64_t last, uint32_t count) {
+    for (uint32_t back = 0; back < count && producer.result_of(last - back) != nullptr; ++back)
+        fill_result(*out.add_before(), *producer.result_of(last - back));
+}
+
+/// A name that may have been forgotten counts as new once it has records. Otherwise no new name could ever resume.
+void fill_count(pb::ProducerResponse& out, uint64_t records, bool may_be_forgotten) {
+    out.set_records(records % state::kLostCount);
+    out.set_uncertain(records >= state::kLostCount || (may_be_forgotten && records == 0));
+}
+
 }  // namespace
 
 ProducerService::ProducerService(Context& context, Replica& replica, const state::State& state, const AgeClock& ages,
@@ -401,8 +422,11 @@ void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& p
     const bool is_repeated =
         params.holder() != 0 && params.holder() == producer->epochs.holder && params.epoch() == producer->epoch - 1;
     pb::Response response;
-    fill(*response.mutable_producer(), *producer, params.epoch());
-    response.mutable_producer()->set_fenced(!is_repeated);
+    pb::ProducerResponse& info = *response.mutable_producer();
+    fill(info, *producer, params.epoch());
+    info.set_fenced(!is_repeated);
+    // A fenced client cannot send its batches again to obtain their results.
+    if (!is_repeated) add_results(info, *producer, info.epoch_end(), proto::kProducerInFlightMax);
     send_response(clients_, to, response);
 }
 
@@ -422,37 +446,19 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
     if (producer != nullptr) {
         fill(info, *producer, query.epoch());
     } else if (query.id() == 0) {
-        fill_evicted(info, owner_of(*to.caller), name);
+        const state::EvictedProducers& names = state_.producers().evicted();
+        const state::EvictedProducer* evicted = names.find(name);
+        fill_count(info, evicted != nullptr ? evicted->records : 0, names.is_incomplete(owner_of(*to.caller)));
+        if (evicted != nullptr) info.set_last_sequence(evicted->last_sequence);
         info.set_name(query.name());
     }
 
-    // Add the result of the requested batch and of those before it, as far as they are still retained.
-    const uint64_t sequence = query.sequence();
-    const state::BatchResult* result = producer == nullptr || sequence == 0 ? nullptr : producer->result_of(sequence);
-    if (result != nullptr) fill(*info.mutable_sequence(), *result);
-    for (uint64_t i = 1; result != nullptr && i <= query.before() && i < sequence; ++i) {
-        result = producer->result_of(sequence - i);
-        if (result != nullptr) fill(*info.add_before(), *result);
+    if (const state::BatchResult* result = producer != nullptr ? producer->result_of(query.sequence()) : nullptr) {
+        fill_result(*info.mutable_sequence(), *result);
+        add_results(info, *producer, query.sequence() - 1, query.before());
     }
 
     send_response(clients_, to, response);
-}
-
-void ProducerService::fill(pb::SequenceInfo& out, const state::BatchResult& result) {
-    out.set_lsn_first(result.lsn_first);
-    out.set_record_count(result.record_count);
-    out.set_term(result.term);
-    out.set_timestamp_ms(result.timestamp_ms);
-    out.set_body_checksum(result.body_checksum);
-    out.set_position(raw(result.position));
-}
-
-void ProducerService::fill_evicted(pb::ProducerResponse& out, uint64_t owner, const std::string& name) const {
-    const state::EvictedProducer* evicted = state_.producers().evicted().find(name);
-    out.set_uncertain(evicted != nullptr ? evicted->is_uncertain() : state_.producers().evicted().is_incomplete(owner));
-    if (evicted == nullptr) return;
-    out.set_last_sequence(evicted->last_sequence);
-    out.set_records(evicted->records);
 }
 
 /// `asked_epoch` is the epoch that the request has stated, or 0.
@@ -460,10 +466,9 @@ void ProducerService::fill(pb::ProducerResponse& out, const state::Producer& pro
     out.set_id(producer.id);
     out.set_epoch(producer.epoch);
     out.set_last_sequence(producer.last_sequence);
-    out.set_records(producer.records);
+    fill_count(out, producer.records, producer.history_unknown);
     const bool has_prefix = producer.owner != 0 && !producer.is_proxied;
     out.set_name(producer.name.substr(has_prefix ? std::min(state::kOwnerPrefixBytes, producer.name.size()) : 0));
-    out.set_uncertain(producer.history_unknown && producer.records == 0);
     out.set_holder(producer.epochs.holder);
     if (const std::optional<uint64_t> end = producer.end_of(asked_epoch)) out.set_epoch_end(*end);
 }

@@ -86,9 +86,7 @@ private:
     void send_sequence(const Requester& to, const pb::QueryProducer& query) const;
     void refuse(const Requester& to, Errc code, const std::string& message) const;
     void forget_owner(uint64_t id);
-    static void fill(pb::SequenceInfo& out, const state::BatchResult& result);
     void fill(pb::ProducerResponse& out, const state::Producer& producer, uint32_t asked_epoch) const;
-    void fill_evicted(pb::ProducerResponse& out, uint64_t owner, const std::string& name) const;
 
     static constexpr size_t kIdleScanCount = 256;
     static constexpr Duration kOwnerScanInterval = seconds(1);

@@ -234,6 +234,14 @@ void FakeCluster::receive(io::ConnId conn, Slice frame) {
     }
 }
 
+static void describe_batch(const EntryHeader& header, pb::SequenceInfo& info) {
+    info.set_lsn_first(header.lsn_first);
+    info.set_record_count(header.record_count);
+    info.set_term(header.term);
+    info.set_timestamp_ms(header.timestamp_ms);
+    info.set_body_checksum(header.body_checksum);
+}
+
 static void describe_producer(const FakeLog& log, const FakeProducer& producer, const pb::Request& request,
                               pb::ProducerResponse& out) {
     out.set_id(producer.id);
@@ -243,20 +251,16 @@ static void describe_producer(const FakeLog& log, const FakeProducer& producer, 
     out.set_name(producer.name);
 
     const pb::QueryProducer& query = request.query_producer();
-    for (uint64_t back = 0; back <= query.before() && producer.batches.contains(query.sequence() - back); ++back) {
-        const EntryHeader& header = producer.batches.at(query.sequence() - back);
-        pb::SequenceInfo& info = back == 0 ? *out.mutable_sequence() : *out.add_before();
-        info.set_lsn_first(header.lsn_first);
-        info.set_record_count(header.record_count);
-        info.set_term(header.term);
-        info.set_timestamp_ms(header.timestamp_ms);
-        info.set_body_checksum(header.body_checksum);
-    }
+    for (uint64_t back = 0; back <= query.before() && producer.batches.contains(query.sequence() - back); ++back)
+        describe_batch(producer.batches.at(query.sequence() - back),
+                       back == 0 ? *out.mutable_sequence() : *out.add_before());
 
     if (!log.keeps_epochs || producer.name.empty()) return;
     out.set_holder(producer.holder);
     const auto end = producer.epoch_ends.find(std::max(query.epoch(), request.open_producer().epoch()));
     if (end != producer.epoch_ends.end()) out.set_epoch_end(end->second);
+    for (uint64_t sequence = out.epoch_end(); out.fenced() && producer.batches.contains(sequence); --sequence)
+        describe_batch(producer.batches.at(sequence), *out.add_before());
 }
 
 void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {

@@ -430,10 +430,10 @@ TEST_F(ClientAppend, CancelRefusesOnlyUnsentBatches) {
     submit("r2");
     cluster.run_for(milliseconds(5));
     submit("r3");
-    session->cancel_unsent(error(Errc::unavailable, "interrupted"));
+    session->cancel_appends();
     cluster.release(1);
     ASSERT_TRUE(wait_for(3));
-    EXPECT_EQ(completed[1].outcome, Outcome::committed);
+    EXPECT_EQ(completed[1].outcome, Outcome::unknown);
     EXPECT_EQ(completed[2].outcome, Outcome::refused);
     EXPECT_EQ(cluster.log().records(), numbered_records(1, 2));
 }

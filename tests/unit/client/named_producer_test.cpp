@@ -80,23 +80,6 @@ TEST_F(NamedProducer, FencedSessionIsNotToldCommittedForEqualBatches) {
     }
 }
 
-// The session queries its in-doubt batches one at a time, which here takes longer than the timeout. An older batch
-// that cannot be in a log must not wait for that, or no outcome could be reported in the meantime.
-TEST_F(NamedProducer, FencedSessionReportsOutcomesWhileItQueriesLaterBatches) {
-    start_named("job");
-    writer->submit("r1");
-    ASSERT_TRUE(writer->wait_for(1));
-    cluster.latency = milliseconds(250);
-    cluster.log().open_producer("job", 0);
-    cluster.member(1).scripted_codes.assign(31, AppendCode::unknown);
-    cluster.member(1).scripted_codes.front() = AppendCode::refused;
-    writer->submit_many(2, 32);
-    ASSERT_TRUE(writer->wait_for(2, seconds(5)));
-    ASSERT_TRUE(writer->wait_for(32));
-    EXPECT_EQ(cluster.member(1).queries, 30u);
-    EXPECT_EQ(writer->count(Outcome::refused), 31u);
-}
-
 // A session that is both in doubt and fenced must not take the producer back by reopening it.
 TEST_F(NamedProducer, FencedInDoubtSessionDoesNotReclaimProducer) {
     start_named("job");
@@ -157,10 +140,11 @@ TEST_F(NamedProducer, CanceledBatchIsNotSentInTheNextEpoch) {
     writer->submit("r1");
     ASSERT_TRUE(cluster.run_until([&] { return cluster.member(1).opens == 2; }));
 
-    writer->session.cancel_unsent(error(Errc::unavailable, "interrupted"));
-    EXPECT_EQ(writer->session.appender().unresolved().epoch, 1u);
+    writer->session.cancel_appends();
     ASSERT_TRUE(writer->wait_for(1));
-    EXPECT_EQ(writer->results[0].outcome, Outcome::refused);
+    EXPECT_EQ(writer->results[0].outcome, Outcome::unknown);
+    EXPECT_EQ(writer->results[0].epoch, 1u);
+    cluster.run_for(seconds(1));
     EXPECT_TRUE(cluster.log().records().empty());
 }
 

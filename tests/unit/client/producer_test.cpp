@@ -448,7 +448,7 @@ TEST_F(ClientProducer, InDoubtSequenceIsNeverReused) {
     EXPECT_EQ(cluster.log().producers.at(writer->results[0].producer).last, 0u);
 }
 
-TEST_F(ClientProducer, CancelStillResolvesInDoubtBatches) {
+TEST_F(ClientProducer, CancelReportsInDoubtBatchesAsUnknown) {
     start();
     writer->submit("r1");
     ASSERT_TRUE(writer->wait_for(1));
@@ -458,14 +458,12 @@ TEST_F(ClientProducer, CancelStillResolvesInDoubtBatches) {
     cluster.set_leader(2);
     cluster.disconnect(1);
     cluster.run_for(microseconds(150));
-    EXPECT_EQ(writer->session.appender().unresolved().records, 2u);
-    EXPECT_EQ(writer->session.appender().unresolved().first_sequence, 2u);
-    EXPECT_EQ(writer->session.appender().unresolved().last_sequence, 3u);
     writer->submit("r4");
-    writer->session.cancel_unsent(error(Errc::unavailable, "interrupted"));
+    writer->session.cancel_appends();
     ASSERT_TRUE(writer->wait_for(4));
-    EXPECT_EQ(writer->results[1].outcome, Outcome::committed);
-    EXPECT_EQ(writer->results[2].outcome, Outcome::committed);
+    EXPECT_EQ(writer->count(Outcome::unknown), 2u);
+    EXPECT_EQ(writer->results[1].sequence, 2u);
+    EXPECT_EQ(writer->results[2].sequence, 3u);
     EXPECT_EQ(writer->results[3].outcome, Outcome::refused);
 }
 

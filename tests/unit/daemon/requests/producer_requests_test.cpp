@@ -103,6 +103,8 @@ TEST_F(ProducerRequestsTest, RepeatedReopeningSucceedsOnlyForTheHolder) {
     reopen.mutable_open_producer()->set_epoch(2);
     const pb::ProducerResponse fenced = rpc_ok(reopen);
     EXPECT_EQ(std::tuple(fenced.fenced(), fenced.last_sequence(), fenced.epoch_end()), std::tuple(true, 2u, 1u));
+    ASSERT_EQ(fenced.before_size(), 1) << "only the results up to the end of the epoch";
+    EXPECT_EQ(fenced.before(0).lsn_first(), 1u);
 
     reopen.mutable_open_producer()->set_holder(3);
     EXPECT_EQ(rpc_error(reopen), Errc::bad_input);
