@@ -118,6 +118,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         records/input_files.cpp
         records/input_validation.cpp
         records/named_producer.cpp
+        records/overtaken_cursors.cpp
         records/read_options.cpp
         records/resume_skipper.cpp
         records/shell_command.cpp

@@ -35,7 +35,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
     LINK raftd_proto raftd_io raftd_sha256)
 
 # What only raftctl and the tests need. This library is not part of libraftd.
-raftd_add_library(raftd_client_admin PCH raftd_std_pch SOURCES admin.cpp LINK raftd_client)
+raftd_add_library(raftd_client_admin PCH raftd_std_pch SOURCES admin.cpp pipeline.cpp LINK raftd_client)
 
 # The client on the real network.
 add_library(raftd_client_asio STATIC asio_runner.cpp)

@@ -202,6 +202,11 @@ std::string format_policy_source(const TopicInfo& topic) {
     return (topic.policy->source == PolicySource::settings ? "settings over rule " : "rule ") + topic.rule->pattern;
 }
 
+Result<RetentionInfo> read_retention_without_rules(Client& client) {
+    TRY(estimate, client::Admin(client).estimate_trim({}));
+    return estimate.log;
+}
+
 Result<std::vector<std::string>> find_default_topics(Client& client) {
     TRY(topics, client.topics());
     std::vector<std::string> names;

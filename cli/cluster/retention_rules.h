@@ -20,6 +20,8 @@ inline bool has_topic_policies(const RetentionInfo& retention) {
 inline bool follows_default(const TopicInfo& topic) { return !topic.policy || topic.policy->follows_default; }
 /// Returns true if the current policy of `topic` removes superseded records.
 inline bool is_compacted(const TopicInfo& topic) { return topic.policy && topic.policy->compact; }
+/// Like Client::retention(), but omits the rules and the sizes of topics, for which the leader visits every topic.
+Result<RetentionInfo> read_retention_without_rules(Client& client);
 /// Returns the names of the topics that follow the default.
 Result<std::vector<std::string>> find_default_topics(Client& client);
 

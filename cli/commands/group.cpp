@@ -1,5 +1,5 @@
 // `raftctl group` shows, resets and deletes Kafka consumer groups. A group's offsets are cursors, which the commands
-// change one at a time through the leader. The coordinator keeps no copy of them, so no gateway is involved.
+// change through the leader, each by itself. The coordinator keeps no copy of them, so no gateway is involved.
 #include <algorithm>
 #include <set>
 
@@ -8,6 +8,7 @@
 #include "cli/records/location_argument.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
+#include "client/pipeline.h"
 #include "proto/errors.h"
 #include "view/groups.h"
 
@@ -108,13 +109,31 @@ bool has_reached(const GroupOffsets& offsets, const GroupOffsets& targets) {
     });
 }
 
+/// Returns the request that stores the offset of `target`, which is a partition, or removes it if it has none.
+pb::Request make_offset_request(const std::string& cursor, const GroupOffset& target) {
+    pb::Request request;
+    pb::CursorChange& change = *request.mutable_change_cursor();
+    change.set_op(target.offset ? pb::CursorChange::SET : pb::CursorChange::REMOVE);
+    change.set_name(cursor);
+    change.set_topic(raw(target.scope.id()));
+    if (target.offset) change.set_lsn(raw(to_position(*target.offset)));
+    return request;
+}
+
 /// Stores each of `targets`, or removes the cursor if the target has no offset.
 Result<void> change_offsets(Client& client, const std::string& name, const GroupOffsets& targets) {
     const std::string cursor = std::string(kGroupCursorPrefix) + name;
     TRY(existing, read_idle_offsets(client, name));  // the confirmation may have taken any length of time
 
     size_t done = 0;
+    std::vector<pb::Request> requests;
     for (const auto& [partition, target] : targets) {
+        // The first change is made alone, so that a command that is refused can report that it has changed nothing.
+        if (done != 0 && target.scope.is_topic()) {
+            requests.push_back(make_offset_request(cursor, target));
+            continue;
+        }
+
         const Position position = to_position(target.offset.value_or(0));
         // The offset of the entire log shares its name with the group's other offsets, so its creation is explicit.
         const CursorOptions options{.must_not_exist = target.scope.is_log() && !existing.contains(partition),
@@ -125,6 +144,10 @@ Result<void> change_offsets(Client& client, const std::string& name, const Group
         if (!changed) return done == 0 ? changed.error() : partial_change_error(changed.error(), done, targets.size());
         ++done;
     }
+
+    const auto count_change = [&](size_t, const pb::Response&) { ++done; };
+    if (const Result<void> changed = client::call_leader_for_each(client, requests, count_change); !changed)
+        return partial_change_error(changed.error(), done, targets.size());
 
     // A member is stored before it can fetch offsets, so this read detects every consumer that may have an old one.
     const Result<GroupDetails> group = read_group(client, name);
@@ -202,16 +225,42 @@ Result<GroupOffsets> select_partitions(Client& client, const std::string& topic,
     // `__all` stands for the entire log, so it is not looked up as a topic.
     if (names.erase(std::string(kAllTopic)) != 0) selected[{std::string(kAllTopic), 0}].scope = Scope();
 
+    std::vector<pb::Request> requests;
     for (const std::string& name : names) {
-        pb::Request request;
-        request.mutable_get_topics()->add_names(Scope(name).name());
-        request.mutable_get_topics()->set_with_partitions(!Scope(name).is_partition());
-        TRY(response, call_for_groups(client, request));
-        for (const pb::TopicInfo& found : response.topics().topics())
-            selected[partition_of(found.name())].scope = Scope(found.name(), TopicId{found.id()}).as_partition();
-        if (selected.empty()) return no_topic_error(name);
+        pb::GetTopics& query = *requests.emplace_back().mutable_get_topics();
+        query.add_names(Scope(name).name());
+        query.set_with_partitions(!Scope(name).is_partition());
     }
+    TRY_VOID(client::call_leader_for_each(client, requests, [&](size_t, const pb::Response& response) {
+        for (const pb::TopicInfo& found : response.topics().topics()) {
+            GroupOffset& target = selected[partition_of(found.name())];
+            target.scope = Scope(found.name(), TopicId{found.id()}).as_partition();
+            target.end = to_offset(Position{found.next_position()});
+        }
+    }));
+
+    if (selected.empty()) return no_topic_error(topic);
     return selected;
+}
+
+/// Sets the offset of each of `targets` to `location`.
+Result<void> locate_offsets(Client& client, const Location& location, GroupOffsets& targets) {
+    std::vector<client::TopicPosition> ends;
+    for (const auto& [partition, target] : targets)
+        if (target.scope.is_topic()) ends.push_back({target.scope, to_position(target.end)});
+    TRY(positions, client::locate_in_each(client, location, ends, false));
+
+    auto next = positions.begin();
+    for (auto& [partition, target] : targets) {
+        if (target.scope.is_topic()) {
+            target.offset = to_offset(next->value());
+            ++next;
+            continue;
+        }
+        TRY(position, client.locate(location));
+        target.offset = to_offset(position);
+    }
+    return {};
 }
 
 /// What `group reset` changes, and how the command describes that.
@@ -228,15 +277,13 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
         return error(Errc::not_found, no_group_error(options.name).message,
                      "raftctl group list; add --topic TOPIC to create the group");
     TRY(targets, select_partitions(client, options.topic, current));
+    TRY_VOID(locate_offsets(client, location, targets));
 
     ResetPlan plan;
     std::vector<std::vector<std::string>> rows{{"TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"}};
     uint64_t skipped = 0, repeated = 0;
-    for (auto& [partition, target] : targets) {
-        TRY(position, client.locate(location, target.scope));
-        const int64_t offset = to_offset(position);
-        target.offset = offset;
-
+    for (const auto& [partition, target] : targets) {
+        const int64_t offset = target.offset.value();
         const GroupOffset& old = current[partition];
         // Count the records that the group will skip or read again. An old offset beyond the end counts as the end, and
         // a missing or negative one does not count.

@@ -4,6 +4,7 @@
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/data_output.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
@@ -213,13 +214,16 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
 Result<void> note_earlier_topics(const Context& context, Client& client, const TailRange& range) {
     const std::optional<uint64_t> last_count = range.from.count();
     if (!range.scope.is_log() || (!last_count && range.from != From::first())) return {};
+    const Result<RetentionInfo> extent = read_retention_without_rules(client);
+    if (!extent) return is_outage(extent.error()) ? extent.error() : Result<void>();
+    const bool reaches_start = !last_count || *last_count > extent->next_lsn - extent->first_lsn;
+    if (!reaches_start || extent->first_lsn <= Lsn{1}) return {};
+
     const Result<RetentionInfo> log = client.retention();
     if (!log) return is_outage(log.error()) ? log.error() : Result<void>();
-
-    const bool reaches_start = !last_count || *last_count > log->next_lsn - log->first_lsn;
     const bool has_kept_topics = log->settings_bytes != 0 ||
                                  std::ranges::any_of(log->rules, [](const auto& rule) { return rule.data_bytes != 0; });
-    if (reaches_start && has_kept_topics && log->first_lsn > Lsn{1})
+    if (has_kept_topics)
         print_note(context,
                    fmt::format("the log starts at LSN {}, but topics with their own retention may have earlier "
                                "records; to read those, run raftctl tail --topic '*' --from first",

@@ -9,6 +9,7 @@
 #include "cli/cluster/retention_rules.h"
 #include "cli/records/trim_preview.h"
 #include "client/partitions.h"
+#include "client/pipeline.h"
 #include "view/location.h"
 #include "view/records.h"
 
@@ -169,14 +170,16 @@ struct TopicExtent {
 };
 
 Result<std::vector<TopicExtent>> find_extents(Client& client, const std::vector<TopicInfo>& partitions) {
+    std::vector<client::TopicPosition> ends;
+    for (const TopicInfo& topic : partitions) ends.push_back({topic.scope().as_partition(), topic.next_position});
+    TRY(firsts, client::locate_in_each(client, Location::first(), ends, true));
+
     std::vector<TopicExtent> extents;
-    for (const TopicInfo& topic : partitions) {
+    for (size_t i = 0; i < partitions.size(); ++i) {
+        const TopicInfo& topic = partitions[i];
         TopicExtent& extent = extents.emplace_back(TopicExtent{topic});
-        const auto located = client.locate(Location::first(), topic.scope().as_partition());
-        // Without the read permission, the extent stays unknown.
-        if (!located && located.error().code != Errc::denied) return located.error();
-        if (!located) continue;
-        extent.first = std::min(*located, topic.next_position);
+        if (!firsts[i]) continue;  // without the read permission, the extent stays unknown
+        extent.first = std::min(*firsts[i], topic.next_position);
         extent.bytes = estimate_topic_bytes(topic, topic.next_position - *extent.first);
     }
     return extents;

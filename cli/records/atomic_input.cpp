@@ -2,13 +2,60 @@
 
 #include <algorithm>
 #include <charconv>
+#include <set>
 
 #include "base/atomic_append.h"
 #include "base/format.h"
 #include "cli/records/topic_scope.h"
 #include "client/part_encoder.h"
+#include "client/pipeline.h"
+#include "proto/control.pb.h"
 
 namespace raftd::cli {
+namespace {
+
+// A request has room for only a few of the longest names, so these functions pipeline one request for each topic.
+
+/// Returns the IDs of `topics`, which must exist. Fails with the errors of client::find_topic().
+Result<std::vector<TopicId>> find_each_topic_id(Client& client, const std::vector<Scope>& topics) {
+    std::vector<pb::Request> requests;
+    for (const Scope& topic : topics) requests.emplace_back().mutable_get_topics()->add_names(topic.name());
+
+    std::vector<TopicId> ids(topics.size(), kNoTopic);
+    TRY_VOID(client::call_leader_for_each(client, requests, [&](size_t index, const pb::Response& response) {
+        for (const pb::TopicInfo& found : response.topics().topics()) ids[index] = TopicId{found.id()};
+    }));
+
+    // The ordinary lookup explains a topic that is missing or has another ID.
+    for (size_t i = 0; i < topics.size(); ++i) {
+        if (ids[i] != kNoTopic && (topics[i].id() == kNoTopic || topics[i].id() == ids[i])) continue;
+        TRY(found, client::find_topic(client, topics[i]));
+        ids[i] = found.id;
+    }
+    return ids;
+}
+
+/// Creates the topics `names` unless they exist, and returns their IDs. Prints a note for each new topic.
+Result<std::vector<TopicId>> create_each_topic(const Context& context, Client& client,
+                                               const std::vector<std::string>& names) {
+    std::vector<pb::Request> requests;
+    for (const std::string& name : names) requests.emplace_back().mutable_create_topics()->add_names(name);
+
+    std::vector<TopicId> ids(names.size(), kNoTopic);
+    std::set<std::string> created;
+    const auto result = client::call_leader_for_each(client, requests, [&](size_t index, const pb::Response& response) {
+        for (const pb::TopicInfo& found : response.topics().topics()) {
+            ids[index] = TopicId{found.id()};
+            if (found.is_new()) created.insert(found.name());
+        }
+    });
+
+    for (const std::string& name : created) print_note(context, "created topic " + name);
+    if (!result) return result.error();
+    return ids;
+}
+
+}  // namespace
 
 Result<ExpectedPosition> parse_expected_position(const std::string& text) {
     const Error invalid =
@@ -118,23 +165,19 @@ Result<client::EncodedBatch> AtomicInput::prepare(const Context& context, Client
     TRY_VOID(client::check_keyed_topics(client, valid));
 
     std::vector<std::string> creatable;
-    for (auto& [name, topic] : topics_) {
+    std::vector<Scope> required;
+    for (const auto& [name, topic] : topics_) {
         // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.
-        if (topic.is_written && topic.id == kNoTopic && topic.expected <= Position{1}) {
+        if (topic.is_written && topic.id == kNoTopic && topic.expected <= Position{1})
             creatable.push_back(name);
-            continue;
-        }
-
-        TRY(found, client::find_topic(client, Scope(name, topic.id).as_partition()));
-        topic.id = found.id;
+        else
+            required.push_back(Scope(name, topic.id).as_partition());
     }
 
-    // One request has room for only a few of the longest names.
-    for (const std::string& name : creatable) {
-        TRY(created, client.create_topics({name}));
-        topics_.at(name).id = created.front().id;
-        if (created.front().is_new) print_note(context, "created topic " + name);
-    }
+    TRY(found, find_each_topic_id(client, required));
+    for (size_t i = 0; i < required.size(); ++i) topics_.at(required[i].name()).id = found[i];
+    TRY(created, create_each_topic(context, client, creatable));
+    for (size_t i = 0; i < creatable.size(); ++i) topics_.at(creatable[i]).id = created[i];
     return encode();
 }
 

@@ -4,6 +4,7 @@
 #include <deque>
 
 #include "cli/cluster/connect.h"
+#include "cli/cluster/retention_rules.h"
 #include "cli/framework/command.h"
 #include "client/admin.h"
 #include "client/lookups.h"
@@ -26,7 +27,7 @@ Result<std::optional<Position>> find_end_after_gaps(Client& client, const TailOp
         return std::optional(std::min(to, topic->next_position - 1));
     }
 
-    const Result<RetentionInfo> log = client.retention();
+    const Result<RetentionInfo> log = read_retention_without_rules(client);
     if (!log && is_outage(log.error())) return log.error();
     if (!log) return std::optional<Position>();
     const Position last = std::min(to, as_position(log->next_lsn) - 1);

@@ -8,38 +8,12 @@
 #include "base/text.h"
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
+#include "cli/records/overtaken_cursors.h"
 #include "client/lookups.h"
 #include "view/records.h"
 
 namespace raftd::cli {
 namespace {
-
-/// Returns true if a trim of the log removes records of `scope`, which it does not for the topics with their own age.
-Result<bool> is_trimmed_with_log(Client& client, const RetentionInfo& retention, const Scope& scope) {
-    if (scope.is_log() || !has_topic_policies(retention)) return true;
-    if (scope.is_topic()) {
-        TRY(topic, client.topic(scope.name()));
-        return follows_default(topic);
-    }
-
-    TRY(pattern, Pattern::parse(scope.name()));
-    TRY(topics, client.topics(pattern.literal()));
-    return std::ranges::any_of(
-        topics, [&](const TopicInfo& topic) { return pattern.covers(topic.name) && follows_default(topic); });
-}
-
-/// Returns true if `cursor` has not read all of its records that a trim of the log before `before` removes.
-Result<bool> is_overtaken(Client& client, const RetentionInfo& retention, const Cursor& cursor, Lsn before) {
-    const Scope scope = cursor.scope();
-    if (scope.is_topic() && (cursor.lag_records == 0 || cursor.is_trimmed)) return cursor.is_trimmed;
-    if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was done");
-
-    TRY(is_affected, is_trimmed_with_log(client, retention, scope));
-    if (!is_affected) return false;
-    if (!scope.is_topic()) return as_lsn(cursor.position) < before;
-    TRY(next, client::find_record(client, scope, cursor.position));
-    return next.lsn == Lsn{} || next.lsn < before;
-}
 
 /// Completes `loss` with the names of the cursors in `overtaken`.
 TrimEffect make_trim_effect(std::string loss, std::vector<Cursor> overtaken) {
@@ -98,13 +72,9 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
         loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
 
     TRY(retention, client.retention());
-    std::vector<Cursor> overtaken;
-    for (const Cursor& cursor : cursors) {
-        const Result<bool> is_behind = is_overtaken(client, retention, cursor, before);
-        if (!is_behind && is_behind.error().reason != Reason::no_topic) return is_behind.error();
-        const bool is_released = cursor.name == trim.released_cursor && cursor.topic.empty();
-        if (is_behind && *is_behind && !is_released) overtaken.push_back(cursor);
-    }
+    std::erase_if(cursors,
+                  [&](const Cursor& cursor) { return cursor.name == trim.released_cursor && cursor.topic.empty(); });
+    TRY(overtaken, find_overtaken_cursors(client, retention, std::move(cursors), before));
 
     TrimEffect effect = make_trim_effect(std::move(loss), std::move(overtaken));
     if (const std::string kept = describe_topic_policies(retention); !kept.empty()) effect.loss += "; " + kept;
