@@ -723,6 +723,7 @@ private:
 
         if (next_ != Position{}) notice.add("next", next_);
         if (last_ != kNoLast) notice.add("last", last_);
+        if (follows_to_time()) notice.add("to_ms", query_.to_ms);
         if (has_gaps_) notice.add("has_gaps", true);
         const Position first = tail_ ? context_.session.tail(*tail_).trimmed_before() : Position{};
         if (first != Position{}) notice.add("trimmed_before", first);
