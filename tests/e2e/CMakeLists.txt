@@ -19,6 +19,10 @@ set(need_s3 s3_follow s3_kill)
 set(need_shells completion.long)
 set(need_strace run.long)
 
+# Makes the requests of e2e.interfaces through the C++ client.
+add_executable(client_driver gateway/client_driver.cpp)
+target_link_libraries(client_driver PRIVATE raftd_client_asio raftd_view)
+
 # Registers the cases of `module` in `tier` as the test e2e.<name>.
 function(raftd_add_e2e_test name tier module)
     set(needs clients)
@@ -33,6 +37,8 @@ function(raftd_add_e2e_test name tier module)
         list(APPEND programs raftsim)
     elseif(name STREQUAL timeline)
         list(APPEND programs raftsim raft_scenario)
+    elseif(name STREQUAL interfaces)
+        list(APPEND programs client_driver)
     elseif(name MATCHES "^(feature|service)($|\\.)")
         list(APPEND programs raftd_newer raftctl_newer raftgate_newer)
     endif()

@@ -1,0 +1,264 @@
+"""Gives the requests in interfaces.txt to raftctl, HTTP, Python and C++, and expects the same outcomes and effects.
+
+Each interface is a function that makes one request, and returns `ok` with the words of the result, or an error code.
+Without this test, a check that is added to one interface could be missing from the others."""
+
+import json
+import pathlib
+import subprocess
+import time
+import unittest
+import urllib.error
+import urllib.parse
+import urllib.request
+import warnings
+from collections.abc import Callable
+from typing import Any
+
+from client.python import raftd
+from tests.harness.cluster import BUILD, TIMEOUT, Cluster, main
+from tests.harness.tiers import long_tier
+
+Arguments = dict[str, str]
+Interface = Callable[[str, Arguments], str]
+
+TABLE = pathlib.Path(__file__).with_name("interfaces.txt")
+FOREVER_MS = 2**63 - 1
+# raftctl has one exit code for several errors of the HTTP API.
+EXIT_CODES = {"bad_input": 2, "not_found": 6, "no_topic": 6, "trimmed": 6, "beyond_end": 6, "conflict": 7, "held": 7,
+              "condition_failed": 7}
+
+
+def ok(*words: object) -> str:
+    return " ".join(["ok", *map(str, words)])
+
+
+def rename(arguments: Arguments, **names: str) -> Arguments:
+    """Returns those `arguments` that `names` lists, under their new names."""
+    return {names[name]: value for name, value in arguments.items() if name in names}
+
+
+def unit_of(arguments: Arguments) -> str:
+    return "lsn" if arguments.get("topic", "*").endswith("*") else "position"
+
+
+def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
+    def flags(**names: str) -> list[str]:
+        return [f"--{name}={value}" for name, value in rename(arguments, **names).items()]
+
+    name, topic = arguments.get("name"), flags(topic="topic")
+    limits = [flag.replace("--age=forever", "--forever").replace("--compact=true", "--compact") for flag in
+              flags(age="age", bytes="bytes", records="records", compact="compact", tombstone_age="tombstone-age")]
+    hold = {None: [], "true": ["--hold"], "false": ["--no-hold"]}[arguments.get("hold")]
+    start = flags(at="from", last="lines") or ["--from=1"]
+    command = {
+        "trim": ["trim", *flags(at="before"), *topic, "--yes"],
+        "erase": ["trim", "--erase", "--yes", f"--timeout={TIMEOUT}s"],
+        "set_cursor": ["cursor", "set", name, arguments.get("at"), *topic, *hold,
+                       *flags(expect="expect-" + unit_of(arguments)), "--yes"],
+        "cursor": ["cursor", "get", name, *topic],
+        "delete_cursor": ["cursor", "delete", name, *topic, "--yes"],
+        "set_rule": ["retention", "set", *flags(pattern="topic"), *limits, "--yes"],
+        "delete_rule": ["retention", "clear", *flags(pattern="topic"), "--yes"],
+        "set_policy": ["retention", "set" if limits else "clear", *limits, "--yes"],
+        "create_topic": ["topic", "create", arguments.get("topic")],
+        "delete_topic": ["topic", "delete", arguments.get("topic"), "--yes"],
+        "topic": ["topic", "describe", arguments.get("topic"), "-o", "json"],
+        "topics": ["topic", "list", arguments.get("prefix"), "-o", "json"],
+        "put_checkpoint": ["checkpoint", "put", "-", *flags(name="name", upto="upto")],
+        "load_checkpoint": ["checkpoint", "get", "-", *flags(name="name")],
+        "delete_checkpoint": ["checkpoint", "delete", arguments.get("upto"), *flags(name="name"), "--yes"],
+        "read": ["tail", *start, *flags(to="to"), *topic],
+    }[operation]
+
+    done = cluster.run(*command, stdin=arguments.get("data", ""), check=False)
+    if done.returncode != 0:
+        return f"exit {done.returncode}"
+    if operation == "topic":
+        return ok(json.loads(done.stdout)["next_position"])
+    if operation == "topics":
+        return ok(*(topic["name"] for topic in json.loads(done.stdout)["topics"]))
+    return ok(*done.stdout.split()) if operation in ("cursor", "load_checkpoint", "read") else ok()
+
+
+def request(cluster: Cluster, method: str, path: str, query: Arguments, body: str = "") -> tuple[int, str]:
+    url = f"{cluster.url()}/v1/{urllib.parse.quote(path)}?{urllib.parse.urlencode(query)}"
+    try:
+        response = urllib.request.urlopen(urllib.request.Request(url, body.encode() or None, method=method),
+                                          timeout=TIMEOUT)
+    except urllib.error.HTTPError as error:
+        response = error
+    with response:
+        return response.status, response.read().decode()
+
+
+def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
+    unit, topic, name = unit_of(arguments), rename(arguments, topic="topic"), rename(arguments, name="name")
+    cursor, checkpoint = f"cursors/{arguments.get('name')}", f"checkpoints/{arguments.get('upto', 'latest')}"
+    method, path, query = {
+        "trim": ("POST", "trim", topic | rename(arguments, at="before")),
+        "erase": ("POST", "erase", {"ticket": "new"}),
+        "set_cursor": ("PUT", cursor, topic | rename(arguments, at=unit, expect="expect_" + unit, hold="hold")),
+        "cursor": ("GET", cursor, topic),
+        "delete_cursor": ("DELETE", cursor, topic),
+        "set_rule": ("PUT", "retention/rules", arguments),
+        "delete_rule": ("DELETE", "retention/rules", arguments),
+        "set_policy": ("PUT", "retention", arguments),
+        "create_topic": ("PUT", f"topics/{arguments.get('topic')}", {}),
+        "delete_topic": ("DELETE", f"topics/{arguments.get('topic')}", {}),
+        "topic": ("GET", f"topics/{arguments.get('topic')}", {}),
+        "topics": ("GET", "topics", arguments),
+        "put_checkpoint": ("PUT", checkpoint, name),
+        "load_checkpoint": ("GET", checkpoint, name),
+        "delete_checkpoint": ("DELETE", checkpoint, name),
+        "read": ("GET", "records", topic | rename(arguments, at="from", to="to", last="last") | {"format": "lines"}),
+    }[operation]
+
+    status, body = request(cluster, method, path, query, arguments.get("data", ""))
+    while operation == "erase" and json.loads(body).get("state") == "running":
+        time.sleep(0.1)
+        status, body = request(cluster, method, path, {"ticket": json.loads(body)["ticket"]})
+
+    if status >= 300:
+        return json.loads(body)["error"]["code"]
+    if operation == "erase":
+        return {"done": ok(), "blocked": "conflict"}[json.loads(body)["state"]]
+    if operation in ("cursor", "topic"):
+        return ok(json.loads(body)[unit if operation == "cursor" else "next_position"])
+    if operation == "topics":
+        return ok(*(topic["name"] for topic in json.loads(body)["topics"]))
+    return ok(*body.split()) if operation in ("load_checkpoint", "read") else ok()
+
+
+def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
+    def options(*names: str) -> dict[str, Any]:
+        return {name: values[name] for name in names if name in values}
+
+    values: dict[str, Any] = {name: int(text) if text.isdigit() else {"true": True, "false": False}.get(text, text)
+                              for name, text in arguments.items()}
+    values["start"] = values.get("at", ...)
+    name, topic = values.get("name"), options("topic")
+    expect = {"expect_" + unit_of(arguments): values.get("expect")}
+    call = {
+        "trim": lambda: log.trim(values["at"], **topic),
+        "erase": lambda: log.erase(wait=True),
+        "set_cursor": lambda: log.set_cursor(name, values["at"], **options("topic", "hold"), **expect),
+        "cursor": lambda: log.cursor(name, **topic),
+        "delete_cursor": lambda: log.delete_cursor(name, **topic),
+        "set_rule": lambda: log.set_retention_rule(**options("pattern", "age", "bytes", "compact", "tombstone_age")),
+        "delete_rule": lambda: log.delete_retention_rule(values["pattern"]),
+        "set_policy": lambda: log.set_retention(**options("age", "bytes", "records")),
+        "create_topic": lambda: log.create_topic(values["topic"]),
+        "delete_topic": lambda: log.delete_topic(values["topic"]),
+        "topic": lambda: log.describe_topic(values["topic"]).next_position,
+        "topics": lambda: [topic.name for topic in log.topics(values["prefix"])],
+        "put_checkpoint": lambda: log.put_checkpoint(values["upto"], values["data"], name=name),
+        "load_checkpoint": lambda: log.load_checkpoint(name=name),
+        "delete_checkpoint": lambda: log.delete_checkpoint(values["upto"], name=name),
+        "read": lambda: [record.data.decode() for record in
+                         log.tail(**options("start", "to", "last", "topic"), allow_gaps=not topic)],
+    }[operation]
+
+    try:
+        result = call()
+    except ValueError:
+        return "bad_input"
+    except raftd.Error as error:
+        return error.code
+
+    if operation in ("cursor", "topic"):
+        return "not_found" if result is None else ok(result)
+    if operation == "load_checkpoint":
+        return ok(result.data.decode()) if result else "not_found"
+    return ok(*result) if operation in ("topics", "read") else ok()
+
+
+def describe_limits(limits: dict[str, Any]) -> str:
+    def age(key: str) -> str | None:
+        return limits.get(key) and ("forever" if limits[key] == FOREVER_MS else f"{limits[key] // 1000}s")
+
+    words = (age("age_ms"), limits["bytes"], limits.get("records"), limits.get("compact") and "compact",
+             age("tombstone_age_ms"))
+    return ",".join(str(word) for word in words if word)
+
+
+def read_state(cluster: Cluster) -> dict[str, str]:
+    """Returns everything that a request can change, as the effects in the table name it."""
+    def get(path: str, **query: str) -> Any:
+        return json.loads(request(cluster, "GET", path, query)[1])
+
+    log = get("retention")
+    state = {"log": log["first_lsn"], "policy": describe_limits(log)}
+    if log["gapless_lsn"] > log["first_lsn"]:
+        state["gapless"] = log["gapless_lsn"]
+
+    for rule in get("retention/rules")["rules"]:
+        state["rule:" + rule["pattern"]] = describe_limits(rule)
+    for topic in get("topics")["topics"]:
+        is_empty = topic["next_position"] == 1
+        state["topic:" + topic["name"]] = 1 if is_empty else get("topics/" + topic["name"], first="true")["first_position"]
+    for cursor in get("cursors")["cursors"]:
+        name = ":".join(filter(None, ("cursor", cursor["name"], cursor.get("topic"))))
+        state[name] = str(cursor.get("position") or cursor["lsn"]) + (",hold" if cursor.get("hold") else "")
+    for checkpoint in get("checkpoints")["checkpoints"]:
+        state[f"checkpoint:{checkpoint['upto']}"] = checkpoint["name"]
+    return {name: str(value) for name, value in state.items()}
+
+
+def parse_pairs(words: list[str]) -> dict[str, str]:
+    return dict(word.split("=") for word in words)
+
+
+@long_tier
+class Interfaces(unittest.TestCase):
+    maxDiff = None
+
+    def setUp(self) -> None:
+        self.cluster = self.enterContext(Cluster(1))
+
+    def check_table(self, call: Interface, has_exit_codes: bool = False) -> None:
+        """Runs all rows, and then fails with each row whose outcome or effect was not the expected one."""
+        differences, state = [], read_state(self.cluster)
+        for line in TABLE.read_text().splitlines():
+            if line.startswith("$"):
+                self.cluster.run(*line.split()[1:])
+                state = read_state(self.cluster)
+            if not line or line[0] in "$#":
+                continue
+
+            (operation, *arguments), outcome, effect = (column.split() for column in line.split("|"))
+            if has_exit_codes and outcome[0] != "ok":
+                outcome = ["exit", str(EXIT_CODES[outcome[0]])]
+            actual = call(operation, parse_pairs(arguments))
+
+            before, state = state, read_state(self.cluster)
+            changes = {name: state.get(name, "-") for name in before | state if before.get(name) != state.get(name)}
+            if (actual.split(), changes) != (outcome, parse_pairs(effect)):
+                differences.append(f"{' '.join(line.split())}, but got: {actual} {changes}")
+        self.assertFalse(differences, "\n" + "\n".join(differences))
+
+    def test_raftctl(self) -> None:
+        self.check_table(lambda *row: call_raftctl(self.cluster, *row), has_exit_codes=True)
+
+    def test_http(self) -> None:
+        self.check_table(lambda *row: call_http(self.cluster, *row))
+
+    def test_python(self) -> None:
+        log = self.enterContext(raftd.Log(self.cluster.url(), timeout=TIMEOUT))
+        with warnings.catch_warnings(action="ignore", category=RuntimeWarning):
+            self.check_table(lambda *row: call_python(log, *row))
+
+    def test_cpp(self) -> None:
+        endpoint = self.cluster.status()["members"][0]["client"]
+        driver = self.enterContext(subprocess.Popen([BUILD / "client_driver", endpoint], text=True,
+                                                    stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+
+        def call(operation: str, arguments: Arguments) -> str:
+            print(operation, *map("=".join, arguments.items()), file=driver.stdin, flush=True)
+            return driver.stdout.readline().strip()
+
+        self.check_table(call)
+
+
+if __name__ == "__main__":
+    main()
