@@ -29,6 +29,7 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         http/request_handler.cpp
         http/status_handler.cpp
         http/topic_selector.cpp
+        http/upload_queue.cpp
         kafka/admin_requests.cpp
         kafka/backlog.cpp
         kafka/backlog_planner.cpp

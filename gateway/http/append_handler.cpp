@@ -1,8 +1,8 @@
 // POST /v1/records. A body becomes one batch or a series of batches. A batch is sent before the body has
 // ended only if the batch is full or the body has no declared length. The committed records are always a
 // prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
-// retry. Consecutive batches for one topic go to the same topic ID, which is looked up before they are queued. If JSON
-// lines name several topics, the batches of the next topic wait until those of the previous one are committed.
+// retry. The batches of one topic go to the same topic ID, which is looked up before they are queued. The batches of
+// several topics are pipelined like those of one (upload_queue.h).
 // With `atomic` or `sequence`, the entire body is instead submitted like one batch (atomic_append.h).
 #include <deque>
 
@@ -12,7 +12,7 @@
 #include "gateway/backend/append_queue.h"
 #include "gateway/http/atomic_append.h"
 #include "gateway/http/request_handler.h"
-#include "gateway/http/topic_selector.h"
+#include "gateway/http/upload_queue.h"
 #include "view/errors.h"
 #include "view/record_decoder.h"
 
@@ -24,8 +24,6 @@ using client::Refusal;
 using client::SequencedAppender;
 using view::Framing;
 
-/// A request stops reading its body while this many of its batches are in flight.
-constexpr size_t kRequestBatchesMax = 16;
 /// A body up to this size is read even if its caller is backlogged.
 constexpr uint64_t kSmallBodyBytes = 64u << 10;
 /// A series that a busy cluster keeps refusing fails after this long without a commit.
@@ -95,10 +93,10 @@ HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
 /// Splits the body of one request into batches, submits them in order, and reports what was committed.
 ///
 /// Invariants:
-/// - No batch exists before the cluster's limits are known, and at most kRequestBatchesMax are in flight.
+/// - No batch exists before the cluster's limits are known, and at most kRequestAppendsMax appends are in flight.
 /// - A failure is pending only while batches are in flight.
 /// - A batch with an unknown outcome is never submitted again, so it fails the request.
-/// - The committed records include those of earlier topics, and each committed batch adds at most one range of LSNs.
+/// - Each committed batch adds at most one range of LSNs.
 /// - Nothing is sealed while the parts of an atomic append are collected, and they become exactly one batch.
 class AppendHandler final : public RequestHandler {
 public:
@@ -177,10 +175,10 @@ public:
         if (failure_ && in_flight_.empty()) retry_or_fail(now);
 
         // The lookup waits for the first batch, so that an invalid or empty request creates no topic.
-        if (!error_ && !unsubmitted_.empty()) resolve_topic(now);
+        if (!error_ && !unsubmitted_.empty()) resolve_topics(now);
         if (error_) unsubmitted_.clear();
         if (!error_ && !failure_) {
-            if (atomic_ ? atomic_->is_resolved() : topic_.is_resolved()) submit_batches();
+            if (!atomic_ || atomic_->is_resolved()) submit_batches();
             read_more();
         }
 
@@ -192,45 +190,41 @@ public:
 
     Instant deadline() const override {
         if (error_) return kNever;
-        if (is_body_complete_) return atomic_ ? atomic_->deadline() : topic_.deadline();
-        return decoder_ ? std::min(context_.append_queue.read_deadline(), topic_.deadline()) : start_deadline_;
+        if (is_body_complete_) return atomic_ ? atomic_->deadline() : unsubmitted_.deadline();
+        return decoder_ ? std::min(context_.append_queue.read_deadline(), unsubmitted_.deadline()) : start_deadline_;
     }
     uint64_t buffered_bytes() const override {
         uint64_t bytes = client::Internals::memory_bytes(builder_) + (parts_ ? parts_->buffered_bytes() : 0);
         if (atomic_) bytes += atomic_->buffered_bytes();
-        for (const Sealed& sealed : unsubmitted_)
-            bytes += sizeof sealed + sealed.topic.size() + sealed.batch.frame.size();
         for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
-        return bytes + (decoder_ ? decoder_->buffer_bytes() : 0);
+        return bytes + unsubmitted_.buffered_bytes() + (decoder_ ? decoder_->buffer_bytes() : 0);
     }
 
     bool check_invariants() const override {
         CHECK_IMPLIES(has_sealed_, decoder_.has_value());
         CHECK_IMPLIES(!has_sealed_, unsubmitted_.empty() && in_flight_.empty());
         CHECK_IMPLIES(parts_.has_value(), !has_sealed_);
-        CHECK_LE(in_flight_.size(), kRequestBatchesMax);
+        CHECK_LE(in_flight_.size(), kRequestAppendsMax);
         CHECK_IMPLIES(atomic_.has_value(), unsubmitted_.size() + in_flight_.size() <= 1);
         CHECK_IMPLIES(failure_.has_value(), !in_flight_.empty());
         CHECK_IMPLIES(!receipt_.unknown.empty(), failure_ || error_);
-        CHECK_LE(count_before_topic_, record_count_);
+        CHECK_IMPLIES(has_several_topics_, record_count_ != 0);
         CHECK_LE(uint64_t{lsn_ranges_}, batch_count_);
         return true;
     }
 
 private:
-    struct Sealed {
-        std::string topic;
-        client::EncodedBatch batch;
-    };
+    using Parts = std::vector<UploadQueue::Part>;
     struct Submitted {
         uint64_t ticket;
         size_t bytes;
-        client::EncodedBatch batch;  // kept only for a series or a topic, which may have to be submitted again
+        Parts parts;  // may have to be submitted again
     };
-    /// Collects the outcomes from the first batch that was not committed up to the last one submitted.
+    /// Collects the outcomes from the first append that was not committed up to the last one submitted.
     struct Failure {
         AppendReceipt first;
-        std::vector<client::EncodedBatch> batches = {};
+        size_t first_part_count;
+        Parts parts = {};
         bool is_busy = false;
         bool is_temporary = true;
     };
@@ -251,23 +245,24 @@ private:
         for (; !in_flight_.empty(); in_flight_.pop_front()) {
             const auto result = context_.append_queue.take_result(in_flight_.front().ticket);
             if (!result) return;
+            Parts& parts = in_flight_.front().parts;
 
             // The caller may have repeated a batch that was committed to an earlier topic with the same name.
             if (result->outcome == Outcome::committed && batch_id_ && discard_stale_ids(*result)) {
-                unsubmitted_.push_front({topic_.name(), std::move(in_flight_.front().batch)});
+                unsubmitted_.put_back(std::move(parts));
                 continue;
             }
 
             if (result->outcome == Outcome::committed && !failure_) {
-                record_commit(*result);
+                record_commit(*result, parts);
                 progress_at_ = now;
                 continue;
             }
 
             // From the first batch that was not committed on, the outcomes are only collected. retry_or_fail() decides
             // once the last one has arrived.
-            if (!failure_) failure_ = Failure{*result};
-            failure_->batches.push_back(std::move(in_flight_.front().batch));
+            if (!failure_) failure_ = Failure{*result, parts.size()};
+            std::ranges::move(parts, std::back_inserter(failure_->parts));
             failure_->is_busy |= result->refusal == Refusal::busy;
             failure_->is_temporary &= result->outcome == Outcome::refused && result->error->code == Errc::unavailable;
             if (result->outcome == Outcome::refused) continue;
@@ -276,105 +271,108 @@ private:
         }
     }
 
-    /// Discards the cached IDs on which the commit `result` may depend. Returns true if there were any.
+    /// Discards the cached IDs on which `result`, whose outcome must be known, may depend. Returns true if there were
+    /// any.
     bool discard_stale_ids(const AppendReceipt& result) {
         if (atomic_) return atomic_->discard_stale_ids(result);
-        if (!topic_.is_unconfirmed() || !may_depend_on_topic_id(result)) return false;
-        topic_.invalidate();
-        return true;
+        return may_depend_on_topic_id(result) && unsubmitted_.discard_unconfirmed_ids();
     }
 
-    /// Queues the batches again if a series was refused only because of load, if the topic's ID may be stale, or if
-    /// the request may use a new topic in place of a deleted one. Otherwise fails the request.
+    /// Queues the batches again if an ID may be stale, if a series was refused only because of load, if the request may
+    /// use a new topic in place of a deleted one, or if joined batches may succeed separately. Otherwise fails the
+    /// request.
     void retry_or_fail(Instant now) {
-        const Failure failure = *std::exchange(failure_, std::nullopt);
-        if (atomic_) return retry_or_fail_atomic(failure, now);
+        Failure failure = *std::exchange(failure_, std::nullopt);
+        if (atomic_) return retry_or_fail_atomic(std::move(failure), now);
 
-        // A batch without a topic was not kept, so a faulty member must not cause it to be submitted again.
-        const bool is_deleted = (failure.first.refusal == Refusal::no_topic && topic_.id() != kNoTopic) ||
-                                (failure.first.refusal == Refusal::condition && topic_.is_unauthorized());
-        const bool has_no_effect = record_count_ == count_before_topic_ && receipt_.unknown.empty();
-        const bool may_be_stale = has_no_effect && topic_.is_unconfirmed() && may_depend_on_topic_id(failure.first);
+        const bool is_settled = receipt_.unknown.empty(), is_joined = failure.first_part_count > 1;
+        if (is_settled && !error_ && discard_stale_ids(failure.first)) return retry(std::move(failure));
+        if (is_settled && is_joined && failure.first.error->code != Errc::unavailable)
+            return retry_separately(std::move(failure));
 
+        // A faulty member must not cause a batch without a topic to be submitted again.
+        UploadQueue::Topic& topic = *failure.parts.front().topic;
+        const bool is_deleted = (failure.first.refusal == Refusal::no_topic && topic.selector.id() != kNoTopic) ||
+                                (failure.first.refusal == Refusal::condition && topic.selector.is_unauthorized());
         bool can_retry = series_ && failure.is_busy && failure.is_temporary;
-        if (is_deleted || may_be_stale) {
-            const bool can_look_up = topic_.invalidate();
-            can_retry = can_look_up && has_no_effect && (may_be_stale || expected_position_ <= Position{1});
+        if (is_deleted) {
+            const bool has_no_effect = !topic.is_written && is_settled;
+            can_retry = topic.selector.invalidate() && has_no_effect && expected_position_ <= Position{1};
         }
+        if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) return retry(std::move(failure));
 
-        if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) {
-            for (auto batch = failure.batches.rbegin(); batch != failure.batches.rend(); ++batch)
-                unsubmitted_.push_front({topic_.name(), *batch});
-            // The old series has failed, and the queue refuses all further batches of such a series.
-            if (series_) series_ = std::make_shared<client::BatchSeries>();
-        } else if (is_deleted) {
-            error_ = topic_.deleted_error();
-        } else {
-            error_ = to_append_error(failure.first, expected_position_ != Position{} ? topic_.scope() : Scope());
-        }
+        set_reported_topic(failure.parts.front().topic);
+        const Scope scope = expected_position_ != Position{} ? topic.selector.scope() : Scope();
+        error_ = is_deleted ? topic.selector.deleted_error() : to_append_error(failure.first, scope);
     }
 
-    void retry_or_fail_atomic(const Failure& failure, Instant now) {
-        const bool may_be_stale = receipt_.unknown.empty() && atomic_->discard_stale_ids(failure.first);
+    void retry_or_fail_atomic(Failure failure, Instant now) {
+        const bool may_be_stale = receipt_.unknown.empty() && discard_stale_ids(failure.first);
         if (may_be_stale && now < progress_at_ + kBusyTimeout)
-            unsubmitted_.push_front({topic_.name(), failure.batches.front()});
+            retry(std::move(failure));
         else
             error_ = atomic_->explain(failure.first).value_or(to_append_error(failure.first, Scope()));
     }
 
-    /// Looks up the topic of the next batch, unless batches of another topic are still in flight.
-    void resolve_topic(Instant now) {
-        if (atomic_) {
-            error_ = atomic_->resolve(now);
-            return;
-        }
-
-        if (unsubmitted_.front().topic != topic_.name()) {
-            if (!in_flight_.empty()) return;
-            topic_.select(unsubmitted_.front().topic);
-            count_before_topic_ = record_count_;
-        }
-        const auto has_keys = [&](const Sealed& next) { return next.batch.has_keys && next.topic == topic_.name(); };
-        if (std::ranges::any_of(unsubmitted_, has_keys)) topic_.expect_keys();
-        // A topic is created only if the request can succeed in a new one, whose first position is 1.
-        error_ = topic_.resolve(now, expected_position_ <= Position{1});
+    /// Repeats the batches of a joined append one by one, so that only the batch that has caused the refusal ends the
+    /// request, with its own error.
+    void retry_separately(Failure failure) {
+        if (failure.first.refusal == Refusal::needs_feature) unsubmitted_.stop_joining();
+        for (size_t i = 0; i < failure.first_part_count; ++i) failure.parts[i].is_separate = true;
+        retry(std::move(failure));
     }
 
-    /// Submits the waiting batches for the current topic, up to the limit on a request's batches in flight.
+    void retry(Failure failure) {
+        unsubmitted_.put_back(std::move(failure.parts));
+        // The old series has failed, and the queue refuses all further batches of such a series.
+        if (series_) series_ = std::make_shared<client::BatchSeries>();
+    }
+
+    /// Looks up the topics of the next batches.
+    void resolve_topics(Instant now) {
+        if (atomic_) error_ = atomic_->resolve(now);
+
+        // A topic is created only if the request can succeed in a new one, whose first position is 1.
+        std::optional<HttpError> failure = unsubmitted_.resolve(now, expected_position_ <= Position{1});
+        // The batches in flight come first in the body, and may still have to be submitted again.
+        if (!failure || !in_flight_.empty()) return;
+        set_reported_topic(unsubmitted_.next_topic());
+        error_ = std::move(failure);
+    }
+
+    /// Submits the batches whose topics are known, up to the limit on a request's appends in flight.
     void submit_batches() {
-        if (unsubmitted_.empty()) return;
+        if (!unsubmitted_.is_ready()) return;
         const bool may_have_several_batches = !is_body_complete_ || unsubmitted_.size() > 1;
         if (!series_ && may_have_several_batches) series_ = std::make_shared<client::BatchSeries>();
 
-        while (!unsubmitted_.empty() && in_flight_.size() < kRequestBatchesMax) {
+        while (unsubmitted_.is_ready() && in_flight_.size() < kRequestAppendsMax) {
             // The other batches wait for the condition, because they go through a different session.
             if (is_conditional_ && record_count_ == 0 && !in_flight_.empty()) return;
-            if (unsubmitted_.front().topic != topic_.name()) return;
 
-            client::EncodedBatch batch = std::move(unsubmitted_.front().batch);
-            unsubmitted_.pop_front();
+            auto [batch, parts] = unsubmitted_.pop(full_batch_bytes_);
             batch.series = series_;
-            batch.topic_id = topic_.id();
             if (atomic_) atomic_->address(batch);
 
             // The ID does not belong to the topic that was authorized, so the batch gets a condition that always fails.
             // It can then succeed only as a retry, because the leader detects duplicates before it checks conditions.
-            if (topic_.is_unauthorized()) {
+            if (parts.front().topic->selector.is_unauthorized()) {
                 batch.expected_lsn = {};
                 batch.expected_position = Position{UINT64_MAX};
             }
 
-            const bool may_be_repeated = series_ || batch.topic_id != kNoTopic || atomic_;
-            in_flight_.push_back({0, batch.frame.size(), may_be_repeated ? batch : client::EncodedBatch()});
+            size_t bytes = parts.size() > 1 ? batch.frame.size() : 0;  // a single batch shares its frame
+            for (const UploadQueue::Part& part : parts) bytes += UploadQueue::memory_bytes(part);
             const AppendQueue::Origin origin{caller_, batch_id_ ? batch_id_->producer : writer_,
                                              body_bytes_.value_or(0)};
-            in_flight_.back().ticket = context_.append_queue.submit(std::move(batch), batch_id_, origin);
+            const uint64_t ticket = context_.append_queue.submit(std::move(batch), batch_id_, origin);
+            in_flight_.push_back({ticket, bytes, std::move(parts)});
         }
     }
 
     /// Requests the next chunk of the body, unless backpressure applies.
     void read_more() {
-        if (!needs_read_ || !unsubmitted_.empty() || in_flight_.size() >= kRequestBatchesMax) return;
+        if (!needs_read_ || !unsubmitted_.empty() || in_flight_.size() >= kRequestAppendsMax) return;
         if (body_bytes_.value_or(UINT64_MAX) > kSmallBodyBytes && context_.append_queue.is_backlogged(caller_)) return;
 
         needs_read_ = false;
@@ -505,7 +503,7 @@ private:
         }
 
         has_sealed_ = true;
-        unsubmitted_.push_back({topic_.name(), std::move(*batch)});
+        unsubmitted_.push(atomic_ ? "" : topic_.name(), std::move(*batch));
     }
 
     /// Adds a record to the current batch, or to a new one if that is full.
@@ -530,20 +528,32 @@ private:
     void seal_batch() {
         if (builder_.size() == 0 || error_) return;
 
-        unsubmitted_.push_back({builder_topic_, client::Internals::encode(builder_)});
+        client::EncodedBatch batch = client::Internals::encode(builder_);
         // The condition refers to the first record of the body, so only the first batch has it.
         if (!has_sealed_) {
             has_sealed_ = true;
-            unsubmitted_.back().batch.expected_lsn = expected_lsn_;
-            unsubmitted_.back().batch.expected_position = expected_position_;
+            batch.expected_lsn = expected_lsn_;
+            batch.expected_position = expected_position_;
         }
+        unsubmitted_.push(builder_topic_, std::move(batch));
 
         builder_.clear();
         // Free the buffers if no more data may arrive for long. An assignment would keep those of the strings.
         if (!body_bytes_ || is_body_complete_) std::exchange(builder_, Batch());
     }
 
-    void record_commit(const AppendReceipt& result) {
+    /// Makes `topic` the one that the response names.
+    void set_reported_topic(const std::shared_ptr<UploadQueue::Topic>& topic) {
+        has_several_topics_ |= record_count_ != 0 && topic != reported_topic_;
+        reported_topic_ = topic;
+    }
+    const TopicSelector& reported_topic() const { return reported_topic_ ? reported_topic_->selector : topic_; }
+
+    void record_commit(const AppendReceipt& result, const Parts& parts) {
+        for (const UploadQueue::Part& part : parts) part.topic->is_written = true;
+        set_reported_topic(parts.back().topic);
+        has_several_topics_ |= parts.size() > 1;
+
         if (record_count_ == 0) first_lsn_ = result.first_lsn;
         if (record_count_ == 0) first_position_ = result.first_position;
         last_position_ = result.first_position == Position{} ? Position{} : result.first_position + result.count - 1;
@@ -551,7 +561,7 @@ private:
         last_lsn_ = result.first_lsn == Lsn{} ? Lsn{} : result.last_lsn();
 
         record_count_ += result.count;
-        ++batch_count_;
+        batch_count_ += parts.size();
         term_ = result.term;
         timestamp_ms_ = result.timestamp_ms;
         is_duplicate_ = result.is_duplicate && batch_id_;
@@ -566,8 +576,8 @@ private:
             .add("term", view::null_if_empty(raw(term_)))
             .add("timestamp_ms", view::null_if_empty(timestamp_ms_));
 
-        const TopicSelector* const topic = atomic_ ? atomic_->find_only_written() : &topic_;
-        if (topic != nullptr && !topic->name().empty() && count_before_topic_ == 0)
+        const TopicSelector* const topic = atomic_ ? atomic_->find_only_written() : &reported_topic();
+        if (topic != nullptr && !topic->name().empty() && !has_several_topics_)
             json.add("topic", topic->scope().name())
                 .add("topic_id", view::null_if_empty(topic->id()))
                 .add("first_position", view::null_if_empty(first_position_))
@@ -613,12 +623,12 @@ private:
         const Reason reason = http_error.error.reason;
         const bool has_wrong_position = reason == Reason::condition_failed && expected_position_ != Position{};
         if (!atomic_ && (reason == Reason::no_topic || has_wrong_position))
-            http_error.string_fields.emplace_back("topic", topic_.name());
+            http_error.string_fields.emplace_back("topic", reported_topic().name());
 
         if (record_count_ > 0) {
             http_error.error.message += fmt::format("; the first {} records were committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
-            if (last_position_ != Position{} && count_before_topic_ == 0)
+            if (last_position_ != Position{} && !has_several_topics_)
                 http_error.number_fields.emplace_back("last_position", raw(last_position_));
         }
 
@@ -640,9 +650,9 @@ private:
     const std::shared_ptr<const Principal> principal_;
     view::RecordDecoder::Options input_;
     const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
-    TopicSelector topic_;
-    const Lsn expected_lsn_;      // of the first record; 0 for any
-    Position expected_position_;  // of the first record in its topic; 0 for any
+    TopicSelector topic_;                       // of the query; only its copies look up IDs
+    const Lsn expected_lsn_;                    // of the first record; 0 for any
+    Position expected_position_;                // of the first record in its topic; 0 for any
     const bool is_conditional_ = input_.is_conditional;
     const std::string key_;
     const bool is_atomic_ = input_.is_atomic;  // the body must be committed entirely or not at all
@@ -656,7 +666,7 @@ private:
     std::string builder_topic_ = topic_.name();
     std::optional<AtomicParts> parts_;  // set from the first condition or change of topic in an atomic body to its end
     std::optional<AtomicTopics> atomic_;  // replaces `topic_` if that body involves several topics
-    std::deque<Sealed> unsubmitted_;
+    UploadQueue unsubmitted_{topic_};
     std::deque<Submitted> in_flight_;
     std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch
     std::optional<Failure> failure_;
@@ -668,8 +678,9 @@ private:
     Lsn first_lsn_{}, last_lsn_{};
     Position first_position_{}, last_position_{};
     uint64_t record_count_ = 0, batch_count_ = 0, timestamp_ms_ = 0;
-    uint64_t count_before_topic_ = 0;  // the records that were committed before `topic_` was selected
-    uint32_t lsn_ranges_ = 0;          // the number of contiguous LSN ranges
+    std::shared_ptr<UploadQueue::Topic> reported_topic_;  // of the latest commit, or of the failure
+    bool has_several_topics_ = false;                     // some of the records belong to another topic than that one
+    uint32_t lsn_ranges_ = 0;                             // the number of contiguous LSN ranges
     Term term_{};
     bool is_duplicate_ = false;
 };
