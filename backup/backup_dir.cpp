@@ -5,6 +5,8 @@
 #include <cstdlib>
 
 #include "backup/altered_backup.h"
+#include "backup/bucket_layout.h"
+#include "backup/rotation.h"
 #include "base/check.h"
 #include "base/checksum.h"
 #include "base/features.h"
@@ -22,6 +24,9 @@ namespace {
 constexpr std::string_view kLabelMagic = "raftd backup directory ", kLabelStart = "raftd backup directory 2\ncluster ";
 constexpr uint64_t kLabelBytesMax = 4096;
 constexpr size_t kLabelIdDigits = 32;
+/// About this many saves check every archive of a large backup, so nightly saves find corruption within a month.
+constexpr uint64_t kRotationSaves = 30;
+constexpr uint64_t kPositionBytesMax = 4096;
 
 std::string encode_label(const BackupLabel& label) {
     return fmt::format("{}{}\ntls {}\n", kLabelStart, label.cluster_id, label.has_tls ? "on" : "off");
@@ -43,6 +48,19 @@ std::vector<std::string> list_data_files(const snapshot::SnapshotManifest& manif
     std::vector<std::string> names{manifest.state.name};
     for (size_t i = 0; i < manifest.file_count(); ++i) names.push_back(manifest.file(i).name());
     return names;
+}
+
+/// Checks an archive that was verified when it was saved. The checksums in its index then reveal any change, without
+/// decompression. Unless `reads_frames` is true, only the index and the size of the file are checked.
+Result<snapshot::ArchiveInfo> check_saved_archive(io::Files& files, const std::string& dir, const std::string& name,
+                                                  bool reads_frames) {
+    TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + name));
+    if (reader.info().name() != name) return snapshot::verify_archive(files, dir, name);  // describes the mismatch
+    if (!reads_frames) return reader.info();
+
+    for (size_t frame = 0; frame < reader.frames().size(); ++frame) TRY_VOID(reader.read_compressed_frame(frame));
+    TRY_VOID(reader.verify_topic_rows());
+    return reader.info();
 }
 
 bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& name) {
@@ -201,21 +219,78 @@ Result<void> BackupDirWriter::open(const std::optional<ClusterId>& cluster_id,
         genesis_index_ = current->genesis.at.index;
     }
 
-    // Every archive is verified, because a corrupt one that is reused would stay in all later backups
-    // (design.md#backup-files). The save downloads the corrupt ones again.
     int err = 0;
-    for (const std::string& name : files_.list(dir_, err)) {
-        if (!snapshot::is_archive_name(name)) continue;
-        if (!should_continue()) return error(Errc::failed, "interrupted");
-        if (auto archive = snapshot::verify_archive(files_, dir_, name)) {
-            archives_.emplace(name, *archive);
-        } else {
-            corruptions_.push_back(archive.error().message);
-            corrupt_names_.insert(name);
-        }
-    }
+    std::vector<std::string> names = files_.list(dir_, err);
     if (err != 0) return io::file_error("list", dir_, err);
+    std::erase_if(names, [](const std::string& name) { return !snapshot::is_archive_name(name); });
+
+    // A corrupt archive that is reused would stay in all later backups (design.md#backup-files). The save downloads the
+    // corrupt ones again.
+    skipped_ = skip_all_but_share();
+    TRY_VOID(check_archives(names, should_continue));
+    if (corruptions_.empty()) return {};
+
+    // A disk that has damaged one archive may have damaged others.
+    std::erase_if(names, [&](const std::string& name) { return !skipped_.contains(name) || !has_file(name); });
+    skipped_.clear();
+    return check_archives(names, should_continue);
+}
+
+uint64_t BackupDirWriter::share_bytes(uint64_t total_bytes) const {
+    return std::max(checks_.share_bytes_min, total_bytes / kRotationSaves + 1);
+}
+
+/// Advances the rotation, and returns the archives of the previous backup that are not in this save's share. Returns
+/// none without a stored position, because it is then unknown when the archives were last checked.
+std::set<std::string> BackupDirWriter::skip_all_but_share() {
+    const std::string path = dir_ + "/" + kCheckPositionName;
+    if (!previous_ || !has_dir_entry(files_, dir_, kCheckPositionName)) return {};
+    if (io::read_file(files_, path, kPositionBytesMax, position_).error != 0) {
+        position_.clear();
+        return {};
+    }
+
+    std::vector<ObjectInfo> share;
+    std::set<std::string> skipped;
+    uint64_t total_bytes = 0;
+    for (size_t i = 0; i < previous_->file_count(); ++i) {
+        share.push_back({previous_->file(i).name(), previous_->file(i).file_bytes});
+        skipped.insert(share.back().name);
+        total_bytes += share.back().bytes;
+    }
+
+    std::ranges::sort(share, {}, &ObjectInfo::name);
+    rotate_to(share, position_, std::identity());
+    take_share(share, position_, share_bytes(total_bytes), std::identity());
+    for (const ObjectInfo& archive : share) skipped.erase(archive.name);
+    return skipped;
+}
+
+/// Records each of the archives `names` as usable or as corrupt.
+Result<void> BackupDirWriter::check_archives(const std::vector<std::string>& names,
+                                             const std::function<bool()>& should_continue) {
+    for (const std::string& name : names) {
+        if (!should_continue()) return error(Errc::failed, "interrupted");
+
+        // Only the manifest shows that a save has verified the content of a file.
+        const bool is_saved = previous_ && previous_->needs_file(name);
+        const auto archive = is_saved ? check_saved_archive(files_, dir_, name, !skipped_.contains(name))
+                                      : snapshot::verify_archive(files_, dir_, name);
+        if (archive) {
+            archives_.emplace(name, *archive);
+            continue;
+        }
+        archives_.erase(name);
+        corruptions_.push_back(archive.error().message);
+        corrupt_names_.insert(name);
+    }
     return {};
+}
+
+/// Stores where the next save continues the check, unless that save can check the entire backup.
+Result<void> BackupDirWriter::store_position() {
+    if (archive_bytes_ <= share_bytes(archive_bytes_)) return {};
+    return write_small_file(kCheckPositionName, position_);
 }
 
 Result<void> BackupDirWriter::begin_file(std::string_view name, uint64_t bytes) {
@@ -337,6 +412,7 @@ Result<void> BackupDirWriter::accept_data_file() {
 
     if (archive) {
         archives_.emplace(name_, *archive);
+        skipped_.erase(name_);
         ++fetched_archives_;
     } else {
         has_state_ = true;
@@ -426,7 +502,11 @@ Result<void> BackupDirWriter::finish() {
         const auto local = archives_.find(archive.name());
         if (local == archives_.end() || local->second != archive) return invalid_download_error(archive.name());
         archive.file_bytes = local->second.file_bytes;
+        archive_bytes_ += archive.file_bytes;
+        if (!skipped_.contains(local->first)) checked_bytes_ += archive.file_bytes;
     }
+    // The corrupt archives have been replaced, so the rotation may move on.
+    TRY_VOID(store_position());
 
     // 2. Never change the manifest that CURRENT references, because CURRENT contains the manifest's hash.
     if (previous_ && previous_->name() == manifest_->name() &&

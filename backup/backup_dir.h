@@ -1,5 +1,5 @@
 // Reads and updates a backup directory, which `raftctl snapshot save --into` maintains. The directory holds the
-// files of one snapshot under their original names, plus the files BACKUP and LOCK (docs/internals/formats.md).
+// files of one snapshot under their original names, plus a few files of its own (docs/internals/formats.md).
 //
 // A save adds the missing files and then renames CURRENT, so the directory contains the previous backup or the
 // new backup at every moment. The previous backup stays as a generation (backup/generations.h). File access is
@@ -67,6 +67,8 @@ public:
         std::function<Result<void>(uint64_t bytes)> check_space;
         /// See BackupOrigin::was_running_at(). Called only if the snapshot has nothing as old as the previous backup.
         std::function<bool(LogTime time)> was_running_at;
+        /// A save checks the frames of this many bytes of archives, or of a fixed fraction of them if that is more.
+        uint64_t share_bytes_min = 256u << 20;
     };
 
     /// Which earlier backups the directory keeps.
@@ -90,9 +92,10 @@ public:
     /// Checks that the directory has no files of raftd other than a backup, of the cluster `cluster_id` if that is
     /// known. Modifies nothing and needs no lock. Errors: conflict; damaged and too_new for the file BACKUP; io.
     Result<void> check_ownership(const std::optional<ClusterId>& cluster_id);
-    /// Reads the previous backup and verifies every archive in the directory. Modifies nothing. Call before the
-    /// backup begins on the member, which would abort an idle backup. Errors: failed if `should_continue` returns
-    /// false; damaged if the previous manifests are corrupt; any error of check_ownership().
+    /// Reads the previous backup, and checks the index of every archive and the frames of the next share of them.
+    /// Modifies nothing. Call before the backup begins on the member, which would abort an idle backup. Errors: failed
+    /// if `should_continue` returns false; damaged if the previous manifests are corrupt; any error of
+    /// check_ownership().
     Result<void> open(const std::optional<ClusterId>& cluster_id, const std::function<bool()>& should_continue);
     /// Returns the last round of cleaning that the previous backup has finished. Requires open().
     uint64_t finished_round() const { return previous_ ? previous_->cleaning.finished : 0; }
@@ -113,6 +116,9 @@ public:
 
     /// Returns the reason why each archive that open() rejected is unusable.
     const std::vector<std::string>& corruptions() const { return corruptions_; }
+    /// Returns the size of the new backup's archives, and of those that this save has read. Both require finish().
+    uint64_t archive_bytes() const { return archive_bytes_; }
+    uint64_t checked_bytes() const { return checked_bytes_; }
     uint64_t fetched_archives() const { return fetched_archives_; }
     /// Returns the name of the generation that this save has created, or an empty string.
     const std::string& new_generation() const { return new_generation_; }
@@ -122,6 +128,10 @@ public:
 
 private:
     Result<void> check_cluster(const ClusterId& cluster_id) const;
+    uint64_t share_bytes(uint64_t total_bytes) const;
+    std::set<std::string> skip_all_but_share();
+    Result<void> check_archives(const std::vector<std::string>& names, const std::function<bool()>& should_continue);
+    Result<void> store_position();
     bool is_same_cluster_proven() const;
     Result<void> accept_manifest();
     Result<void> accept_genesis();
@@ -144,8 +154,11 @@ private:
     std::optional<BackupLabel> label_;
     std::optional<snapshot::SnapshotManifest> previous_, manifest_;
     Index genesis_index_{};  // of the previous backup
-    /// This maps the names of the directory's verified archives to their descriptions.
+    /// This maps the names of the directory's usable archives to their descriptions.
     std::map<std::string, snapshot::ArchiveInfo> archives_;
+    std::set<std::string> skipped_;  // Of these archives, only the index is checked.
+    std::string position_;           // The next save continues the rotation here (backup/rotation.h).
+    uint64_t archive_bytes_ = 0, checked_bytes_ = 0;
     std::vector<std::string> corruptions_;
     std::set<std::string> corrupt_names_;
     bool has_tls_ = false, has_genesis_ = false, has_state_ = false;

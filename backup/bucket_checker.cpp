@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "backup/rotation.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/random.h"
@@ -9,6 +10,8 @@
 
 namespace raftd::backup {
 namespace {
+
+const ObjectInfo& info_of_object(const BackupObject* object) { return object->info; }
 
 /// Removes and returns as many of the first `objects` as one call to the bucket may download.
 std::span<const BackupObject* const> pop_batch(std::span<const BackupObject* const>& objects) {
@@ -178,20 +181,13 @@ void BucketChecker::order_for_rotation(std::vector<const BackupObject*>& objects
     if (objects.empty()) return;
     // With a fixed start, processes that end early would all read the same objects.
     if (position.empty()) position = objects[Random(raw(clock_.wall())).below(objects.size())]->info.name;
-
-    // The rotation runs backward, because it would never reach the end of a log that grows faster than it is read.
-    std::ranges::reverse(objects);
-    const auto was_read = [&](const BackupObject* object) { return object->info.name >= position; };
-    std::rotate(objects.begin(), std::ranges::partition_point(objects, was_read), objects.end());
+    rotate_to(objects, position, info_of_object);
 }
 
 /// Reduces `objects`, which must be ordered by name, to about `bytes_max` from `position` on, and advances `position`.
 void BucketChecker::select_share(std::vector<const BackupObject*>& objects, std::string& position, uint64_t bytes_max) {
     order_for_rotation(objects, position);
-    size_t count = 0;
-    for (uint64_t bytes = 0; count < objects.size() && bytes < bytes_max; ++count) bytes += objects[count]->info.bytes;
-    objects.resize(count);
-    if (count != 0) position = objects.back()->info.name;
+    take_share(objects, position, bytes_max, info_of_object);
 }
 
 void BucketChecker::set_position(std::string_view position) {

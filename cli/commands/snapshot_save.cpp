@@ -69,11 +69,19 @@ std::string format_backup(const std::string& path, const pb::BackupStarted& info
                        info.member());
 }
 
+std::string format_check(uint64_t checked_bytes, uint64_t total_bytes) {
+    const std::string total = format_bytes(total_bytes);
+    if (checked_bytes == total_bytes) return fmt::format("checked all {} of the backup", total);
+    return fmt::format("checked {} of the backup's {}; the next save continues the check", format_bytes(checked_bytes),
+                       total);
+}
+
 Report report_backup_dir(const std::string& path, const pb::BackupStarted& info, const backup::BackupDirWriter& writer,
                          bool has_limit) {
     Json json = backup_to_json(path, info, info.bytes());
     json.add("fetched_archives", writer.fetched_archives()).add("written_bytes", writer.written_bytes());
     json.add("corrupt_archives", uint64_t{writer.corruptions().size()});
+    json.add("checked_bytes", writer.checked_bytes()).add("total_bytes", writer.archive_bytes());
     const std::string& generation = writer.new_generation();
     const std::string previous = generation.empty() ? "" : (std::filesystem::path(path) / generation).string();
     json.add("previous", null_if_empty(previous)).add("deleted_backups", writer.deleted_generations());
@@ -83,6 +91,8 @@ Report report_backup_dir(const std::string& path, const pb::BackupStarted& info,
                     format_count(writer.fetched_archives(), "archive"), format_bytes(writer.written_bytes()));
     if (writer.deleted_generations() != 0)
         text += ", deleted " + format_count(writer.deleted_generations(), "earlier backup");
+    if (writer.checked_bytes() != writer.archive_bytes())
+        text += "\n" + format_check(writer.checked_bytes(), writer.archive_bytes());
     if (!previous.empty()) text += "\nkept the previous backup as " + previous;
     if (previous.ends_with(backup::kUnverifiedSuffix))
         text += "; --keep never deletes it, because the cluster may have been created again since";
@@ -190,13 +200,6 @@ Result<void> follow_log_into(backup::BucketSaver& saver, ClusterOrigin& origin) 
     return {};
 }
 
-std::string format_check(const backup::ContentEvidence& content) {
-    const std::string total = format_bytes(content.total_bytes());
-    if (content.is_complete()) return fmt::format("checked all {} of the backup", total);
-    return fmt::format("checked {} of the backup's {}; the next save continues the check",
-                       format_bytes(content.checked_bytes()), total);
-}
-
 void warn_of_older_damage(const std::vector<std::string>& damage, const std::string& location) {
     if (damage.empty()) return;
     const std::string others = damage.size() > 1 ? ", and " + format_count(damage.size() - 1, "other problem") : "";
@@ -230,7 +233,8 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
     return Report(json).summary(fmt::format(
         "{}\nfetched {}, wrote {}, deleted {}\n{}\n", format_backup(bucket->location(), saved.info, saved.info.bytes()),
         format_count(saver.totals().fetched_archives, "archive"), format_bytes(saver.totals().written_bytes),
-        format_count(saver.totals().deleted_objects, "object"), format_check(saved.content)));
+        format_count(saver.totals().deleted_objects, "object"),
+        format_check(saved.content.checked_bytes(), saved.content.total_bytes())));
 }
 
 /// Downloads the snapshot of `session` into the open `file`, completes the file and tells the member.
