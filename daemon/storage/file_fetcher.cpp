@@ -58,6 +58,8 @@ void FileFetcher::disconnect() {
     name_.clear();
     requested_upto_ = file_bytes_ = 0;
     requests_.clear();
+    prefetched_.clear();
+    early_response_.reset();
     writes_in_flight_ = 0;
 }
 
@@ -66,7 +68,6 @@ void FileFetcher::finish(Outcome::Kind kind, std::string text) {
 
     // A failed repair removes its partial file, because repairs never resume one. Using the download queue orders the
     // deletion after this attempt's writes and before the next attempt's writes.
-    // writes and before the next attempt's writes.
     if (purpose_ == Purpose::repair && kind != Outcome::Kind::file && !name_.empty())
         context_.world.worker.submit(io::WorkQueue::download,
                                      std::make_unique<RemoveTemporaryFileJob>(RemoveTemporaryFileJob{partial_path()}),
@@ -99,11 +100,34 @@ void FileFetcher::request_manifest() {
 void FileFetcher::fetch(std::string name, const std::map<std::string, uint64_t>& partials) {
     CHECK(connected_ && !is_busy());
     name_ = std::move(name);
+    if (!prefetched_.empty()) return adopt_prefetched();
+
     std::map<std::string, uint64_t> matching;
     const std::string prefix = name_ + ".";
     for (auto at = partials.lower_bound(prefix); at != partials.end() && at->first.starts_with(prefix); ++at)
         matching.insert(*at);
     begin(std::move(matching));
+}
+
+void FileFetcher::prefetch(std::string name) {
+    CHECK(is_busy() && prefetched_.size() < kPrefetchedMax);
+    ++last_request_id_;
+    peers_.request_file(conn_, last_request_id_, name, chunk_bytes(), 0, 0);
+    prefetched_.push_back({std::move(name), last_request_id_, std::nullopt});
+}
+
+/// Like begin() without partial files, for a file whose first request has already been sent.
+void FileFetcher::adopt_prefetched() {
+    Prefetched first = take_first(prefetched_).value();
+    CHECK_EQ(first.name, name_);
+    partials_.clear();
+    tag_ = file_bytes_ = received_upto_ = written_upto_ = 0;
+    probing_ = false;
+    requested_upto_ = chunk_bytes();
+
+    last_progress_at_ = context_.now;
+    requests_.push_back(first.request_id);
+    early_response_ = std::move(first.response);
 }
 
 void FileFetcher::begin(std::map<std::string, uint64_t> partials) {
@@ -137,12 +161,18 @@ void FileFetcher::fill_window() {
 void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     if (conn != conn_) return;
 
-    // Responses arrive in the order of the requests.
     proto::FileChunk fixed;
-    const bool valid = static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_chunk &&
-                       proto::read_fixed(frame.bytes.view(), fixed) && !requests_.empty() &&
-                       fixed.request_id == requests_.front();
-    if (!valid) return finish(Outcome::Kind::failed, "unexpected response from the source");
+    const bool is_chunk = static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_chunk &&
+                          proto::read_fixed(frame.bytes.view(), fixed);
+    for (Prefetched& file : prefetched_) {
+        if (!is_chunk || file.request_id != fixed.request_id || file.response) continue;
+        file.response = frame;
+        return;
+    }
+
+    // Responses arrive in the order of the requests.
+    if (!is_chunk || requests_.empty() || fixed.request_id != requests_.front())
+        return finish(Outcome::Kind::failed, "unexpected response from the source");
 
     requests_.pop_front();
     last_progress_at_ = context_.now;
@@ -232,6 +262,7 @@ bool FileFetcher::is_rate_limited() const {
 }
 
 Instant FileFetcher::deadline() const {
+    if (early_response_) return context_.now;
     Instant at = is_rate_limited() ? next_request_at_ : kNever;
     if (conn_ != io::kNoConn && (!connected_ || !requests_.empty()))
         at = std::min(at, last_progress_at_ + context_.progress_timeout());
@@ -239,6 +270,9 @@ Instant FileFetcher::deadline() const {
 }
 
 void FileFetcher::tick(Instant now) {
+    if (const std::optional<io::Frame> response = std::exchange(early_response_, std::nullopt))
+        return on_frame(conn_, *response);
+
     const bool is_waiting = conn_ != io::kNoConn && (!connected_ || !requests_.empty());
     if (is_waiting && now >= last_progress_at_ + context_.progress_timeout())
         return finish(Outcome::Kind::disconnected, "the transfer made no progress");
@@ -249,6 +283,7 @@ bool FileFetcher::check_invariants() const {
     CHECK_IMPLIES(connected_, conn_ != io::kNoConn);
     CHECK_IMPLIES(is_busy(), connected_);
     CHECK_IMPLIES(manifest_requested_, name_.empty());
+    CHECK_IMPLIES(!prefetched_.empty() || early_response_, connected_);
     CHECK_LE(written_upto_, received_upto_);
     CHECK_LE(jobs_done_ + writes_in_flight_, jobs_submitted_);
     return true;

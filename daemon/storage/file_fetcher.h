@@ -17,7 +17,8 @@
 
 namespace raftd::daemon {
 
-/// Downloads another member's snapshot files into the local snapshot directory, one file at a time.
+/// Downloads another member's snapshot files into the local snapshot directory, one file at a time. Small files
+/// can be requested ahead, so that they do not take a round trip each.
 ///
 /// Invariants:
 /// - A fetch requires a connection, and is for either the manifest or a file.
@@ -25,6 +26,8 @@ namespace raftd::daemon {
 class FileFetcher {
 public:
     static constexpr size_t kChunksInFlightMax = 8;  // requested but not yet written
+    /// With the chunks in flight, these requests must fit into the source's queue (FileServer::kQueuedRequestsMax).
+    static constexpr size_t kPrefetchedMax = 8;
 
     /// The user of the fetcher. A repair and an installation may fetch the same file concurrently, so they
     /// use different partial file names.
@@ -61,6 +64,12 @@ public:
     /// Starts fetching the file `name`. `partials` maps the names of existing .part files to their sizes; a
     /// matching file is resumed. Requires is_connected() and !is_busy().
     void fetch(std::string name, const std::map<std::string, uint64_t>& partials);
+    /// Returns true if a file of `bytes` is small enough for prefetch(), whose files together fill at most one chunk.
+    bool is_small(uint64_t bytes) const { return bytes <= chunk_bytes() / kPrefetchedMax; }
+    /// Requests the file `name` now, and keeps the response in memory. The next calls of fetch() on this connection
+    /// must name the prefetched files in order. Requires is_busy() and prefetched_count() < kPrefetchedMax.
+    void prefetch(std::string name);
+    size_t prefetched_count() const { return prefetched_.size(); }
     /// Removes and returns the oldest unreported outcome, or returns std::nullopt if there is none.
     std::optional<Outcome> take_outcome() { return take_first(outcomes_); }
 
@@ -85,6 +94,12 @@ public:
 
 private:
     struct WriteJob;
+    struct Prefetched {
+        std::string name;
+        uint64_t request_id;
+        std::optional<io::Frame> response;
+    };
+    void adopt_prefetched();
     void on_write_done(const WriteJob& job);
     void begin(std::map<std::string, uint64_t> partials);
     void fill_window();
@@ -111,6 +126,8 @@ private:
     uint64_t tag_ = 0, file_bytes_ = 0;         // the tag is 0 until the first chunk arrives
     uint64_t requested_upto_ = 0, received_upto_ = 0, written_upto_ = 0;
     std::deque<uint64_t> requests_;  // ids of outstanding requests, oldest first
+    std::deque<Prefetched> prefetched_;
+    std::optional<io::Frame> early_response_;  // arrived before its file was current; tick() handles it
     uint64_t last_request_id_ = 0, jobs_submitted_ = 0, jobs_done_ = 0, generation_ = 0;
     size_t writes_in_flight_ = 0;
     uint64_t bytes_fetched_ = 0;

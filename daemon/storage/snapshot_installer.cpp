@@ -45,6 +45,18 @@ uint64_t bytes_to_fetch(const snapshot::SnapshotManifest& manifest, size_t file,
     return bytes - (is_begun ? std::min(partial->second, bytes) : 0);
 }
 
+/// Requests the small files that follow the current one, which is the last of `missing`. A large file ends the series,
+/// because the source verifies the chunks of only one file at a time.
+void prefetch_small_files(FileFetcher& fetcher, const snapshot::SnapshotManifest& manifest,
+                          const std::vector<size_t>& missing) {
+    if (!fetcher.is_small(file_bytes_of(manifest, missing.back()))) return;
+    while (fetcher.prefetched_count() < std::min(FileFetcher::kPrefetchedMax, missing.size() - 1)) {
+        const size_t file = missing[missing.size() - 2 - fetcher.prefetched_count()];
+        if (!fetcher.is_small(file_bytes_of(manifest, file))) return;
+        fetcher.prefetch(file_name_of(manifest, file));
+    }
+}
+
 }  // namespace
 
 /// One step of the installation that runs on a worker thread.
@@ -489,6 +501,7 @@ void SnapshotInstaller::fetch_next_file() {
 
     stage_ = Stage::fetching;
     fetcher_.fetch(file_name_of(*manifest_, missing_.back()), partials_);
+    prefetch_small_files(fetcher_, *manifest_, missing_);
 }
 
 /// Ends the attempt, and lets Snapshotter delete the files that the kept files fetched so far replace. This is a last
