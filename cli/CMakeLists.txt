@@ -122,6 +122,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         records/read_options.cpp
         records/resume_skipper.cpp
         records/shell_command.cpp
+        records/topic_lookups.cpp
         records/trim_preview.cpp
         run/environment.cpp
         run/supervisor.cpp

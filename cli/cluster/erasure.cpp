@@ -125,17 +125,6 @@ void note_remnants(const Context& context, Report& report, const pb::Erasure& er
     }
 }
 
-Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names) {
-    std::vector<std::string> found;
-    for (const std::string& name : names) {
-        const auto partitions = client::find_remaining_partitions(client, name);
-        if (!partitions && partitions.error().reason != Reason::no_topic) return partitions.error();
-        if (!partitions) continue;
-        for (const TopicInfo& partition : *partitions) found.push_back(partition.name);
-    }
-    return found;
-}
-
 Error remaining_partitions_error(const std::vector<std::string>& partitions, const std::string& hint) {
     return error(
         Errc::conflict,

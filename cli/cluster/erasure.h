@@ -50,8 +50,6 @@ Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection&
 /// Adds to `report` what remains despite the finished `erasure`.
 void note_remnants(const Context& context, Report& report, const pb::Erasure& erasure);
 
-/// Returns the existing topics among `names` and their partitions, regardless of gaps between the partitions.
-Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names);
 /// Returns the refusal to erase a topic whose further `partitions` would keep their records.
 Error remaining_partitions_error(const std::vector<std::string>& partitions, const std::string& hint);
 

@@ -5,7 +5,7 @@
 // The parts of the command are in cli/records/: input_files.h, named_producer.h and append_outcomes.h.
 #include <unistd.h>
 
-#include <map>
+#include <set>
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
@@ -15,6 +15,7 @@
 #include "cli/records/batcher.h"
 #include "cli/records/input_files.h"
 #include "cli/records/input_validation.h"
+#include "cli/records/topic_lookups.h"
 #include "cli/records/topic_scope.h"
 
 namespace raftd::cli {
@@ -60,7 +61,8 @@ public:
           atomic_(std::move(atomic)),
           producer_(context, options, connection),
           outcomes_(context, options, connection, producer_, scope_),
-          input_bytes_(bytes) {}
+          input_bytes_(bytes),
+          topic_ids_(context, connection) {}
 
     Result<ExitCode> run() {
         // The checks come first, so that a mistake neither waits for input nor fences another producer.
@@ -83,6 +85,11 @@ public:
     }
 
 private:
+    /// A copy of a DecodedRecord, which is valid only until the decoder continues.
+    struct HeldRecord {
+        std::string data, metadata, topic;
+    };
+
     bool should_stop() const { return outcomes_.has_failed() || is_interrupted(); }
     bool can_read() const { return !should_stop() && !outcomes_.has_input_error(); }
     void fail_unless(const Result<void>& result) {
@@ -129,18 +136,8 @@ private:
         if (!found) return explain_failure(found.error(), "nothing was appended: ");
 
         scope_ = named_scope(options_.topic, found->id());
-        if (scope_.id() != kNoTopic) topic_ids_[scope_.text()] = scope_.id();
+        if (scope_.id() != kNoTopic) topic_ids_.add(scope_.text(), scope_.id());
         return {};
-    }
-
-    /// Returns the ID that the topic `name` had when the command first used it, or kNoTopic for an empty name.
-    Result<TopicId> find_topic_id(std::string_view name) {
-        if (name.empty()) return kNoTopic;
-        if (const auto known = topic_ids_.find(name); known != topic_ids_.end()) return known->second;
-
-        TRY(topic, client_.topic(name));
-        topic_ids_[std::string(name)] = topic.id;
-        return topic.id;
     }
 
     /// Sends the following records to the topic `name`, or fails the command. Creates a missing topic, so this happens
@@ -150,15 +147,11 @@ private:
         flush_batch();
         if (should_stop()) return;
 
-        if (!name.empty() && !topic_ids_.contains(name)) {
-            const auto topics = client_.create_topics({name});
-            if (!topics && !is_interrupted()) outcomes_.on_failure(topics.error());
-            if (!topics) return;
-            topic_ids_[name] = topics->front().id;
-            if (topics->front().is_new) print_note(context_, "created topic " + topics->front().name);
-        }
+        const Result<TopicId> id = topic_ids_.create(name);
+        if (!id && !is_interrupted()) outcomes_.on_failure(id.error());
+        if (!id) return;
 
-        const Scope topic = name.empty() ? Scope() : Scope(name, topic_ids_.at(name));
+        const Scope topic = named_scope(name, *id);
         if (scope_.is_topic()) scope_ = topic;
         batcher_.set_topic(topic);
         batch_topic_ = name;
@@ -255,15 +248,38 @@ private:
 
     /// Appends the records that the decoder has. Those before an invalid one are still appended.
     void add_records() {
+        // From the first unknown topic on, the records are held, so that their topics can be looked up together.
+        std::vector<HeldRecord> held;
+        const bool may_hold = options_.format().is_json && options_.topic.empty() && !atomic_;
         while (!should_stop()) {
             const Result<const DecodedRecord*> record = decoder_.next();
-            if (!record) on_invalid_record(record.error());
-            if (!record || *record == nullptr) break;
-            add_record(**record);
+            if (!record || *record == nullptr) {
+                add_held(held);
+                if (!record && !should_stop()) on_invalid_record(record.error());
+                break;
+            }
+
+            const DecodedRecord& next = **record;
+            if (may_hold && (!held.empty() || !topic_ids_.contains(next.topic)))
+                held.push_back(
+                    {std::string(as_text(next.data)), std::string(as_text(next.metadata)), std::string(next.topic)});
+            else
+                add_record(next);
         }
 
         // Without --linger, a batch does not wait for the next read.
         if (!batcher_.can_linger()) flush_batch();
+    }
+
+    void add_held(const std::vector<HeldRecord>& held) {
+        std::deque<std::string> names;
+        std::set<std::string_view> seen;
+        for (const HeldRecord& record : held)
+            if (seen.insert(record.topic).second) names.push_back(record.topic);
+        topic_ids_.expect(std::move(names));
+
+        for (const HeldRecord& record : held)
+            if (!should_stop()) add_record({as_bytes(record.data), as_bytes(record.metadata), record.topic});
     }
 
     void add_record(const DecodedRecord& record) {
@@ -280,7 +296,7 @@ private:
     }
 
     Result<void> skip_record(const DecodedRecord& record) {
-        TRY(id, find_topic_id(record.topic));
+        TRY(id, topic_ids_.find(record.topic));
         return producer_.skip(record, named_scope(std::string(record.topic), id));
     }
 
@@ -306,7 +322,7 @@ private:
     AppendOutcomes outcomes_;
     bool output_closed_ = false;  // the reader closed standard output
     uint64_t input_bytes_, bytes_read_ = 0;
-    std::map<std::string, TopicId, std::less<>> topic_ids_;
+    TopicIds topic_ids_;
 };
 
 Result<void> check_append_input(const AppendFlags& options) {

@@ -7,6 +7,7 @@
 #include "base/pattern.h"
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
+#include "cli/records/topic_lookups.h"
 #include "cli/records/trim_preview.h"
 #include "client/partitions.h"
 #include "client/pipeline.h"
@@ -75,50 +76,87 @@ bool has_one_policy(const std::vector<TopicInfo>& partitions) {
     return std::ranges::count(partitions, partitions[0].policy, &TopicInfo::policy) == std::ssize(partitions);
 }
 
-/// Formats `topics`, which are sorted by name, with one row for all partitions of a topic.
-std::string format_topic_list(const std::vector<TopicInfo>& topics) {
-    std::vector<std::vector<std::string>> rows{{"NAME", "PARTITIONS", "NEXT POSITION", "RETENTION", "SOURCE"}};
-    std::set<TopicId> listed;
-    for (size_t index = 0; index < topics.size(); ++index) {
-        if (listed.contains(topics[index].id)) continue;
+/// The text of `topic list`, with one row for all partitions of a topic.
+class TopicTable {
+public:
+    /// Adds a piece from visit_topics().
+    void add(const std::vector<TopicInfo>& topics) {
+        std::set<TopicId> listed;
+        for (size_t index = 0; index < topics.size(); ++index) {
+            if (listed.contains(topics[index].id)) continue;
+            const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
+            add_row(partitions);
+            for (const TopicInfo& partition : partitions) {
+                listed.insert(partition.id);
+                shows_retention_ |= partition.policy.has_value();
+            }
+        }
+    }
+    bool empty() const { return rows_.size() == 1; }
 
-        const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
+    /// A column appears only if it tells the topics apart from plain ones.
+    std::string format() && {
+        for (std::vector<view::Cell>& row : rows_) {
+            if (!shows_retention_) row.erase(row.end() - 2, row.end());
+            if (!shows_partitions_) row.erase(row.begin() + 1);
+        }
+        return format_table(std::move(rows_), shows_partitions_ ? "lrrll" : "lrll", false);
+    }
+
+private:
+    void add_row(const std::vector<TopicInfo>& partitions) {
+        const TopicInfo& topic = partitions.front();
         const auto [low, high] = std::ranges::minmax_element(partitions, {}, &TopicInfo::next_position);
-        rows.push_back({topics[index].name, std::to_string(partitions.size()), std::to_string(raw(low->next_position)),
-                        has_one_policy(partitions) ? format_topic_policy(topics[index].policy) : kMixedRetention,
-                        has_one_policy(partitions) ? format_policy_source(topics[index]) : "-"});
-        if (low->next_position != high->next_position) rows.back()[2] += fmt::format(" to {}", high->next_position);
-        for (const TopicInfo& partition : partitions) listed.insert(partition.id);
+        std::string positions = std::to_string(raw(low->next_position));
+        if (low->next_position != high->next_position) positions += fmt::format(" to {}", high->next_position);
+
+        rows_.push_back({topic.name, std::to_string(partitions.size()), positions,
+                         has_one_policy(partitions) ? format_topic_policy(topic.policy) : kMixedRetention,
+                         has_one_policy(partitions) ? format_policy_source(topic) : "-"});
+        shows_partitions_ |= partitions.size() > 1;
     }
 
-    // A column appears only if it tells the topics apart from plain ones.
-    const bool shows_partitions = rows.size() <= topics.size();
-    const bool shows_retention =
-        std::ranges::any_of(topics, [](const auto& topic) { return topic.policy.has_value(); });
-    for (std::vector<std::string>& row : rows) {
-        if (!shows_retention) row.resize(row.size() - 2);
-        if (!shows_partitions) row.erase(row.begin() + 1);
-    }
-    return format_table(rows, shows_partitions ? "lrrll" : "lrll");
+    std::vector<std::vector<view::Cell>> rows_{{"NAME", "PARTITIONS", "NEXT POSITION", "RETENTION", "SOURCE"}};
+    bool shows_partitions_ = false, shows_retention_ = false;
+};
+
+/// Returns the output of `topic list` with -o json, or with -o jsonl if `as_lines` is true.
+Result<std::string> list_topics_as_json(Client& client, const std::string& prefix, bool as_lines) {
+    Json array = Json::array();
+    std::string lines;
+    const auto add = [&](const std::vector<TopicInfo>& topics) {
+        for (size_t index = 0; index < topics.size(); ++index) {
+            Json json = topic_identity_json(topics[index]);
+            add_topic_retention(json, topics[index]);
+            const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
+            if (partitions.size() > 1) json.add("partitions", Json::array_of(partitions, topic_identity_json));
+            if (as_lines)
+                lines += json.to_line();
+            else
+                array.add(json);
+        }
+    };
+
+    TRY_VOID(visit_topics(client, prefix, add));
+    if (as_lines) return lines;
+    return Json::object().add("topics", array).to_line();
 }
 
+// A cluster can have 100,000 topics, so the command keeps only their output, and only in the requested format.
 Result<Report> topic_list(const Context& context, const TopicOptions& options) {
     std::string prefix = options.prefix;
     // Accept a pattern such as `order/*` for its prefix.
     if (prefix.ends_with('*')) prefix.pop_back();
     TRY(connection, connect(context));
-    TRY(topics, connection.client.topics(prefix));
+    if (context.output != Output::text) {
+        TRY(json, list_topics_as_json(connection.client, prefix, context.output == Output::jsonl));
+        return Report::verbatim(std::move(json));
+    }
 
-    Report report = Report::list("topics", topics, [&](const TopicInfo& topic) {
-        Json json = topic_identity_json(topic);
-        add_topic_retention(json, topic);
-        const auto index = static_cast<size_t>(&topic - topics.data());
-        const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
-        if (partitions.size() > 1) json.add("partitions", Json::array_of(partitions, topic_identity_json));
-        return json;
-    });
-    if (topics.empty()) return report.note(prefix.empty() ? "there are no topics" : "no topic starts with " + prefix);
-    return report.data(format_topic_list(topics));
+    TopicTable table;
+    TRY_VOID(visit_topics(connection.client, prefix, std::bind_front(&TopicTable::add, &table)));
+    if (table.empty()) return Report().note(prefix.empty() ? "there are no topics" : "no topic starts with " + prefix);
+    return Report::verbatim(std::move(table).format());
 }
 
 /// Describes how long the records of `topic` are kept, and why.
@@ -313,37 +351,54 @@ std::string format_topic_subject(const std::vector<TopicInfo>& topics) {
     return (topics[0].has_partitions ? "partition 0 of topic " : "topic ") + topics[0].name;
 }
 
-/// Returns the visible cursors of patterns that have not read all records of `topics`.
-Result<std::vector<Cursor>> find_overtaken_patterns(Client& client, const std::vector<TopicInfo>& topics) {
-    TRY(cursors, client.cursors());
-    std::erase_if(cursors, [&](const Cursor& cursor) {
-        const Result<Pattern> pattern = Pattern::parse(cursor.topic);
-        if (!cursor.scope().is_pattern() || !pattern) return true;
-        return std::ranges::none_of(topics, [&](const TopicInfo& topic) {
-            return as_lsn(cursor.position) < topic.end_lsn && pattern->covers(topic.name);
-        });
+/// Returns true if `cursor` belongs to a pattern, and has not read all records of `topics`.
+bool is_overtaken_pattern(const Cursor& cursor, const std::vector<TopicInfo>& topics) {
+    const Result<Pattern> pattern = Pattern::parse(cursor.topic);
+    if (!cursor.scope().is_pattern() || !pattern) return false;
+    return std::ranges::any_of(topics, [&](const TopicInfo& topic) {
+        return as_lsn(cursor.position) < topic.end_lsn && pattern->covers(topic.name);
     });
-    return cursors;
+}
+
+/// Returns false if the client may not list the cursors of one of `topics`, which an `admin` grant allows it to delete.
+/// The list of all cursors omits those without an error.
+Result<bool> can_list_cursors(Client& client, const std::vector<TopicInfo>& topics) {
+    TRY(existing, find_existing_topics(client, {topics.front().name}));
+    if (!existing.is_limited) return true;
+
+    std::vector<pb::Request> requests(topics.size());
+    for (size_t i = 0; i < topics.size(); ++i) {
+        requests[i].mutable_cursors()->set_topic(raw(topics[i].id));
+        requests[i].mutable_cursors()->set_page("");
+    }
+    const Result<void> listed = client::call_leader_for_each(client, requests, [](size_t, const pb::Response&) {});
+    if (!listed && listed.error().code != Errc::denied) return listed.error();
+    return listed.has_value();
 }
 
 /// Describes the deletion of `topics` for a confirmation.
 Result<TrimEffect> preview_topic_deletion(Client& client, const std::vector<TopicInfo>& topics) {
+    const auto listed = client.cursors();
+    if (!listed && listed.error().code != Errc::denied) return listed.error();
+    TRY(can_list, can_list_cursors(client, topics));
+
     TrimEffect effect;
+    effect.are_cursors_known = listed && can_list;
+    std::map<std::string, std::vector<Cursor>> cursors;  // by topic
+    for (const TopicInfo& topic : topics) cursors.try_emplace(topic.name);
+    for (size_t i = 0; listed && i < listed->size(); ++i) {
+        const Cursor& cursor = (*listed)[i];
+        if (is_overtaken_pattern(cursor, topics)) effect.overtaken.push_back(cursor);
+        if (cursors.contains(cursor.topic)) cursors[cursor.topic].push_back(cursor);
+    }
+
     uint64_t cursor_count = 0;
     for (const TopicInfo& topic : topics) {
         effect.topic_end = std::max(effect.topic_end, topic.end_lsn);
-        const auto cursors = client.cursors(Scope(topic.name).as_partition());
-        if (!cursors && cursors.error().code != Errc::denied) return cursors.error();
-        effect.are_cursors_known &= cursors.has_value();  // an `admin` grant allows the deletion, but not this list
-        if (!cursors) continue;
-        cursor_count += cursors->size();
-        for (const Cursor& cursor : *cursors)
+        cursor_count += cursors[topic.name].size();
+        for (const Cursor& cursor : cursors[topic.name])
             if (cursor.lag_records != 0) effect.overtaken.push_back(cursor);
     }
-
-    const auto patterns = find_overtaken_patterns(client, topics);
-    if (!patterns && patterns.error().code != Errc::denied) return patterns.error();
-    if (patterns) effect.overtaken.insert(effect.overtaken.begin(), patterns->begin(), patterns->end());
 
     std::string with_cursors = cursor_count == 0 ? "" : " and " + format_count(cursor_count, "cursor");
     if (!effect.are_cursors_known) with_cursors = " and any cursors";
@@ -387,11 +442,10 @@ Result<std::vector<TopicInfo>> delete_confirmed(Client& client, const std::vecto
 
 /// Warns if one of the deleted topics `names` exists again, which a single append can cause.
 void warn_of_replacements(const Context& context, Client& client, const std::vector<std::string>& names) {
-    for (const std::string& name : names) {
-        const Result<TopicInfo> topic = client.topic(name);
-        if (topic) print_warning(context, fmt::format("topic {} was deleted, but has been created again", name));
-        if (!topic && topic.error().reason != Reason::no_topic) return;  // the other lookups would fail too
-    }
+    const Result<ExistingTopics> existing = find_existing_topics(client, names);
+    for (const std::string& name : names)
+        if (existing && existing->ids.contains(name))
+            print_warning(context, fmt::format("topic {} was deleted, but has been created again", name));
 }
 
 /// Returns an LSN that follows all records of `topics`, or 0 if they have never had one.

@@ -4,6 +4,7 @@
 #include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
 #include "cli/records/location_argument.h"
+#include "cli/records/topic_lookups.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
 #include "client/admin.h"

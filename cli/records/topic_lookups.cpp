@@ -1,0 +1,161 @@
+#include "cli/records/topic_lookups.h"
+
+#include <algorithm>
+#include <set>
+
+#include "base/kafka_numbers.h"
+#include "client/decode.h"
+#include "proto/control.pb.h"
+#include "proto/errors.h"
+
+namespace raftd::cli {
+namespace {
+
+/// Members accept a request of 4 KiB from any client and with any settings.
+constexpr size_t kGroupBytesMax = 4000, kNameOverheadBytes = 4;
+
+Result<pb::Topics> query_topics(Client& client, const pb::GetTopics& query) {
+    pb::Request request;
+    *request.mutable_get_topics() = query;
+    TRY(response, client::Admin(client).call_leader(request));
+    if (response.has_error()) return raftd::decode_error(response.error());
+    return std::move(*response.mutable_topics());
+}
+
+/// Returns a text that sorts after the names of all partitions of `name`, because `;` follows `:`.
+std::string after_partitions(const std::string& name) { return name + ";"; }
+
+/// Returns true if one of the names in a request may have caused `failure`, so that the others can succeed without it.
+bool may_concern_one_topic(const Error& failure) {
+    return failure.reason == Reason::topic_limit || failure.code == Errc::bad_input || failure.code == Errc::denied;
+}
+
+}  // namespace
+
+Result<ExistingTopics> find_existing_topics(Client& client, const std::vector<std::string>& names) {
+    ExistingTopics existing;
+    if (names.empty()) return existing;
+
+    pb::GetTopics query;
+    for (const std::string& name : names) query.add_names(Scope(name).name());
+    TRY(found, query_topics(client, query));
+    for (const pb::TopicInfo& topic : found.topics()) existing.ids[topic.name()] = TopicId{topic.id()};
+    existing.is_limited = found.total() == 0;  // such a credential does not learn the number of topics
+    return existing;
+}
+
+Result<std::vector<std::string>> find_with_partitions(Client& client, const std::vector<std::string>& names) {
+    TRY(existing, find_existing_topics(client, names));
+    std::map<std::string, std::map<int32_t, std::string>> partitions;  // by name and index
+    std::set<std::string> prefixes;
+    for (const std::string& name : names) prefixes.insert(name + ":");
+    for (const auto& [name, id] : existing.ids) partitions[name][0] = name;
+
+    // A page usually covers the partitions of many names. The next page skips ahead to those of the next name.
+    pb::GetTopics query;
+    if (prefixes.size() == 1) query.set_prefix(*prefixes.begin());
+    for (auto prefix = prefixes.begin(); prefix != prefixes.end();) {
+        query.set_after(std::max(query.after(), *prefix));
+        TRY(page, query_topics(client, query));
+        for (const pb::TopicInfo& topic : page.topics()) {
+            const auto [base, index] = partition_of(topic.name());
+            if (base != topic.name() && prefixes.contains(base + ":")) partitions[base][index] = topic.name();
+        }
+        if (!page.more() || page.topics().empty()) break;
+
+        query.set_after(page.topics().rbegin()->name());
+        while (prefix != prefixes.end() && *prefix < query.after() && !query.after().starts_with(*prefix)) ++prefix;
+    }
+
+    std::vector<std::string> found;
+    for (const std::string& name : names)
+        for (const auto& [index, partition] : partitions[name]) found.push_back(partition);
+    return found;
+}
+
+Result<void> visit_topics(Client& client, const std::string& prefix,
+                          const std::function<void(const std::vector<TopicInfo>&)>& visit) {
+    pb::GetTopics query;
+    query.set_prefix(prefix);
+    std::vector<TopicInfo> piece;
+    std::string open_until;  // a topic in `piece` may have partitions before this name
+    while (true) {
+        TRY(page, query_topics(client, query));
+        for (const pb::TopicInfo& info : page.topics()) {
+            if (!piece.empty() && info.name() > open_until) {
+                visit(piece);
+                piece.clear();
+            }
+            piece.push_back(client::decode_topic(info));
+            if (info.has_partitions()) open_until = std::max(open_until, after_partitions(info.name()));
+        }
+        if (!page.more() || page.topics().empty()) break;
+        query.set_after(piece.back().name);
+    }
+
+    if (!piece.empty()) visit(piece);
+    return {};
+}
+
+/// Returns `first` and as many of the following expected names without an ID as one request can have.
+std::vector<std::string> TopicIds::next_group(std::string_view first) {
+    std::vector<std::string> group{std::string(first)};
+    std::set<std::string, std::less<>> names{Scope(group.front()).name()};
+    for (size_t bytes = first.size() + kNameOverheadBytes; !expected_.empty(); expected_.pop_front()) {
+        const std::string& text = expected_.front();
+        if (contains(text) || std::ranges::count(group, text) != 0) continue;
+
+        // Creating partition 1 changes what the bare name of its topic means, so it must wait for the earlier records.
+        const std::string_view base = base_name_of(text);
+        const bool adds_partition = text.ends_with(":1") && (names.contains(base) || ids_.contains(base));
+        bytes += text.size() + kNameOverheadBytes;
+        if (adds_partition || bytes > kGroupBytesMax || !names.insert(Scope(text).name()).second) break;
+        group.push_back(text);
+    }
+    return group;
+}
+
+Result<TopicId> TopicIds::find(std::string_view name) {
+    if (name.empty()) return kNoTopic;
+    if (const auto known = ids_.find(name); known != ids_.end()) return known->second;
+
+    const std::vector<std::string> group = next_group(name);
+    const Result<ExistingTopics> existing = find_existing_topics(connection_.client, group);
+    if (!existing && !may_concern_one_topic(existing.error())) return existing.error();
+
+    // A missing topic is expected again, because it may have to be created.
+    for (auto text = group.rbegin(); existing && text != group.rend(); ++text) {
+        if (const auto found = existing->ids.find(Scope(*text).name()); found != existing->ids.end())
+            add(*text, found->second);
+        else
+            expected_.push_front(*text);
+    }
+    if (contains(name)) return ids_.at(group.front());
+
+    // A lookup of the name alone has the error for that name.
+    TRY(topic, connection_.client.topic(name));
+    add(group.front(), topic.id);
+    return topic.id;
+}
+
+Result<TopicId> TopicIds::create(std::string_view name) {
+    if (contains(name)) return find(name);
+
+    // A creation is atomic, and a later name must not keep the records before it from being appended.
+    std::vector<std::string> group = next_group(name);
+    Result<std::vector<TopicInfo>> topics = connection_.client.create_topics(group);
+    if (!topics && group.size() > 1 && may_concern_one_topic(topics.error())) {
+        expected_.clear();
+        return create(name);
+    }
+    if (!topics) return topics.error();
+
+    for (size_t i = 0; i < group.size(); ++i) {
+        const TopicInfo& topic = topics->at(i);
+        add(group[i], topic.id);
+        if (topic.is_new) print_note(context_, "created topic " + topic.name);
+    }
+    return topics->front().id;
+}
+
+}  // namespace raftd::cli
