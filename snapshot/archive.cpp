@@ -239,7 +239,12 @@ Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
         const uint64_t unframed_bytes = cursor.offset() - framed_bytes;
         if (frame_.empty() && unframed_bytes == cursor.entry().size()) frame_before_ = end_;
         end_ = point_after(*header);
-        if (frame_.size() + unframed_bytes < kFrameContentBytes) continue;
+        if (header->kind == EntryKind::batch) {
+            if (frame_topic_ && *frame_topic_ != header->topic) frame_target_bytes_ = kMixedFrameContentBytes;
+            frame_topic_ = header->topic;
+        }
+
+        if (frame_.size() + unframed_bytes < frame_target_bytes_) continue;
         TRY_VOID(write_frame(file, entries.subspan(framed_bytes, unframed_bytes)));
         framed_bytes = cursor.offset();
     }
@@ -268,6 +273,8 @@ Result<void> ArchiveWriter::write_frame(TempFile& file, ByteView tail) {
     file_bytes_ += compressed.size();
     content_bytes_ += content.size();
     frame_.clear();
+    frame_topic_.reset();
+    frame_target_bytes_ = kFrameContentBytes;
 
     if (output.bytes() < kFlushThresholdBytes) return {};
     return output.flush(file, file_bytes_ - output.bytes(), false);

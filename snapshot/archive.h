@@ -12,6 +12,7 @@
 #include <array>
 #include <deque>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -26,6 +27,8 @@ namespace raftd::snapshot {
 
 /// Target uncompressed size of a frame. The entry that reaches this size is the last in its frame.
 inline constexpr uint64_t kFrameContentBytes = 256u << 10;
+/// The target size of a frame with batches of several topics, all of which the reader of one topic has to decode.
+inline constexpr uint64_t kMixedFrameContentBytes = 64u << 10;
 inline constexpr uint64_t kFrameContentBytesMax = 32u << 20;  // a single entry may exceed the target size
 inline constexpr uint64_t kArchiveContentBytesMax = 128u << 20;
 inline constexpr uint64_t kArchiveEntriesMax = 1u << 20;
@@ -153,6 +156,8 @@ private:
     bool is_started_ = false;
     uint64_t file_bytes_ = 0, content_bytes_ = 0;
     LogPoint frame_before_;
+    std::optional<TopicId> frame_topic_;  // of the latest batch in the unfinished frame
+    uint64_t frame_target_bytes_ = kFrameContentBytes;
     std::vector<std::byte> frame_;  // uncompressed content of the unfinished frame
     std::vector<FrameRecord> frame_records_;
     std::deque<TimedRow> topic_rows_;

@@ -421,9 +421,9 @@ Result<std::vector<TopicRow>> ArchiveReader::find_topic_rows(const std::vector<T
                 TRY(block_rows, read_topic_block(static_cast<size_t>(block - topic_blocks_.begin())));
                 rows = std::move(block_rows);
             }
-            for (const TimedRow& row : rows)
-                if (row.topic == query.topic && !query.is_after(row) && row.time_max_ms >= query.time_min_ms)
-                    selected.push_back(row);
+            auto row = std::ranges::lower_bound(rows, query.topic, {}, &TopicRow::topic);
+            for (; row != rows.end() && row->topic == query.topic; ++row)
+                if (!query.is_after(*row) && row->time_max_ms >= query.time_min_ms) selected.push_back(*row);
             if (block->last.topic != query.topic) break;
         }
     }

@@ -54,7 +54,8 @@ struct TopicQuery {
     TopicId topic = kNoTopic;
     Position position{};
     Index from{};
-    uint64_t time_min_ms = 0;  // a search may omit the rows that have only earlier record times
+    uint64_t time_min_ms = 0;   // a search may omit the rows that have only earlier record times
+    Position stop{UINT64_MAX};  // a search may end with the row that reaches this position
 
     /// Returns true if the query starts after `row`, in sort order.
     bool is_after(const TopicRow& row) const {

@@ -10,6 +10,8 @@
 namespace raftd::wal {
 namespace {
 constexpr uint64_t kWindowBytesMax = 256u << 10;
+/// On average, an entry is this far from the preceding seek point.
+constexpr uint64_t kSelectiveWindowBytesMin = kSeekIntervalBytes / 2;
 constexpr uint64_t kFileBytesLimitMin = 1u << 20;
 }  // namespace
 
@@ -40,7 +42,11 @@ uint64_t ReadJob::window_bytes() const { return std::clamp(request.bytes_max, 2 
 /// Returns the read-ahead size within `group`. A read starts at a seek point before its first entry, so a
 /// window of the requested size ends slightly too early. The next window is smaller, to avoid reading twice
 /// the requested amount. Single-block groups keep the full window because they are mostly padding.
-uint64_t ReadJob::window_bytes_for(const GroupHeader& group) const {
+uint64_t ReadJob::window_bytes_for(const FileWindow& window, const GroupHeader& group) const {
+    // A selective read does not know the size of its range, so its window doubles after each seek.
+    if (request.is_selective)
+        return std::min(window_bytes(), std::max(window.bytes_read() - bytes_read_at_seek_, kSelectiveWindowBytesMin));
+
     if (group.group_bytes == kBlockBytes) return window_bytes();
     const uint64_t remaining = request.bytes_max - std::min<uint64_t>(request.bytes_max, bytes);
     return std::min(window_bytes(), std::max(remaining, kSeekIntervalBytes));
@@ -65,6 +71,10 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_firs
     seek_to_start(window, range, is_first_range);
 
     bool has_more = read_entries(window, range, path);
+    while (next_seek_ != nullptr) {
+        seek(window, *next_seek_);
+        has_more = read_entries(window, range, path);
+    }
     // A failed read looks like missing data, so the I/O error replaces the message about corruption.
     if (window.error() != 0 && code != ReadCode::ok) {
         report_corruption(path, window.error_offset(), fmt::format("read failed: {}", std::strerror(window.error())));
@@ -90,10 +100,37 @@ void ReadJob::seek_to_start(FileWindow& window, const EntryRange& range, bool is
         window.clear_error();  // the footer is only an optimization
     }
 
-    if (!seek_point) return;
-    position_ = seek_point->before;
-    offset_ = seek_point->offset;
-    group_offset_ = seek_point->group_offset;
+    seek(window, seek_point.value_or(SeekPoint{.before = position_, .offset = offset_, .group_offset = 0}));
+}
+
+void ReadJob::seek(FileWindow& window, const SeekPoint& point) {
+    position_ = point.before;
+    offset_ = point.offset;
+    group_offset_ = point.group_offset;
+
+    next_seek_ = nullptr;
+    ++seek_count_;
+    bytes_read_at_seek_ = window.bytes_read();
+    if (request.is_selective) window.set_read_ahead(std::min(window_bytes(), kSelectiveWindowBytesMin));
+}
+
+/// Makes the next of the later ranges the one to read, if the limits allow it and the segment `range` has it. Returns
+/// true if the read continues at the current position. Otherwise the read continues at `next_seek_`, if that is set.
+bool ReadJob::select_next_range(const FileWindow& window, const EntryRange& range) {
+    if (later_runs.size() == request.later_ranges.size()) return false;
+    const IndexRange next = request.later_ranges[later_runs.size()];
+    if (next.first > range.last) return false;
+    if (window.bytes_read() >= kSelectiveBytesMax || seek_count_ >= kSelectiveSeeksMax) return false;
+
+    request.by = ReadRequest::By::index;
+    request.value = raw(next.first);
+    request.last_index = next.last;
+    is_in_run_ = false;
+
+    const SparseIndex* points = seek_points ? seek_points.get() : loaded_seek_points.get();
+    const SeekPoint* point = points != nullptr ? find_seek_point(*points, request) : nullptr;
+    if (point != nullptr && point->before.index > position_.index) next_seek_ = point;
+    return next_seek_ == nullptr;
 }
 
 /// Returns the header of the group that contains or starts at offset_, or std::nullopt if it is corrupt.
@@ -127,13 +164,13 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
         const uint64_t group_end = group->file_offset + group->group_bytes;
         uint64_t offset = group_offset_ != 0 ? offset_ : group->file_offset + kGroupHeaderBytes;
         while (position_.index < group_last && position_.index < range.last) {
-            window.set_read_ahead(window_bytes_for(*group));
+            window.set_read_ahead(window_bytes_for(window, *group));
 
             EntryHeader header;
             ByteView entry;
             EntryError entry_error = EntryError::none;
             bool is_skipped = false;
-            if (bytes == 0) {  // entries before the start need only their headers checked
+            if (!is_in_run_) {  // entries before the start need only their headers checked
                 entry_error = read_entry(window, offset, group_end, position_, BodyCheck::skip, header);
                 is_skipped = entry_error == EntryError::none && is_before_start(header);
             }
@@ -151,6 +188,7 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
             after = position_;
             file_bytes += encoded_bytes(header);
             if (request.last_lsn != 0 && raw(after.lsn_next) > request.last_lsn) return false;
+            if (request.is_selective && last == request.last_index && !select_next_range(window, range)) return false;
         }
 
         // Many small groups are mostly padding, so the read also limits the file bytes that it covers (see
@@ -187,9 +225,12 @@ bool ReadJob::append_entry(const EntryHeader& header, ByteView entry) {
         }
     } else if (bytes + entry.size() > request.bytes_max || bytes + entry.size() > buffer.size()) {
         return false;
+    } else if (!is_in_run_) {
+        later_runs.push_back({position_, bytes});
     }
 
-    CHECK_IMPLIES(bytes != 0, header.index == raw(last) + 1);
+    CHECK_IMPLIES(is_in_run_, header.index == raw(last) + 1);
+    is_in_run_ = true;
     std::memcpy(buffer.data() + bytes, entry.data(), entry.size());
     bytes += static_cast<uint32_t>(entry.size());
     last = Index{header.index};

@@ -31,6 +31,8 @@ public:
     ReadRequest request;                  // last_index is clamped to the entries on disk
     std::vector<EntryRange> ranges;       // the first range contains the first entry
     std::optional<SeekPoint> seek_point;  // in the first range; if unset, taken from the footer
+    /// All seek points of the first range, if the request has later ranges. If null, they are taken from the footer.
+    std::shared_ptr<const SparseIndex> seek_points;
     Slice buffer;
 
     // Outputs:
@@ -39,6 +41,7 @@ public:
     LogPoint before, after;
     uint32_t bytes = 0;  // bytes of `buffer` that were filled
     Index first{}, last{};
+    std::vector<RunStart> later_runs;
     uint64_t file_bytes = 0;         // covered by the entries that were read, including padding
     uint32_t bytes_needed = 0;       // the size of the first entry, if it exceeds `buffer`
     uint64_t loaded_segment_id = 0;  // the segment to which `loaded_seek_points` belongs
@@ -49,8 +52,10 @@ private:
     bool read_entries(FileWindow& window, const EntryRange& range, const std::string& path);
     std::optional<GroupHeader> next_group(FileWindow& window, const EntryRange& range);
     void seek_to_start(FileWindow& window, const EntryRange& range, bool is_first_range);
+    void seek(FileWindow& window, const SeekPoint& point);
+    bool select_next_range(const FileWindow& window, const EntryRange& range);
     uint64_t window_bytes() const;
-    uint64_t window_bytes_for(const GroupHeader& group) const;
+    uint64_t window_bytes_for(const FileWindow& window, const GroupHeader& group) const;
     bool is_before_start(const EntryHeader& header) const;
     bool append_entry(const EntryHeader& header, ByteView entry);
     bool report_corruption(const std::string& path, uint64_t offset, const std::string& reason);
@@ -58,6 +63,11 @@ private:
     LogPoint position_;          // the position after the last entry examined
     uint64_t offset_ = 0;        // file offset of the next entry or group
     uint64_t group_offset_ = 0;  // the group that contains offset_; 0 between groups
+
+    bool is_in_run_ = false;                // an entry of the current range of the request has been copied
+    const SeekPoint* next_seek_ = nullptr;  // a selective read continues here
+    uint64_t seek_count_ = 0;
+    uint64_t bytes_read_at_seek_ = 0;  // FileWindow::bytes_read() at the latest seek
 };
 
 /// Returns the last seek point at or before the first entry of `request`, or nullptr if there is none.

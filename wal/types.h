@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/durable_end.h"
+#include "base/index_range.h"
 #include "base/result.h"
 #include "raftd/instant.h"
 #include "raftd/types.h"
@@ -113,6 +114,11 @@ struct ReadRequest {
     uint64_t bytes_max = 1u << 20;
     Index last_index{};     // the last entry to read
     uint64_t last_lsn = 0;  // stop after the entry that contains this LSN; 0 means no limit
+    /// A selective read expects to need only a small part of a file. It reads little ahead, and stays within one file.
+    bool is_selective = false;
+    /// A selective read that has reached `last_index` continues with as many of these ranges as its limits allow. They
+    /// must be committed and in log order. The read starts a range only if it has completed the previous one.
+    std::vector<IndexRange> later_ranges{};
 };
 /// The outcome of a read.
 enum class ReadCode : uint8_t {
@@ -132,6 +138,8 @@ struct ReadResult {
     Index first{}, last{};    // on corruption, `first` is the unreadable entry
     std::string message;      // describes the error, with file and offset
     uint64_t file_bytes = 0;  // the size of these entries in segments, including padding; 0 for archives
+    /// For each of ReadRequest::later_ranges that was started, where its entries begin.
+    std::vector<RunStart> later_runs{};
 };
 
 /// The outcome of Wal::repair() for one hole.

@@ -46,6 +46,7 @@ void copy_result(ReadJob& job, ReadResult& result) {
     result.first = job.first;
     result.last = job.last;
     result.file_bytes = job.file_bytes;
+    result.later_runs = std::move(job.later_runs);
 }
 
 }  // namespace
@@ -59,6 +60,8 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
     Index last_on_disk = active().logical_end.index;
     if (truncation_) last_on_disk = std::min(last_on_disk, truncation_->point.index);
     job->request.last_index = std::min(request.last_index, last_on_disk);
+    std::erase_if(job->request.later_ranges, [&](const IndexRange& range) { return range.last > last_on_disk; });
+    const size_t segments_max = request.is_selective ? 1 : kRangesMax;
 
     uint64_t bytes = 0;
     if (starts_before_base(base(), request)) {
@@ -69,7 +72,7 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
                                   [&](const Segment& segment) { return read_starts_in(segment, request); });
         for (auto it = first; it != segments_.end(); ++it) {
             if (it->logical_end.index <= it->base.index) continue;
-            if (bytes >= request.bytes_max || job->ranges.size() == kRangesMax) break;
+            if (bytes >= request.bytes_max || job->ranges.size() == segments_max) break;
             job->ranges.push_back({it->key, it->base, it->logical_end.index, it->end_offset, it->footer});
 
             // Start at a seek point if one is in memory. Otherwise the job loads the segment's footer.
@@ -83,6 +86,11 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
                     seek_point = find_seek_point(*cached, request);
                 if (seek_point != nullptr) job->seek_point = *seek_point;
                 if (seek_point != nullptr) from = seek_point->offset;
+
+                // The seek points of the active segment change during the read, so the job gets a copy.
+                if (!request.later_ranges.empty())
+                    job->seek_points =
+                        it->is_sealed ? cached : std::make_shared<const SparseIndex>(active_index_.seek_points);
             }
             bytes += it->end_offset - from;
         }

@@ -71,14 +71,42 @@ struct LogReader::ArchiveJob {
     std::string dir;
     snapshot::ArchiveInfo archive;
     snapshot::ArchiveReadRequest seek;
+    std::vector<IndexRange> later_ranges;
     std::shared_ptr<snapshot::ArchiveCache> cache;  // null unless the read is shared
     Slice buffer;
     raftd::Result<snapshot::ArchiveReadResult> result{snapshot::ArchiveReadResult{}};
+    std::vector<RunStart> later_runs;
 
     void run(io::Files& files) noexcept { result = read(files); }
     raftd::Result<snapshot::ArchiveReadResult> read(io::Files& files) {
         TRY(reader, snapshot::ArchiveReader::open(files, dir, archive, cache.get()));
-        return reader.read(seek, buffer.writable());
+        TRY(entries, reader.read(seek, buffer.writable()));
+        if (entries.bytes != 0) add_later_ranges(reader, entries);
+        return entries;
+    }
+
+    /// Extends `entries` by the later ranges, as far as the limits allow. A failure only ends this read, because the
+    /// entries so far are valid. The read that starts at the failed range reports it.
+    void add_later_ranges(snapshot::ArchiveReader& reader, snapshot::ArchiveReadResult& entries) {
+        const uint64_t bytes_max = std::min<uint64_t>(seek.bytes_max, buffer.size());
+        uint64_t examined_bytes = 0;
+        for (const IndexRange& range : later_ranges) {
+            const bool has_passed_lsn = seek.last_lsn != 0 && raw(entries.after.lsn_next) > seek.last_lsn;
+            if (entries.last != seek.last_index || has_passed_lsn || range.first > archive.last()) return;
+            examined_bytes += reader.frames()[reader.frame_of(entries.last)].content_bytes;
+            if (entries.bytes >= bytes_max || examined_bytes >= kSelectiveBytesMax) return;
+            if (later_runs.size() + 1 >= kSelectiveSeeksMax) return;
+
+            seek = {snapshot::ArchiveReadRequest::By::index, raw(range.first), range.last, bytes_max - entries.bytes,
+                    seek.last_lsn};
+            const auto run = reader.read(seek, buffer.writable().subspan(entries.bytes, seek.bytes_max));
+            if (!run || run->bytes == 0) return;
+
+            later_runs.push_back({run->before, entries.bytes});
+            entries.bytes += run->bytes;
+            entries.last = run->last;
+            entries.after = run->after;
+        }
     }
 };
 
@@ -168,6 +196,7 @@ void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead p
     if (pending.sharing == Sharing::shared) job->cache = cache_;
     job->seek = {static_cast<snapshot::ArchiveReadRequest::By>(request.by), request.value, request.last_index,
                  request.bytes_max, request.last_lsn};
+    job->later_ranges = request.later_ranges;
 
     const uint64_t read_bytes = std::min(request.bytes_max, archive.content_bytes);
     job->buffer = Chunk::allocate(
@@ -201,6 +230,7 @@ void LogReader::on_archive_read(const ArchiveJob& job, PendingRead pending) {
         result.entries = job.buffer.subslice(0, run.bytes);
         result.first = run.first;
         result.last = run.last;
+        result.later_runs = job.later_runs;
     }
     results_.push_back({std::move(pending.callback), std::move(result)});
 }

@@ -12,20 +12,20 @@ using snapshot::TopicRow;
 
 constexpr size_t kRowsPerPage = 4096;
 constexpr size_t kPagesMax = (32u << 20) / (kRowsPerPage * sizeof(TopicRow));
-/// Rows that are at most this many entries apart are read together, because a read has a high fixed cost.
-constexpr uint64_t kMergeDistance = 64;
-constexpr size_t kRangesPerSearch = 256, kArchivesPerSearch = 32;
+/// A row in memory grows up to these limits. A read of one of its records starts at its first entry.
+constexpr uint64_t kRowEntriesMax = 64, kRowBytesMax = 256u << 10;
+constexpr size_t kRowsPerSearch = 256, kArchivesPerSearch = 32;
 /// Limits the work of a search for many topics. A lookup searches one page or one archive for one topic.
 constexpr size_t kLookupsPerSearch = 1024;
 constexpr uint64_t kRebuildReadBytes = 1u << 20;
 
-/// Rows must be added in order of their first entries. The rows of different topics may overlap.
-void add_range(TopicRanges& found, const TopicRow& row, uint64_t merge_distance = kMergeDistance) {
-    if (!found.ranges.empty() && row.first <= found.ranges.back().last + merge_distance)
-        found.ranges.back().last = std::max(found.ranges.back().last, row.last());
+/// Ranges must be added in order of their first entries, and may overlap. Only ranges that touch are joined, because a
+/// single entry between two ranges can have megabytes.
+void add_range(TopicRanges& found, const IndexRange& range) {
+    if (!found.ranges.empty() && range.first <= found.ranges.back().last + 1)
+        found.ranges.back().last = std::max(found.ranges.back().last, range.last);
     else
-        found.ranges.push_back({row.first, row.last()});
-    found.upto = found.ranges.back().last;
+        found.ranges.push_back(range);
 }
 
 /// Returns true if one of `queries`, which are in order of topic, selects a record of `row`.
@@ -34,13 +34,19 @@ bool is_selected(const TopicRow& row, const TopicIndex::Queries& queries) {
     return query != queries.end() && query->topic == row.topic && !query->is_after(row);
 }
 
-/// A kept file may omit most entries in its range, so its rows are read together if they are about a frame apart.
-uint64_t merge_distance_of(const snapshot::ArchiveInfo& file) {
-    if (file.kind != snapshot::ArchiveKind::kept) return kMergeDistance;
-    return (file.last() - file.first()) / (file.content_bytes / snapshot::kFrameContentBytes + 1) + kMergeDistance;
+/// Returns true if a search may end with the selected `row`. A search for several topics may not, because their rows
+/// overlap.
+bool reaches_stop(const TopicRow& row, const TopicIndex::Queries& queries) {
+    return queries.size() == 1 && row.end >= queries.front().stop;
 }
 
 }  // namespace
+
+void TopicRanges::cut_after(Index last) {
+    upto = std::min(upto, last);
+    while (!ranges.empty() && ranges.back().first > last) ranges.pop_back();
+    if (!ranges.empty()) ranges.back().last = std::min(ranges.back().last, last);
+}
 
 Lsn find_compact_before(const state::State& state, TopicId topic) {
     const state::PlanRow* row = state.has_plan() ? state.cleaning().plan()->find(topic) : nullptr;
@@ -82,24 +88,38 @@ struct TopicIndex::ArchiveSearch {
             if (queries.empty()) continue;
             lookups += queries.size();
 
-            auto rows = read_rows(files, archive, queries);
-            if (!rows) {
+            const Result<void> searched = search(files, archive);
+            if (!searched) {
                 // The reader scans a file whose index cannot be read.
                 found.ranges.push_back({archive.first(), archive.last()});
-                if (rows.error().code == Errc::damaged) corrupt_archive = archive.name();
-                return;
+                if (searched.error().code == Errc::damaged) corrupt_archive = archive.name();
             }
-
-            std::ranges::sort(*rows, {}, &TopicRow::first);
-            for (const TopicRow& row : *rows) add_range(found, row, merge_distance_of(archive));
-            found.upto = archive.last();
-            if (!rows->empty()) return;
+            if (!found.ranges.empty()) return;
         }
+    }
+    /// Adds at most one range for each frame of `archive`, which is decoded as a whole. Adds nothing after an error.
+    Result<void> search(io::Files& files, const snapshot::ArchiveInfo& archive) {
+        TRY(reader, snapshot::ArchiveReader::open(files, dir, archive, cache.get()));
+        TRY(rows, reader.find_topic_rows(queries));
+
+        std::vector<IndexRange> by_frame(rows.empty() ? 0 : reader.frames().size(), {Index{UINT64_MAX}, Index{}});
+        for (const TopicRow& row : rows) {
+            IndexRange& range = by_frame[reader.frame_of(row.first)];
+            range = {std::min(range.first, row.first), std::max(range.last, row.last())};
+            if (!reaches_stop(row, queries)) continue;
+            found.upto = row.last();
+            break;
+        }
+
+        for (const IndexRange& range : by_frame)
+            if (range.first <= range.last) add_range(found, range);
+        return {};
     }
     /// A search for many interleaved topics would read most rows of every archive before their positions. This function
     /// therefore leaves the last archive to the next search, and drops the queries that start in that archive or later.
     void drop_later_queries(io::Files& files) {
         if (queries.size() < 2 || archives.size() < 4) return;
+        if (queries.front().position == Position{}) return;  // the queries of a pattern have no positions
         Queries all_rows;
         for (const TopicQuery& query : queries) all_rows.push_back({query.topic});
         const auto rows = read_rows(files, archives.back(), all_rows);
@@ -126,7 +146,8 @@ void TopicIndex::Rows::add(const EntryHeader& header) {
 
     std::vector<TopicRow>& rows = pages.back().rows;
     const bool is_adjacent = !rows.empty() && rows.back().topic == header.topic && rows.back().last() + 1 == upto;
-    if (is_adjacent && rows.back().entry_count < kMergeDistance) return rows.back().extend(TopicRow::of(header));
+    const bool can_extend = is_adjacent && rows.back().entry_count < kRowEntriesMax && rows.back().bytes < kRowBytesMax;
+    if (can_extend) return rows.back().extend(TopicRow::of(header));
     rows.push_back(TopicRow::of(header));
     if (rows.size() == kRowsPerPage) sort_last_page();
 }
@@ -256,7 +277,7 @@ TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
     const auto is_before = [from = queries.front().from](const TopicRow& row) { return row.last() < from; };
     TopicRanges found;
     std::vector<TopicRow> rows;
-    size_t lookups = 0;
+    size_t lookups = 0, row_count = 0;
 
     for (const Rows::Page& page : recent_.pages) {
         if (page.last < queries.front().from) continue;
@@ -274,12 +295,14 @@ TopicRanges TopicIndex::find_in_memory(const Queries& queries) const {
 
         // A search ends early once it has found or looked up enough. The caller continues after `found.upto`.
         for (const TopicRow& row : rows) {
-            add_range(found, row);
-            if (found.ranges.size() == kRangesPerSearch) return found;
+            add_range(found, {row.first, row.last()});
+            found.upto = row.last();
+            if (reaches_stop(row, queries)) return found;
         }
         found.upto = page.last;
         lookups += queries.size();
-        if (rows.size() >= kRangesPerSearch || lookups >= kLookupsPerSearch) return found;
+        row_count += rows.size();
+        if (row_count >= kRowsPerSearch || lookups >= kLookupsPerSearch) return found;
     }
 
     found.upto = recent_.upto;

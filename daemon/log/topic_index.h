@@ -10,21 +10,20 @@
 #include <functional>
 #include <vector>
 
+#include "base/index_range.h"
 #include "daemon/log/log_reader.h"
 #include "state/state.h"
 
 namespace raftd::daemon {
-
-/// The entries from `first` to `last`, inclusive.
-struct IndexRange {
-    Index first{}, last{};
-};
 
 /// The result of one search step. Among the entries from the query's start up to `upto`, all selected records are
 /// within `ranges`.
 struct TopicRanges {
     std::deque<IndexRange> ranges;  // in log order
     Index upto{};
+
+    /// Drops what concerns the entries after `last`.
+    void cut_after(Index last);
 };
 
 /// Summarizes the existing topics that match a pattern.
@@ -44,7 +43,9 @@ Lsn find_compact_before(const state::State& state, TopicId topic);
 /// The number of searches since startup, by source. The simulator uses these counts.
 struct TopicSearchCounts {
     uint64_t in_memory = 0, in_archives = 0, in_kept_files = 0, scans = 0;
-    uint64_t misses = 0;  // a reader found that the index lacks a row
+    uint64_t misses = 0;       // a reader found that the index lacks a row
+    uint64_t by_patterns = 0;  // of the searches above, those for a pattern
+    uint64_t later_runs = 0;   // the ranges that a read of files has returned in addition to its first range
 };
 
 /// The index of all topics over this member's applied log.

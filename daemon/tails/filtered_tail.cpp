@@ -7,14 +7,57 @@
 
 namespace raftd::daemon {
 
+namespace {
+
+constexpr size_t kLaterRangesMax = 1024;
+
+}  // namespace
+
+void FilteredTail::search_index(const TopicIndex::Queries& queries, Index last, std::function<void()> on_done) {
+    // Only a search of files counts against the client's share of the disk.
+    phase_ = Phase::reading;
+    std::optional<uint64_t> id;
+    if (shared_.topic_index.needs_files(next_)) id = shared_.disk.on_started(client());
+
+    auto on_found = [&disk = shared_.disk, id, last, self = weak(this), then = std::move(on_done)](TopicRanges found) {
+        if (id) disk.on_finished(*id);
+        if (const std::shared_ptr<FilteredTail> tail = self.lock()) {
+            found.cut_after(last);
+            tail->found_ = std::move(found);
+            tail->phase_ = Phase::streaming;
+        }
+        if (then) then();
+    };
+
+    shared_.topic_index.find(queries, std::move(on_found));
+}
+
+/// Searching a file for many topics costs up to hundreds of times as much as for one topic, and uses the thread that
+/// also reads the log for other tails and for replication. Such tails therefore search one at a time, and their clients
+/// take turns.
+void FilteredTail::queue_file_search(std::function<bool(std::function<void()>)> start) {
+    phase_ = Phase::reading;
+    // The queue holds the tail's claim, so a client cannot lengthen the queue by closing tails and opening new ones.
+    shared_.disk.queue_exclusive(client(), [self = weak(this), held = claim(), begin = std::move(start)] {
+        const std::shared_ptr<FilteredTail> tail = self.lock();
+        if (!tail) return false;
+        tail->phase_ = Phase::streaming;
+        return begin([&disk = tail->shared_.disk] { disk.finish_exclusive(); });
+    });
+}
+
+/// Returns true if the entry `index` cannot be taken from memory. Entries before the archives must come from the kept
+/// files, because memory may still have records that compaction has removed, and whose tombstones are gone.
+bool FilteredTail::needs_files(Index index) const {
+    const bool is_in_kept_files = state_.has_plan() && index <= shared_.reader.base().index;
+    return is_in_kept_files || !shared_.reader.is_in_memory(index);
+}
+
 void FilteredTail::read_ranges(uint64_t& budget) {
     if (!advance_to_range()) return;
 
     LogReader& reader = shared_.reader;
-    // Entries before the archives must come from the kept files, even if they are in memory. Memory may still have
-    // records that compaction has removed, and whose tombstones are gone.
-    const bool is_in_kept_files = state_.has_plan() && next_ <= reader.base().index;
-    if (is_in_kept_files || !reader.is_in_memory(next_)) {
+    if (needs_files(next_)) {
         if (!defer_read(Phase::streaming)) read_range_from_files(found_.ranges.front().last);
         return;
     }
@@ -53,7 +96,11 @@ void FilteredTail::read_range_from_files(Index last) {
 
     // The read may stop short of the range's end. The credit does not limit it, because most entries may be filtered
     // out; filter() enforces the credit instead.
-    read_any_files({wal::ReadRequest::By::index, raw(next_), UINT64_MAX, last}, after_empty_read);
+    wal::ReadRequest request{wal::ReadRequest::By::index, raw(next_), UINT64_MAX, last, raw(last_requested_lsn())};
+    request.is_selective = true;
+    for (size_t i = 1; i < found_.ranges.size() && i <= kLaterRangesMax && needs_files(found_.ranges[i].first); ++i)
+        request.later_ranges.push_back(found_.ranges[i]);
+    read_any_files(request, after_empty_read);
 }
 
 void FilteredTail::read_any_files(const wal::ReadRequest& request, Index after_empty_read) {
@@ -70,7 +117,15 @@ void FilteredTail::on_read(const wal::ReadResult& result) {
     if (result.code != wal::ReadCode::ok) return;  // if the file was replaced, the tail tries again
 
     Frame frame{.bytes_max = file_frame_bytes_max()};
-    filter_into(result.before, {result.entries}, frame);
+    shared_.topic_index.counts.later_runs += result.later_runs.size();
+    RunStart run{result.before, 0};
+    for (size_t i = 0; i <= result.later_runs.size(); ++i) {
+        const RunStart next = i < result.later_runs.size() ? result.later_runs[i] : RunStart{{}, result.entries.size()};
+        if (!filter_into(run.before, {result.entries.subslice(run.offset, next.offset - run.offset)}, frame)) break;
+        // A tail that has discarded its ranges may need the entries between the runs.
+        if (found_.ranges.empty()) break;
+        run = next;
+    }
     if (!frame.batches.empty()) send(frame);
 }
 

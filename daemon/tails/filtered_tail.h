@@ -6,6 +6,8 @@
 // Read next: daemon/tails/pattern_tail.h and daemon/tails/indexed_tail.h.
 #pragma once
 
+#include <functional>
+
 #include "daemon/tails/tail.h"
 
 namespace raftd::daemon {
@@ -40,11 +42,21 @@ protected:
     virtual bool revalidate() = 0;
     /// Returns the size limit of a frame whose entries come from files.
     virtual uint64_t file_frame_bytes_max() const { return credit_; }
-    /// Starts reading the entries from `next_` to `last` from files.
+    /// Returns the LSN after which a read of files may stop, or 0 for no limit.
+    virtual Lsn last_requested_lsn() const { return {}; }
+    /// Starts reading the entries from `next_` to `last` from files, and the later ranges that are in the same file.
     virtual void read_range_from_files(Index last);
 
     /// Makes all remaining applied entries the one range to read.
     void select_all_entries() { found_ = {{{next_, state_.applied()}}, state_.applied()}; }
+    /// Searches the index for `queries`, which start at `next_`, in the entries up to `last`. The tail is in the phase
+    /// `reading` until the result is in `found_`, which may be immediately. Then calls `on_done`, if set, even if the
+    /// tail no longer exists.
+    void search_index(const TopicIndex::Queries& queries, Index last, std::function<void()> on_done = {});
+    /// Waits in the phase `reading` until no other tail searches files for many topics, and then calls `start` in the
+    /// phase `streaming`, unless the tail has been closed. `start` returns true if it has called search_index() with
+    /// the callback that it was given.
+    void queue_file_search(std::function<bool(std::function<void()> on_done)> start);
     /// Sends one frame from the ranges that are in memory, or starts reading the next range from files. If no range
     /// remains, advances the tail past `found_`.
     void read_ranges(uint64_t& budget);
@@ -63,6 +75,7 @@ protected:
 
 private:
     bool advance_to_range();
+    bool needs_files(Index index) const;
     bool filter_into(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame);
     void on_read(const wal::ReadResult& result) final;
 

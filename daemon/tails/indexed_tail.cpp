@@ -77,24 +77,9 @@ void IndexedTail::search(std::span<const TopicRead> reads, std::function<void()>
     for (const TopicRead& read : reads) {
         const bool starts_at_floor = read.position < read.floor.position || (looks_back_ && read.may_have_missed());
         const Position first = starts_at_floor ? read.floor.position : read.position;
-        queries.push_back({read.id, first, next_, read.by_record_time ? read.time_ms : 0});
+        queries.push_back({read.id, first, next_, read.by_record_time ? read.time_ms : 0, read.stop});
     }
-
-    // Only a search of files counts against the client's share of the disk.
-    phase_ = Phase::reading;
-    std::optional<uint64_t> id;
-    if (shared_.topic_index.needs_files(next_)) id = shared_.disk.on_started(client());
-
-    auto on_found = [&disk = shared_.disk, id, self = weak(this), then = std::move(on_done)](TopicRanges found) {
-        if (id) disk.on_finished(*id);
-        if (const std::shared_ptr<IndexedTail> tail = self.lock()) {
-            tail->found_ = std::move(found);
-            tail->phase_ = Phase::streaming;
-        }
-        if (then) then();
-    };
-
-    shared_.topic_index.find(queries, std::move(on_found));
+    search_index(queries, Index{UINT64_MAX}, std::move(on_done));
 }
 
 IndexedTail::Verdict IndexedTail::judge_batch(TopicRead& read, const EntryHeader& header, ByteView entry,

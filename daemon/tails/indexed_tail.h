@@ -76,8 +76,7 @@ protected:
     Index skip_dead_entries(const TopicRead& read, const state::NamedTopic& topic) const;
     /// Continues after the range whose read has failed. `reads` are all unfinished reads of the tail.
     void skip_unreadable(std::span<TopicRead> reads);
-    /// Searches the index for `reads`, which are in order of ID. The tail is in the phase `reading` until the result is
-    /// in `found_`, which may be immediately. Then calls `on_done`, if set, even if the tail no longer exists.
+    /// Calls search_index() for `reads`, which are in order of ID.
     void search(std::span<const TopicRead> reads, std::function<void()> on_done = {});
     /// Decides about the batch `entry` of the topic of `read`. May end the tail or move it back.
     Verdict judge_batch(TopicRead& read, const EntryHeader& header, ByteView entry, const Frame& frame);

@@ -7,6 +7,12 @@ namespace {
 
 constexpr uint64_t kBudgetPerWork = 32;    // in bytes; a turn visits about 65,000 topics, or those of one pattern
 constexpr uint64_t kTopicsPerRecord = 64;  // scanning a record is assumed to cost as much as visiting this many topics
+constexpr uint64_t kBudgetPerQuery = 64;   // in bytes, for each topic in a search of the index
+/// A scan continues while it examines at most this many bytes for each byte that matches. The index of many interleaved
+/// topics has up to a third of the size of their entries.
+constexpr uint64_t kScanRatioMax = 4;
+/// Limits the memory of a tail and the work of a search. A tail with unread batches in more topics scans the log.
+constexpr size_t kListedTopicsMax = 4096;
 
 }  // namespace
 
@@ -50,6 +56,8 @@ bool PatternTail::serve(uint64_t& budget) {
         // the start open.
         if (!is_announced_) skip_to_extent(budget);
         next_ = shared_.topic_index.skip_files(next_, next_lsn_, LogTime{time_ms_});
+        if (!is_scanning_) advance_past_files();
+        if (next_ > listed_upto_) topics_ = std::vector<TopicId>();
         if (next_ > state_.applied()) {
             advance(state_.point());
             is_start_open_ = time_ms_ != 0;
@@ -60,8 +68,8 @@ bool PatternTail::serve(uint64_t& budget) {
             end_at(TailCode::end, state_.point().lsn_next - 1);
         else if (next_ > state_.applied() || credit_ == 0 || is_lingering())
             return false;
-        else if (next_ > found_.upto)
-            select_all_entries();
+        else if (next_ > found_.upto || should_end_scan())
+            find_ranges(budget);
         else
             read_ranges(budget);
     }
@@ -156,6 +164,78 @@ void PatternTail::advance(const LogPoint& point) {
         time_ms_ = 0;
 }
 
+/// Advances to the last boundary of a file before `next_`, so that the tail makes progress and reaches its stop even if
+/// it reads no entries. Requires that check_losses() has just succeeded, because the files may omit lost records.
+void PatternTail::advance_past_files() {
+    const LogReader& reader = shared_.reader;
+    const Index handled = next_ - 1;
+    const snapshot::ArchiveInfo* file =
+        snapshot::find_archive(handled <= reader.base().index ? reader.kept_files() : reader.archives(), handled);
+    if (file != nullptr) advance(file->last() == handled ? file->end : file->before);
+}
+
+/// Returns true if the index is likely to be cheaper than a scan for the entries from `next_` on.
+bool PatternTail::should_search() const {
+    // Only a scan finds the first LSN of the requested time, on which the report of earlier losses depends.
+    if (time_ms_ != 0 || next_ <= scan_upto_) return false;
+    // A search has to visit the topics, which a tail that follows the log must not do for each append.
+    if (shared_.reader.is_in_memory(next_) && state_.applied() - next_ < state_.topics().size()) return false;
+    return examined_bytes_ > matched_bytes_ * kScanRatioMax;
+}
+
+/// Returns true if a search should replace the rest of the current scan.
+bool PatternTail::should_end_scan() const {
+    return is_scanning_ && !found_.ranges.empty() && next_ <= found_.ranges.back().last && should_search();
+}
+
+void PatternTail::find_ranges(uint64_t& budget) {
+    if (next_ > listed_upto_ && should_search()) list_topics(budget);
+    is_scanning_ = !should_search();
+    if (is_scanning_) return select_all_entries();
+
+    is_located_ = true;
+    found_ = {};
+    budget -= std::min(budget, topics_.size() * kBudgetPerQuery);
+    if (topics_.empty()) {
+        found_.upto = listed_upto_;
+    } else if (!shared_.topic_index.needs_files(next_)) {
+        search({});
+    } else {
+        queue_file_search([this](std::function<void()> on_done) {
+            // The files may have changed while the tail has waited.
+            next_ = shared_.topic_index.skip_files(next_, next_lsn_);
+            if (next_ > listed_upto_ || !shared_.topic_index.needs_files(next_)) return false;
+            search(std::move(on_done));
+            return true;
+        });
+    }
+}
+
+/// Lists the matching topics for the applied entries from `next_` on. A topic is listed even if all its records are
+/// dead, because add_batch() has to see those. A topic that is created later has no batch among these entries.
+void PatternTail::list_topics(uint64_t& budget) {
+    std::vector<TopicId> topics;
+    const uint64_t work = state_.topics().visit(pattern_.literal(), [&](const state::NamedTopic& topic) {
+        if (topic.record.last_index >= next_ && pattern_.covers(topic.name)) topics.push_back(topic.record.id);
+    });
+    budget -= std::min(budget, work * kBudgetPerWork);
+
+    if (topics.size() > kListedTopicsMax) {
+        scan_upto_ = state_.applied();
+        return;
+    }
+    std::ranges::sort(topics);
+    topics_ = std::move(topics);
+    listed_upto_ = state_.applied();
+}
+
+void PatternTail::search(std::function<void()> on_done) {
+    TopicIndex::Queries queries;
+    for (TopicId topic : topics_) queries.push_back({.topic = topic, .from = next_});
+    ++shared_.topic_index.counts.by_patterns;
+    search_index(queries, listed_upto_, std::move(on_done));
+}
+
 /// Reads by index, except that the first read looks up the requested time or LSN.
 void PatternTail::read_range_from_files(Index last) {
     using By = wal::ReadRequest::By;
@@ -163,6 +243,17 @@ void PatternTail::read_range_from_files(Index last) {
     is_located_ = true;
     if (time_ms_ != 0) return read_any_files({By::time_ms, time_ms_, UINT64_MAX, last}, next_);
     read_any_files({By::lsn, raw(next_lsn_), UINT64_MAX, last}, next_);
+}
+
+void PatternTail::on_unreadable() {
+    if (is_scanning_) return end(TailCode::damaged);
+
+    // The index has no LSNs, so the unreadable range may be after the stop. A scan from the last known LSN decides.
+    is_scanning_ = true;
+    is_located_ = false;
+    scan_upto_ = state_.applied();
+    found_ = {};
+    start_streaming(Index{1});
 }
 
 bool PatternTail::revalidate() {
@@ -176,6 +267,7 @@ bool PatternTail::filter(const LogPoint& before, const std::vector<Slice>& entri
     for (const Slice& slice : entries)
         for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();) {
             if (!add_batch(*header, previous_chain, cursor.entry(), frame)) return false;
+            examined_bytes_ += cursor.entry().size();
             advance(point_after(*header));
             previous_chain = header->chain;
             next_ = Index{header->index} + 1;
@@ -213,6 +305,7 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
     frame.topics.push_back(header.topic);
     frame.batches.push_back(entry);
     frame.bytes += entry.size();
+    matched_bytes_ += entry.size();
     is_start_open_ = false;
     return true;
 }
@@ -269,6 +362,7 @@ void PatternTail::skip_to(const LogPoint& point) {
 bool PatternTail::check_invariants() const {
     CHECK(reported_lsn_ <= next_lsn_);
     CHECK(!is_streaming() || as_of_ <= deletions_checked_);
+    CHECK(is_scanning_ || time_ms_ == 0);
     return Tail::check_invariants();
 }
 

@@ -1,6 +1,6 @@
-// A tail of a pattern scans the kept files and the applied log, and sends the live records of the existing topics that
-// match. It counts in LSNs, and reports its progress even while nothing matches. It does not search the topic index for
-// ranges, but its first scan usually covers only the entries from the first to the last live record of those topics.
+// A tail of a pattern sends the live records of the existing topics that match. It counts in LSNs, and reports its
+// progress even while nothing matches. It scans the log while much of the log matches. Otherwise it reads only the
+// ranges that the topic index has for those topics, which include their dead records.
 //
 // The tail fails if it would pass a lost record that the client has not accepted. From the gapless point on, it
 // sees every dead record. Before that point, files may omit dead records, so it relies on the topics' loss ends. The
@@ -17,6 +17,7 @@ namespace raftd::daemon {
 /// Invariants:
 /// - The client is never told an LSN that the tail has not reached.
 /// - Once the tail streams, the deletions up to the start of the read count as checked.
+/// - The tail uses the index only after it has reached its start time.
 class PatternTail final : public FilteredTail {
 public:
     /// The loss of records before `accepted_loss` is not an error. `as_of` is the entry at which the client's read
@@ -42,7 +43,17 @@ private:
     bool check_losses(uint64_t& budget);
     void skip_to_extent(uint64_t& budget);
     void advance(const LogPoint& point);
+    void advance_past_files();
+
+    bool should_search() const;
+    bool should_end_scan() const;
+    void find_ranges(uint64_t& budget);
+    void list_topics(uint64_t& budget);
+    void search(std::function<void()> on_done);
+
+    Lsn last_requested_lsn() const override { return stop_ - 1; }
     void read_range_from_files(Index last) override;
+    void on_unreadable() override;
     bool revalidate() override;
     bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) override;
     bool add_batch(const EntryHeader& header, uint64_t previous_chain, ByteView entry, Frame& frame);
@@ -60,6 +71,13 @@ private:
     uint64_t time_ms_ = 0;        // Earlier entries are not suitable. This is 0 once the tail has reached that time.
     Lsn start_min_{1};            // All earlier records precede the requested time.
     bool is_located_ = false;     // Files have been searched for the start.
+
+    bool is_scanning_ = true;                          // `found_` does not come from the index.
+    Index scan_upto_{};                                // The index is not used for the entries up to this one.
+    uint64_t examined_bytes_ = 0, matched_bytes_ = 0;  // These count the entries that filter() has seen and selected.
+    /// In order of ID, the matching topics that may have a batch from `next_` to `listed_upto_`.
+    std::vector<TopicId> topics_;
+    Index listed_upto_{};
 
     Lsn accepted_loss_;
     Index as_of_;                // Deletions up to this entry are not losses.

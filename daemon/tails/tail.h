@@ -41,6 +41,9 @@ struct WaitingTail {
 /// The bytes that tails may still read or send in a turn, and the tails for which an earlier turn had too few.
 struct TurnBudget {
     static constexpr uint64_t kBytesMax = 4u << 20;
+    /// A tail that sends anything in a turn pays this much for the system call, so that an append does not wait while
+    /// its predecessor is sent to a thousand readers.
+    static constexpr uint64_t kBytesPerSend = 64u << 10;
 
     explicit TurnBudget(Delays& delays) : waiting("tail_turns", delays) {}
 

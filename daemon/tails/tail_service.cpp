@@ -172,7 +172,8 @@ bool TailService::serve(const LogPoint& committed) {
         const auto at = next++;
         const Tail& tail = *at->second.tail;
         ++visit_count_;
-        const bool has_more = visit(at->first, at->second);
+        // A tail that is still queued has no budget in this turn.
+        const bool has_more = at->second.awaits_budget || visit(at->first, at->second);
         DCHECK(tail.check_invariants());
         needs_turn |= has_more;
 
@@ -272,7 +273,11 @@ bool TailService::visit(const TailKey& key, Slot& slot) {
             tail.end(TailCode::lagging);
         }
     }
-    return !tail.is_done() && tail.serve(budget);
+
+    const uint64_t frames_before = context_.counters.tail_frames;
+    const bool has_more = !tail.is_done() && tail.serve(budget);
+    if (context_.counters.tail_frames != frames_before) budget -= std::min(budget, TurnBudget::kBytesPerSend);
+    return has_more;
 }
 
 Instant TailService::deadline() const {

@@ -77,20 +77,10 @@ bool TopicSetTail::check_topics() {
 
 bool TopicSetTail::can_use_index() const { return std::ranges::all_of(reads_, &TopicRead::uses_index); }
 
-/// Searching a file for a set costs up to hundreds of times as much as for one topic, and uses the thread that also
-/// reads the log for other tails and for replication. Sets therefore search one at a time, and their clients take
-/// turns.
 void TopicSetTail::find_ranges(uint64_t& budget) {
-    if (shared_.topic_index.needs_files(next_)) {
-        phase_ = Phase::reading;
-        // The queue holds the tail's claim, so a client cannot lengthen the queue by closing tails and opening new
-        // ones.
-        shared_.disk.queue_exclusive(client(), [self = weak(this), held = claim()] {
-            const std::shared_ptr<TopicSetTail> tail = self.lock();
-            return tail && tail->start_file_search();
-        });
-        return;
-    }
+    if (shared_.topic_index.needs_files(next_))
+        return queue_file_search(
+            [this](std::function<void()> on_done) { return start_file_search(std::move(on_done)); });
 
     budget -= std::min(budget, kBudgetPerSetSearch);
     if (!can_use_index()) return select_all_entries();
@@ -98,14 +88,13 @@ void TopicSetTail::find_ranges(uint64_t& budget) {
 }
 
 /// Starts the search that has waited for its turn. Returns false if the tail no longer needs it.
-bool TopicSetTail::start_file_search() {
-    phase_ = Phase::streaming;
+bool TopicSetTail::start_file_search(std::function<void()> on_done) {
     if (!check_topics() || !shared_.topic_index.needs_files(next_)) return false;
     if (!can_use_index()) {
         select_all_entries();
         return false;
     }
-    search(reads_, [&disk = shared_.disk] { disk.finish_exclusive(); });
+    search(reads_, std::move(on_done));
     return true;
 }
 

@@ -30,7 +30,7 @@ private:
     bool check_topics();
     bool can_use_index() const;
     void find_ranges(uint64_t& budget);
-    bool start_file_search();
+    bool start_file_search(std::function<void()> on_done);
     void on_unreadable() override { skip_unreadable(reads_); }
     bool revalidate() override;
     /// A set overdraws its credit by up to one read, because the entries that it left out would be read again.

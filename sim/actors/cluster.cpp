@@ -723,6 +723,8 @@ void Cluster::check_topic_searches(uint32_t number, const daemon::TopicSearchCou
     coverage_.hit(CoveragePoint::topic_rows_in_memory, counts.in_memory - before.in_memory);
     coverage_.hit(CoveragePoint::topic_rows_in_archives, counts.in_archives - before.in_archives);
     coverage_.hit(CoveragePoint::topic_log_scanned, counts.scans - before.scans);
+    coverage_.hit(CoveragePoint::topic_rows_for_pattern, counts.by_patterns - before.by_patterns);
+    coverage_.hit(CoveragePoint::topic_ranges_joined, counts.later_runs - before.later_runs);
 }
 
 void Cluster::maybe_check_recovery(uint32_t number, double chance) {

@@ -138,6 +138,8 @@ constexpr PointInfo kPoints[] = {
     {"topic_rows_in_memory", kFaultProfiles},
     {"topic_rows_in_archives", kFaultProfiles},
     {"topic_log_scanned", kCrashProfiles},
+    {"topic_rows_for_pattern", kKept},
+    {"topic_ranges_joined", kKept},
     {"restored_to_point", profile_set({Profile::restored})},
     {"gateway_removed", kGateways},
     {"gateway_outage_passed", kGateways},

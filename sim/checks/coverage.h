@@ -138,6 +138,8 @@ enum class CoveragePoint : uint8_t {
     topic_rows_in_memory,    // a member searched the index rows in memory
     topic_rows_in_archives,  // a member searched the index rows of archives
     topic_log_scanned,       // a restarted member scanned the log because it had no rows yet
+    topic_rows_for_pattern,  // a member searched the index for the tail of a pattern
+    topic_ranges_joined,     // one read of a file returned several ranges
     restored_to_point,       // the restore dropped the end of the backup
     gateway_removed,         // a gateway was killed because its member was removed
     gateway_outage_passed,   // all clients made progress during a lasting fault of one gateway

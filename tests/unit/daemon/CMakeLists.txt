@@ -60,6 +60,7 @@ raftd_add_unit_tests(daemon ci
         storage/snapshotter_test.cpp
         storage/state_mismatch_test.cpp
         tails/kept_tail_test.cpp
+        tails/selective_read_test.cpp
         tails/tail_requests_test.cpp
         tails/topic_tail_test.cpp
     LINK raftd_daemon raftd_sim raftd_long_log)

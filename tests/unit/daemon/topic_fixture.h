@@ -47,6 +47,7 @@ struct TopicFixture : RequestFixture, testing::Test {
         uint64_t value = 0, to = 0;
         uint32_t flags = 0;
         uint64_t credit = kAmpleCredit;
+        uint64_t options = 0;  // only for a tail of one topic
     };
     uint32_t open_tail(TopicId topic, const TopicRead& read) {
         const uint32_t stream = new_stream();
@@ -57,7 +58,7 @@ struct TopicFixture : RequestFixture, testing::Test {
                                    read.value,
                                    read.to,
                                    read.credit};
-        send_fixed(proto::FrameType::tail_open, stream, proto::TopicTailOpen{{open, 0}, topic});
+        send_fixed(proto::FrameType::tail_open, stream, proto::TopicTailOpen{{open, read.options}, topic});
         topic_of_stream_[stream] = topic;
         return stream;
     }

@@ -122,6 +122,19 @@ TEST_F(TopicArchive, HasOneRowPerFrameWithoutTopics) {
     EXPECT_TRUE(!file.starts_with(golden.substr(0, header.frames_bytes)) || file == golden);
 }
 
+// The reader of one topic decodes whole frames, but large frames compress better.
+TEST_F(TopicArchive, OnlyFramesWithSeveralTopicsAreSmall) {
+    for (const uint64_t topics : {0, 20}) {
+        const ArchiveReader reader = ArchiveReader::open(files, path(write(mixed_log(topics)))).value();
+        const uint64_t target = topics == 0 ? kFrameContentBytes : kMixedFrameContentBytes;
+        ASSERT_GT(reader.frames().size(), 1u);
+        for (const FrameRecord& frame : std::span(reader.frames()).first(reader.frames().size() - 1)) {
+            EXPECT_GE(frame.content_bytes, target);
+            EXPECT_LT(frame.content_bytes, target * 2);
+        }
+    }
+}
+
 TEST_F(TopicArchive, DetectsEveryBitFlipInRowsAndIndex) {
     const std::string name = write(golden_log()).name(), original = files.content("/s/" + name);
     for (size_t bit = archive_header_of(original).frames_bytes * 8; bit < original.size() * 8; ++bit) {

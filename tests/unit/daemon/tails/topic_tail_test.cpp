@@ -220,7 +220,7 @@ TEST_F(TopicTails, IndexAvoidsScanningAlsoAfterRestart) {
     };
     add_sparse();
     take_snapshot();
-    EXPECT_EQ(count_reads(1, 2), 2u);
+    EXPECT_EQ(count_reads(1, 2), 1u);
     add_sparse();
     EXPECT_EQ(count_reads(3, 4), 2u);
     restart();
