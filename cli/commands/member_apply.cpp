@@ -69,13 +69,6 @@ std::string rebase_hint(const DesiredState& desired) {
                        desired.is_named ? " " + shell_quote(desired.path) : "");
 }
 
-/// Returns `cluster` without the blocks of members that have not been added, whose directories need not exist yet.
-LocatedCluster without_new_members(LocatedCluster cluster, const pb::MemberList& list) {
-    std::erase_if(cluster.spec->members,
-                  [&](const conf::MemberSpec& member) { return find_by_name(list, member.name) == nullptr; });
-    return cluster;
-}
-
 Result<std::string> query_cluster_name(const Context& context, const LocatedCluster& cluster) {
     TRY(response, query_leader(context, cluster, make_status_request()));
     if (!response.has_status()) return error(Errc::unavailable, "the leader did not report its status", "raftctl why");
@@ -117,7 +110,8 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
     // A comparison with a membership that is still changing would be out of date at once.
     TRY(list, wait_for_stable_members(context, cluster));
     desired.list = std::move(list);
-    warn_of_missing_dirs(context, without_new_members(cluster, desired.list));
+    warn_of_missing_dirs(context, cluster,
+                         [&](const std::string& name) { return find_by_name(desired.list, name) != nullptr; });
     if (rebase) return desired;  // the file's members will be overwritten, so skip the diff
 
     TRY(name, query_cluster_name(context, cluster));

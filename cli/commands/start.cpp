@@ -57,7 +57,7 @@ Result<PreparedStart> prepare_start(const Context& context, const LocatedCluster
     wait_for_orphans(cluster.dir);
     Survey survey = survey_machine(cluster, SurveyScope::cluster_users);
     TRY(plan, plan_start(survey, names));
-    if (names.empty()) warn_of_skipped_members(context, survey);
+    if (names.empty()) warn_of_unlisted_members(context, survey);
 
     // A host name that does not resolve yet is only a warning, because the daemon waits for it at startup.
     TRY(daemon, check_ready_to_start(plan.stopped, {}, AddressWait::unresolved));
@@ -364,6 +364,14 @@ Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, Prep
     return std::optional(std::move(view));
 }
 
+/// Calls warn_of_missing_dirs() with what the leader in `view` knows. `view` may be null.
+void warn_of_lost_members(const Context& context, const LocatedCluster& cluster, const ClusterView* view) {
+    if (view == nullptr || view->leader == nullptr) return warn_of_missing_dirs(context, cluster);
+    warn_of_missing_dirs(context, cluster, [view](const std::string& name) {
+        return std::ranges::count(view->leader->status->members(), name, &pb::MemberInfo::name) != 0;
+    });
+}
+
 /// Locks the cluster directory, runs the checks, and launches the stopped members into `launched`.
 Result<PreparedStart> launch_stopped_members(const Context& context, const std::vector<std::string>& names,
                                              std::vector<LaunchedProcess>& launched) {
@@ -386,6 +394,7 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
     const LocatedCluster& cluster = start.survey.cluster;
 
     auto waited = wait_for_daemons(context, start, launched, options.wait);
+    if (options.nodes.empty()) warn_of_lost_members(context, cluster, waited && *waited ? &**waited : nullptr);
     if (!waited) {
         start_gateways_of_survivors(context, start, launched, options.nodes);
         return waited.error();

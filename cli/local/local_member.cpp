@@ -83,11 +83,14 @@ Result<void> check_names_are_listed(const conf::ClusterSpec& spec, const std::ve
 
 }  // namespace
 
-void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster) {
+void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster,
+                          const std::function<bool(const std::string& name)>& is_member) {
     for (const conf::MemberSpec& member : cluster.spec->members) {
-        if (member.data.empty()) continue;
+        if (member.data.empty() || (is_member && !is_member(member.name))) continue;
         const fs::path dir = conf::resolve_relative_to_file(cluster.file, member.data);
-        const std::string warning = fmt::format("{}: {}", missing_dir_message(member), missing_dir_hint(member));
+        const std::string if_new = is_member ? "" : fmt::format("; if {} is new: raftctl member apply", member.name);
+        const std::string warning =
+            fmt::format("{}: {}{}", missing_dir_message(member), missing_dir_hint(member), if_new);
         std::error_code ec;
         if (member.id != NodeId{}) {
             if (!fs::exists(dir, ec)) print_warning(context, warning);
@@ -97,8 +100,7 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
         // In a file without a base, only the member's directory has its ID, so a member that has lost it looks like
         // one that has not been added yet. Such a file may also have `data` for the members of other machines.
         if (conf::has_config_index(*cluster.spec) || fs::exists(dir / layout::kSettingsFile, ec) || ec) continue;
-        if (probe_listen_errno(member.peer) != EADDRNOTAVAIL)
-            print_warning(context, fmt::format("{}; if {} is new: raftctl member apply", warning, member.name));
+        if (probe_listen_errno(member.peer) != EADDRNOTAVAIL) print_warning(context, warning);
     }
 }
 

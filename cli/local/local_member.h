@@ -2,6 +2,7 @@
 // processes.
 #pragma once
 
+#include <functional>
 #include <optional>
 #include <set>
 #include <string>
@@ -101,7 +102,9 @@ Result<void> check_data_owner(const LocatedCluster& cluster, const LocalMember& 
 Result<void> check_cluster_name(const conf::ClusterSpec& spec, const std::string& file, const std::string& name);
 
 /// Prints a warning for each member that cluster.toml places on this machine but whose directory is missing.
-void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster);
+/// Only the leader knows which blocks are new and need no directory yet. `is_member` answers for it, and may be empty.
+void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster,
+                          const std::function<bool(const std::string& name)>& is_member = {});
 
 /// Returns the path of the executable `name`, searching the directory of raftctl and then PATH. Errors:
 /// not_found.
