@@ -1,6 +1,7 @@
 #include "backup/bucket_expiry.h"
 
 #include <algorithm>
+#include <bit>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -58,7 +59,7 @@ Result<BucketExpiry::Obstacle> BucketExpiry::run_round(Duration keep, const pb::
     for (const BackupObject& part : limits->bound.manifest.parts) CHECK(!parts.contains(part.info.name));
 
     // The parts follow the entire log, because they tell the next round where to continue.
-    const Index log_start = choose_log_start(catalog);
+    const Index log_start = choose_log_start(catalog, base);
     TRY(log, log_start < base ? catalog.list_log(log_start, base, kDeletionsMax) : std::vector<BackupObject>());
     for (const BackupObject& object : log)
         if (object.last <= base) logs.push_back(object.info.name);
@@ -127,18 +128,21 @@ Result<std::set<std::string>> BucketExpiry::find_expired_parts(BucketCatalog& ca
     return expired;
 }
 
-/// Returns the entry after which this round lists the log.
-Index BucketExpiry::choose_log_start(const BucketCatalog& catalog) {
+/// Returns the entry after which the round that deletes the log up to `base` lists it.
+Index BucketExpiry::choose_log_start(const BucketCatalog& catalog, Index base) {
     const Index start = find_expired_log_end(catalog);
+    const uint64_t kept = std::max(raw(catalog.manifests().back().last) - raw(start), kRescannedEntriesMin);
     if (rounds_ == 0) first_start_ = start;
-    rounds_ = (rounds_ + 1) % kRoundsPerRescan;
+
+    // A single save cannot count rounds, so a rescan is also due whenever about as much log has expired as is kept.
+    const uint64_t stride = std::bit_floor(kept);
+    rounds_ = raw(base) / stride > raw(start) / stride ? 0 : (rounds_ + 1) % kRoundsPerRescan;
     if (rounds_ != 0) return start;
 
-    // A rescan also covers the last rounds of an earlier process. It goes back by as much log as the bucket keeps, so
-    // its cost does not grow with the bucket's age.
+    // A rescan also covers the rounds of earlier processes since their last one. It goes back by twice as much log as
+    // the bucket keeps, so its cost does not grow with the bucket's age.
     const uint64_t first = raw(std::min(first_start_, start));
-    const uint64_t kept = std::max(raw(catalog.manifests().back().last) - raw(start), kRescannedEntriesMin);
-    return Index{first - std::min(first, kept)};
+    return Index{first - std::min(first, 2 * kept)};
 }
 
 /// Deletes objects that begin before `base`.

@@ -14,8 +14,8 @@ namespace raftd::backup {
 class BucketExpiry {
 public:
     /// In a bucket with versioning, a listing has to skip a marker for each deleted object. A round therefore begins
-    /// where the last one has ended. Only one in this many rounds of a process goes back for the log objects that were
-    /// stored late or omitted from a listing.
+    /// where the last one has ended. A *rescan* goes back for the log objects that were stored late or omitted from a
+    /// listing. A process makes one at least once in this many rounds.
     static constexpr uint32_t kRoundsPerRescan = 24;
 
     /// Long operations call `keep_up`.
@@ -40,7 +40,7 @@ private:
 
     Result<std::optional<Limits>> find_limits(BucketCatalog& catalog, LogTime cutoff);
     Result<std::set<std::string>> find_expired_parts(BucketCatalog& catalog, const Limits& limits, bool is_cleaned);
-    Index choose_log_start(const BucketCatalog& catalog);
+    Index choose_log_start(const BucketCatalog& catalog, Index base);
     Result<void> remove(const BaseEvidence& base, std::span<const std::string> names, size_t count_per_call);
     Result<Obstacle> check_deleted(const std::set<std::string>& names, uint64_t history, Index log_start, Index base);
 
