@@ -84,6 +84,8 @@ void GatewayChecker::on_stored(const std::string& value, const Location& locatio
     if (found == records_.end()) return fail(GatewayCheck::wrong_record, "{} is stored, but no client sent it", value);
     Record& record = found->second;
     if (record.is_refused) fail(GatewayCheck::refused_record, "{} was refused but is stored", value);
+    if (!record.previous.empty() && records_.at(record.previous).copies.empty())
+        fail(GatewayCheck::record_order, "{} is stored, but not the preceding line {}", value, record.previous);
 
     // A retry may store a record twice unless its producer is idempotent. Even then, a second copy is legitimate if the
     // cluster has evicted the producer and thus forgotten its sequence numbers, or if the copy is in another topic,

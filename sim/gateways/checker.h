@@ -15,7 +15,7 @@ namespace raftd::sim {
 enum class GatewayCheck : uint8_t {
     lost_record,         // an acknowledged record is stored at the acknowledged offset
     duplicate_record,    // a record of an idempotent producer is stored once per topic, unless it was evicted
-    record_order,        // the acknowledged records of an idempotent producer are stored in order
+    record_order,        // the acknowledged records of an idempotent producer are in order; an upload has no gap
     refused_record,      // a record that HTTP reported as not committed is never stored
     wrong_record,        // a reader receives the stored records
     skipped_record,      // a reader or a group skips only trimmed records
@@ -60,6 +60,8 @@ public:
     std::string create_record(uint32_t client, bool is_idempotent, uint64_t padding_bytes);
     /// Checks an acknowledgment. `offset` is negative if the response has none.
     void on_acked(const std::string& partition, int64_t offset, const std::vector<std::string>& values);
+    /// Records that `value` may be stored only after `previous`, which precedes it in the body of an upload.
+    void on_follows(const std::string& value, const std::string& previous) { records_.at(value).previous = previous; }
     /// Records that `value` must never be stored.
     void on_refused(const std::string& value);
     /// Checks that a reader received the stored record, and returns the ID of the record's topic. If several topics
@@ -107,6 +109,7 @@ private:
         Instant created_at;
         bool is_idempotent, is_refused = false;
         std::vector<Location> copies = {};
+        std::string previous = {};  // see on_follows()
     };
     struct Token {
         bool is_valid = false;

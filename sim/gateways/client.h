@@ -113,6 +113,9 @@ std::unique_ptr<GatewayClient> make_http_appender(ClientContext& context, uint32
 /// condition, and to a topic of its own with conditions.
 std::unique_ptr<GatewayClient> make_http_list_appender(ClientContext& context, uint32_t number, std::string kept_topic,
                                                        std::string recreated_topic);
+/// Returns a client that uploads JSON lines whose topic changes among `topics`.
+std::unique_ptr<GatewayClient> make_http_uploader(ClientContext& context, uint32_t number,
+                                                  std::vector<std::string> topics);
 /// Returns a client that follows `topic`.
 std::unique_ptr<GatewayClient> make_http_reader(ClientContext& context, uint32_t number, std::string topic);
 

@@ -257,6 +257,67 @@ private:
     std::vector<Lane> lanes_;
 };
 
+/// Uploads lines for several topics, and checks the number of committed records that the gateway reports.
+class HttpUploader final : public HttpClient {
+public:
+    HttpUploader(ClientContext& context, uint32_t number, std::vector<std::string> topics)
+        : HttpClient(context, number, "uploader"), topics_(std::move(topics)) {
+        on_progress("upload", {});
+    }
+
+private:
+    struct Line {
+        std::string topic, value;
+    };
+
+    void reset() override {
+        HttpClient::reset();
+        resolve_target_.clear();
+    }
+
+    void send_next() override {
+        if (!resolve_target_.empty()) return send("GET", resolve_target_);
+
+        // Consecutive lines for one topic share a batch, so only the long uploads need several joined appends.
+        lines_.clear();
+        std::string body;
+        for (uint64_t count = random_.between(2, random_.chance(0.1) ? 250 : 6); count > 0; --count) {
+            const Line line{topics_[random_.below(topics_.size())], checker_.create_record(number_, true, 0)};
+            if (!lines_.empty()) checker_.on_follows(line.value, lines_.back().value);
+            body += fmt::format("{{\"topic\":\"{}\",\"data\":\"{}\"}}\n", line.topic, line.value);
+            lines_.push_back(line);
+        }
+        send("POST", "/v1/records?format=jsonl", std::move(body));
+    }
+
+    bool on_response(const fakes::FakeResponse& response) override {
+        const auto number = [&](const char* name) { return std::strtoull(response.value(name).c_str(), nullptr, 10); };
+        const int status = response.status;
+        if (!resolve_target_.empty()) {
+            resolve_target_.clear();
+            if (status == 200 && response.value("outcome") != "forgotten") check_prefix(number("committed"), 0);
+        } else if (status == 200) {
+            check_prefix(lines_.size(), 0);
+            on_progress("upload", checker_.created_at(lines_.front().value));
+        } else if (status != 0) {
+            check_prefix(number("committed"), number("unknown"));
+            if (status == 424) resolve_target_ = response.value("resolve").substr(sizeof "GET");
+        }
+        return status == 200;
+    }
+
+    void check_prefix(uint64_t committed, uint64_t unknown) {
+        for (size_t i = 0; i < lines_.size(); ++i) {
+            if (i < committed) checker_.on_acked(lines_[i].topic, -1, {lines_[i].value});
+            if (i >= committed + unknown) checker_.on_refused(lines_[i].value);
+        }
+    }
+
+    const std::vector<std::string> topics_;
+    std::vector<Line> lines_;     // of the latest upload
+    std::string resolve_target_;  // set after status 424
+};
+
 class HttpReader final : public HttpClient {
 public:
     HttpReader(ClientContext& context, uint32_t number, std::string topic)
@@ -321,6 +382,11 @@ std::unique_ptr<GatewayClient> make_http_appender(ClientContext& context, uint32
 std::unique_ptr<GatewayClient> make_http_list_appender(ClientContext& context, uint32_t number, std::string kept_topic,
                                                        std::string recreated_topic) {
     return std::make_unique<HttpListAppender>(context, number, std::move(kept_topic), std::move(recreated_topic));
+}
+
+std::unique_ptr<GatewayClient> make_http_uploader(ClientContext& context, uint32_t number,
+                                                  std::vector<std::string> topics) {
+    return std::make_unique<HttpUploader>(context, number, std::move(topics));
 }
 
 std::unique_ptr<GatewayClient> make_http_reader(ClientContext& context, uint32_t number, std::string topic) {

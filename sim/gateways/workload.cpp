@@ -85,6 +85,7 @@ GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& 
     add(make_http_appender, kRecreatedHttpTopic, !is_first_sequenced);
     add(make_http_reader, random_.chance(0.5) ? kKeptHttpTopic : kRecreatedHttpTopic);
     add(make_http_list_appender, kKeptHttpTopic, kRecreatedHttpTopic);
+    add(make_http_uploader, std::vector<std::string>{kKeptHttpTopic, kRecreatedHttpTopic, "imports"});
     add(make_kafka_admin);  // the last client gets the admin permission
 
     if (!knobs.cluster.use_tls) return;

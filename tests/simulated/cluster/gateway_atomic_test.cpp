@@ -251,6 +251,7 @@ TEST(SimGatewayAtomicLevel, SeveralTopicsNeedTheRaise) {
         EXPECT_EQ(outcome(refused) + " " + refused.value("hint"), "409 too_new raftctl feature raise");
     }
     EXPECT_EQ(world.post(record("a") + condition("a", 1)).value("first_lsn"), "1");
+    EXPECT_EQ(world.post(both + both, "").value("last_lsn"), "5") << "an ordinary upload needs no atomic append";
 
     world.connect_native(world.identity("ops", "admin"));
     ASSERT_TRUE(world.call("raise_feature {}").features().raised());

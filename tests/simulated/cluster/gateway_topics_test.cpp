@@ -168,6 +168,75 @@ TEST_F(SimGatewayTopics, AnUploadNeverContinuesInANewTopic) {
     EXPECT_EQ(other.get("/v1/records?topic=t&format=lines").body, "new\n");
 }
 
+/// Returns JSON lines whose data counts from `first` to before `end`, and which rotate through `topics` topics.
+std::string alternating_lines(int first, int end, int topics) {
+    std::string lines;
+    for (int i = first; i < end; ++i)
+        lines += "{\"topic\":\"t" + std::to_string(i % topics) + "\",\"data\":\"" + std::to_string(i) + "\"}\n";
+    return lines;
+}
+
+/// Returns the numbers from 0 to before `end`, one on each line.
+std::string counted_lines(int end) {
+    std::string lines;
+    for (int i = 0; i < end; ++i) lines += std::to_string(i) + "\n";
+    return lines;
+}
+
+// An upload that waited for each lookup or commit would take as long as a thousand appends.
+TEST_F(SimGatewayTopics, AnUploadSharesItsLookupsAndCommitsAmongTopics) {
+    gate.append("topic=warm", "connects to the leader");
+    Instant start = kernel.now();
+    for (int i = 0; i < 100; ++i) gate.append("topic=warm", "x");
+    const Duration hundred_appends = kernel.now() - start;
+
+    // The topics are new at first. Then the gateway has the IDs of deleted topics in its cache.
+    for (int round = 0; round < 2; ++round) {
+        start = kernel.now();
+        const FakeResponse& upload = gate.append("format=jsonl", alternating_lines(0, 1200, 300));
+        EXPECT_LT(kernel.now() - start, hundred_appends);
+        EXPECT_EQ(upload.value("count") + " " + upload.value("batches") + upload.value("topic"), "1200 1200");
+        EXPECT_EQ(other.get("/v1/records?format=lines&from=" + upload.value("first_lsn")).body, counted_lines(1200));
+        EXPECT_EQ(other.get("/v1/records?format=lines&topic=t7").body, "7\n307\n607\n907\n");
+        for (int i = 0; i < 300 && round == 0; ++i) other.call("DELETE", "/v1/topics/t" + std::to_string(i));
+    }
+}
+
+// Many appends are in flight when the leader refuses the first record for the deleted topic.
+TEST_F(SimGatewayTopics, AnUploadToManyTopicsEndsAtTheFirstRecordForADeletedOne) {
+    constexpr int kTopics = 100, kRecords = 20'000;
+    const FakeResponse& upload = gate.send("POST", "/v1/records?format=jsonl", alternating_lines(0, kRecords, kTopics),
+                                           {{"transfer-encoding", "chunked"}}, 8000);
+    run_until([&] { return raw(cluster.checker().committed_lsn_end()) > kTopics; });
+    other.recreate("t70", "new");
+    ASSERT_EQ(outcome(gate.wait(upload)), "422 partially_committed");
+    EXPECT_EQ(upload.value("cause") + " " + upload.value("topic") + upload.value("last_position"), "no_topic t70");
+
+    const int committed = std::stoi(upload.value("committed"));
+    EXPECT_EQ(committed % kTopics, 70);
+    std::string log = other.get("/v1/records?format=lines&from=1").body;
+    log.erase(log.find("new\n"), 4);
+    EXPECT_TRUE(log == counted_lines(committed));
+    EXPECT_EQ(other.get("/v1/records?format=lines&topic=t70").body, "new\n");
+}
+
+// The lookups run ahead of the commits, and share a request that fails as a whole.
+TEST_F(SimGatewayTopics, ARefusedNameEndsAnUploadOnlyAtItsLine) {
+    const std::string refused = "{\"topic\":\"b/../c\",\"data\":\"x\"}\n";
+    const FakeResponse& upload =
+        gate.append("format=jsonl", alternating_lines(0, 90, 3) + refused + alternating_lines(90, 99, 3));
+    EXPECT_EQ(outcome(upload) + " " + upload.value("committed"), "422 partially_committed 90") << upload.body;
+    EXPECT_EQ(other.get("/v1/records?format=lines&from=1").body, counted_lines(90));
+}
+
+// The output of a read has the bare name for partition 0, which is valid with a key until partition 1 exists.
+TEST_F(SimGatewayTopics, AnUploadCreatesAPartitionAfterItsTopic) {
+    const FakeResponse& upload = gate.append("format=jsonl", R"({"topic":"t","key":"a","data":"0"})"
+                                                             "\n"
+                                                             R"({"topic":"t:1","key":"b","data":"1"})");
+    EXPECT_EQ(upload.value("count"), "2") << upload.body;
+}
+
 TEST_F(SimGatewayTopics, ANumberedRetrySucceedsAfterTheDeletion) {
     const std::string id = gate.append("topic=t", "a").value("topic_id");
     const FakeResponse& producer = gate.call("POST", "/v1/producers");

@@ -183,9 +183,12 @@ BackupContents grown_backup_files(uint64_t rounds, uint32_t added_archives) {
     return snapshot::backup_files(files, "/member");
 }
 
-Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents,
-                                const BackupDirWriter::History& history = {}) {
-    BackupDirWriter writer(files, "/backup", {[](uint64_t) { return Result<void>(); }, [](LogTime) { return true; }});
+BackupDirWriter::Checks passing_checks() {
+    return {[](uint64_t) { return Result<void>(); }, [](LogTime) { return true; }};
+}
+
+Result<void> save_with(BackupDirWriter& writer, const BackupContents& contents,
+                       const BackupDirWriter::History& history = {}) {
     TRY_VOID(writer.open(std::nullopt, [] { return true; }));
     writer.set_history(history);
     for (const auto& [name, content] : contents) {
@@ -194,6 +197,12 @@ Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents
         TRY_VOID(writer.write(as_bytes(content)));
     }
     return writer.finish();
+}
+
+Result<void> save_into_test_dir(io::Files& files, const BackupContents& contents,
+                                const BackupDirWriter::History& history = {}) {
+    BackupDirWriter writer(files, "/backup", passing_checks());
+    return save_with(writer, contents, history);
 }
 
 /// Verifies the backup directory and returns the content of CURRENT, or the error message if the backup is unusable.
@@ -228,6 +237,74 @@ TEST(BackupDir, FollowsTheRoundsOfCleaningOnlyForward) {
     ASSERT_FALSE(returned);
     EXPECT_EQ(returned.error().code, Errc::unavailable);
     EXPECT_EQ(verified_current_line(files), fast.front().second);
+}
+
+/// A backup of 90 archives that is too large for one save to check, because the minimum share is one byte.
+struct LargeBackupDir : ::testing::Test {
+    struct Save {
+        size_t corruptions;
+        bool is_fully_checked;
+    };
+    LargeBackupDir() {
+        for (const auto& file : contents)
+            if (snapshot::is_archive_name(file.first)) archives.push_back(file);
+        EXPECT_TRUE(save().is_fully_checked);
+    }
+
+    Save save(uint64_t share_bytes_min = 1) {
+        BackupDirWriter::Checks checks = passing_checks();
+        checks.share_bytes_min = share_bytes_min;
+        BackupDirWriter writer(files, "/backup", checks);
+        EXPECT_TRUE(save_with(writer, contents));
+        return {writer.corruptions().size(), writer.checked_bytes() == writer.archive_bytes()};
+    }
+    /// Flips a bit in the first frame of an archive, or in its footer.
+    void corrupt(size_t archive, bool in_footer = false) {
+        auto [name, content] = archives.at(archive);
+        content[in_footer ? content.size() - 1 : 20] ^= 1;
+        snapshot::put_file(files, "/backup/" + name, content);
+    }
+
+    const BackupContents contents = grown_backup_files(1, 90);
+    BackupContents archives;
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files{storage};
+};
+
+TEST_F(LargeBackupDir, SaveReadsAShareOfTheFrames) {
+    size_t frame_reads = 0;
+    storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
+        frame_reads += call.op == sim::DiskOp::read && call.offset == 0 && call.path.ends_with(".zst");
+        return sim::DiskFault{};
+    };
+    EXPECT_FALSE(save().is_fully_checked);
+    EXPECT_GT(frame_reads, 0u);
+    EXPECT_LT(frame_reads, archives.size() / 10);
+}
+
+TEST_F(LargeBackupDir, RotationReachesEveryArchiveInThirtySaves) {
+    for (const size_t archive : {size_t{0}, archives.size() / 2, archives.size() - 1}) {
+        corrupt(archive);
+        int saves = 1;
+        while (saves <= 30 && save().corruptions == 0) ++saves;
+        EXPECT_LE(saves, 30) << archive;
+        EXPECT_TRUE(open_backup_dir(files, "/backup").value().verify());
+    }
+}
+
+TEST_F(LargeBackupDir, EverythingIsCheckedIfTheBackupIsSmallOrInDoubt) {
+    corrupt(10);
+    corrupt(50);
+    EXPECT_EQ(save(UINT32_MAX).corruptions, 2u);
+
+    corrupt(10);
+    corrupt(50, true);
+    EXPECT_EQ(save().corruptions, 2u) << "one corrupt index casts doubt on all archives";
+
+    corrupt(10);
+    corrupt(50);
+    ASSERT_EQ(files.remove("/backup/check-position").error, 0);
+    EXPECT_EQ(save().corruptions, 2u);
 }
 
 TEST(BackupDir, KeepsBackupIfSnapshotIsOlderDifferentOrCorrupt) {

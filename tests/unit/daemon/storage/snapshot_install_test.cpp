@@ -82,6 +82,25 @@ TEST(SnapshotInstall, RejectsSnapshotOfDifferentLog) {
     }
 }
 
+// One request at a time would take a round trip for each file, however small.
+TEST(SnapshotInstall, RequestsSmallFilesTogether) {
+    for (const bool loses_file : {false, true}) {
+        FakeSources sources;
+        sources.harness.options.transfer_chunk_bytes = 1u << 20;
+        begin_install(sources);
+        std::vector<Instant> requested_at;
+        sources.edit_reply = [&](InstallReply& reply) {
+            if (reply.name.empty()) return;
+            requested_at.push_back(sources.harness.kernel.now());
+            if (loses_file && requested_at.size() == 3) reply.refuse();
+        };
+
+        expect_installed(sources);
+        ASSERT_EQ(requested_at.size(), loses_file ? 6u : 4u);  // the state and three archives
+        EXPECT_EQ(requested_at[0], requested_at[3]);
+    }
+}
+
 // A large file is verified in pieces, and only the last piece reveals the hash mismatch.
 TEST(SnapshotInstall, RejectsLargeStateFileWithWrongHash) {
     FakeSources sources;
