@@ -11,6 +11,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         erasure.cpp
         lookups.cpp
         member_list.cpp
+        operations.cpp
         part_encoder.cpp
         partitions.cpp
         requests.cpp

@@ -1,4 +1,4 @@
-// Client: stores and loads a checkpoint in one call, on top of the transfers in requests.cpp. No call succeeds before
+// Client: stores and loads a checkpoint in one call, on top of the transfers in operations.h. No call succeeds before
 // the bytes in the cluster have matched their SHA-256. Everything runs on the caller's thread.
 //
 // Files are accessed directly instead of through io::Files, whose failed sync would terminate the application.
@@ -14,6 +14,8 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "client/client_impl.h"
+#include "client/operations.h"
 
 namespace raftd {
 namespace client {
@@ -65,19 +67,33 @@ const Checkpoint* newest_checkpoint(const std::vector<Checkpoint>& checkpoints) 
     return newest;
 }
 
-Result<void> download_verified(Client& client, std::string_view name, const Checkpoint& checkpoint,
-                               const std::function<Result<void>(ByteView)>& write) {
-    Sha256Hasher hasher;
-    TRY_VOID(client.get_checkpoint(name, checkpoint, [&](ByteView bytes) {
-        hasher.add(bytes);
-        return write(bytes);
-    }));
+Result<void> download_verified(Client& client, const Checkpoint& checkpoint, const ByteSink& write) {
+    return download_verified(*Internals::of(client), checkpoint, write);
+}
 
-    if (hasher.finish() == checkpoint.sha256) return {};
-    return error(Errc::damaged,
-                 "the checkpoint for LSN " + std::to_string(raw(checkpoint.upto)) +
-                     " does not match its SHA-256 checksum: it was corrupted before it was uploaded",
-                 "store a checkpoint for a later LSN");
+Result<std::optional<Checkpoint>> download_newest(Client& client, std::string_view name,
+                                                  const std::function<Result<void>(const Checkpoint&)>& download) {
+    constexpr int kAttemptsMax = 5;  // each repetition means that a checkpoint was dropped during its download
+    for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
+        // A replica stores a checkpoint before it trims. In this order, a trim is never seen without its checkpoint.
+        TRY(log, query_log(*Internals::of(client), LogDetail::none));
+        TRY(checkpoints, client.checkpoints(name));
+        const Checkpoint* newest = newest_checkpoint(checkpoints);
+
+        // Without a checkpoint, only the complete log yields the state.
+        if (newest == nullptr && log->first_lsn() <= 1) return std::optional<Checkpoint>();
+        if (newest == nullptr)
+            return error(Errc::not_found,
+                         "there is no checkpoint, and the records before LSN " + std::to_string(log->first_lsn()) +
+                             " were trimmed",
+                         "store a checkpoint from a replica that has read the trimmed records");
+
+        const Result<void> downloaded = download(*newest);
+        if (downloaded) return std::optional(*newest);
+        if (downloaded.error().code != Errc::not_found) return downloaded.error();
+    }
+    return error(Errc::unavailable, "cannot load a checkpoint: each one was dropped before its download had finished",
+                 "store checkpoints less often");
 }
 
 }  // namespace client
@@ -145,7 +161,7 @@ private:
 Result<Checkpoint> upload_verified(Client& client, std::string_view name, Lsn upto, uint64_t size, const Sha256& sha256,
                                    const std::function<Result<void>(MutableBytes)>& read) {
     TRY(stored, client.put_checkpoint(name, upto, size, sha256, read));
-    const auto verified = client::download_verified(client, name, stored, [](ByteView) { return Result<void>(); });
+    const auto verified = client::download_verified(client, stored, [](ByteView) { return Result<void>(); });
     if (verified) return stored;
 
     // These two codes would claim that the call had no effect.
@@ -153,33 +169,6 @@ Result<Checkpoint> upload_verified(Client& client, std::string_view name, Lsn up
     const bool is_outage = cause.code == Errc::unreachable || cause.code == Errc::unavailable;
     return wrap_error(cause, is_outage ? Errc::unknown : cause.code,
                       "the checkpoint was stored, but could not be verified: " + cause.message, cause.hint);
-}
-
-/// Calls `download` with the newest checkpoint, and returns that checkpoint. Starts over if `download` fails with
-/// `not_found`. No error has Reason::trimmed, because a replica that reloads for that reason would never stop.
-Result<std::optional<Checkpoint>> download_newest(Client& client, std::string_view name,
-                                                  const std::function<Result<void>(const Checkpoint&)>& download) {
-    constexpr int kAttemptsMax = 5;  // each repetition means that a checkpoint was dropped during its download
-    for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
-        // A replica stores a checkpoint before it trims. In this order, a trim is never seen without its checkpoint.
-        TRY(log, client.retention());
-        TRY(checkpoints, client.checkpoints(name));
-        const Checkpoint* newest = client::newest_checkpoint(checkpoints);
-
-        // Without a checkpoint, only the complete log yields the state.
-        if (newest == nullptr && log.first_lsn <= Lsn{1}) return std::optional<Checkpoint>();
-        if (newest == nullptr)
-            return error(Errc::not_found,
-                         "there is no checkpoint, and the records before LSN " + std::to_string(raw(log.first_lsn)) +
-                             " were trimmed",
-                         "store a checkpoint from a replica that has read the trimmed records");
-
-        const Result<void> downloaded = download(*newest);
-        if (downloaded) return std::optional(*newest);
-        if (downloaded.error().code != Errc::not_found) return downloaded.error();
-    }
-    return error(Errc::unavailable, "cannot load a checkpoint: each one was dropped before its download had finished",
-                 "store checkpoints less often");
 }
 
 }  // namespace
@@ -206,23 +195,22 @@ Result<std::optional<CheckpointData>> Client::load_checkpoint(std::string_view n
     std::string data;
     const auto download = [&](const Checkpoint& checkpoint) {
         data.clear();  // an earlier attempt may have left a part of another checkpoint
-        return client::download_verified(*this, name, checkpoint, [&](ByteView bytes) {
+        return client::download_verified(*this, checkpoint, [&](ByteView bytes) {
             data += as_text(bytes);
             return Result<void>();
         });
     };
 
-    TRY(loaded, download_newest(*this, name, download));
+    TRY(loaded, client::download_newest(*this, name, download));
     if (!loaded) return std::optional<CheckpointData>();
     return std::optional(CheckpointData{loaded->upto, std::move(data)});
 }
 
 Result<std::optional<Checkpoint>> Client::load_checkpoint_file(std::string_view name, const std::string& path) {
-    return download_newest(*this, name, [&](const Checkpoint& checkpoint) -> Result<void> {
+    return client::download_newest(*this, name, [&](const Checkpoint& checkpoint) -> Result<void> {
         ReplacementFile file(path);
         TRY_VOID(file.create());
-        TRY_VOID(
-            client::download_verified(*this, name, checkpoint, [&](ByteView bytes) { return file.append(bytes); }));
+        TRY_VOID(client::download_verified(*this, checkpoint, [&](ByteView bytes) { return file.append(bytes); }));
         return file.commit();
     });
 }

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "client/admin.h"
+#include "client/leader.h"
 #include "client/lookups.h"
 #include "client/runner.h"
 #include "client/session/session.h"
@@ -62,10 +63,10 @@ struct Internals {
 }  // namespace client
 
 /// The state that a Client shares with its tails. The functions that enter `use_check` say so.
-struct Client::Impl {
+struct Client::Impl final : client::Leader {
     Impl(std::unique_ptr<client::Runner> the_runner, client::SessionOptions options)
         : runner(std::move(the_runner)), session(runner->network(), runner->clock(), std::move(options)) {}
-    ~Impl();
+    ~Impl() override;
 
     Instant now() { return runner->clock().now(); }
     Duration timeout() const { return session.options().timeout; }
@@ -102,8 +103,17 @@ struct Client::Impl {
         pump_until_stalled(timeout(), progress_at, [&] { return done() || pool.fatal_error(); });
     }
 
+    Result<client::ReadAllowance> reserve_read(uint64_t window_bytes) override {
+        return client::ReadAllowance{window_bytes};
+    }
+    client::Session& borrow_session() override { return session; }
+
     // The following functions enter `use_check`.
 
+    Result<client::LeaderResponse> call(std::string request, client::Authority /*authority*/) override {
+        return call_leader(std::move(request));
+    }
+    Result<void> wait_until(const std::function<bool()>& is_done) override;
     /// Implements Client::poll(), and stores the outcomes in `reported_appends`.
     void poll(Duration wait);
     /// Blocks for at most `wait` until a handshake with any member has completed.

@@ -1,9 +1,7 @@
 #include "client/lookups.h"
 
-#include "base/bare_name.h"
 #include "client/client_impl.h"
-#include "client/session/locator.h"
-#include "proto/control.pb.h"
+#include "client/operations.h"
 
 namespace raftd {
 
@@ -16,47 +14,14 @@ Result<Position> Client::locate(Location location, const Scope& topic) {
 
 namespace raftd::client {
 
-Result<TopicInfo> find_topic(Client& client, const Scope& scope) {
-    TRY(topic, client.topic(scope.text()));
-    if (scope.id() != kNoTopic && scope.id() != topic.id) return wrong_topic_id_error(scope.name(), scope.id());
-    TRY_VOID(check_bare_name(scope, topic.has_partitions));
-    return topic;
-}
+Result<TopicInfo> find_topic(Client& client, const Scope& scope) { return find_topic(*Internals::of(client), scope); }
 
 Result<Start> find_start(Client& client, const Location& location, const Scope& scope) {
     TRY_VOID(check_location(location, scope));
-    if (location.number() && !scope.is_pattern()) return Start{*location.number()};
-
-    // The leader reports the extent of the scope. Some locations follow from it, and the locator reads to find the
-    // others.
-    Scope found = scope;
-    Locator::Extent extent;
-    if (scope.is_topic()) {
-        TRY(info, find_topic(client, scope));
-        found = info.scope();
-        extent.end = info.next_position;
-    } else {
-        pb::Request request;
-        request.mutable_retention();  // Client::retention() would also make the leader visit the topics of all rules
-        TRY(log, Internals::of(client)->call_retention(request));
-        extent = {Position{log->first_lsn()}, Position{log->last_lsn() + 1}};
-    }
-
-    Client::Impl& impl = *Internals::of(client);
-    const auto use = impl.use_check.enter();
-    Locator locator(impl.session, found, location, extent, {});
-    while (!locator.poll() && !impl.is_canceled())
-        impl.pump_until(kCancelPollInterval, [&] { return locator.poll().has_value(); });
-    TRY(position, locator.poll().value_or(error(Errc::unavailable, "the request was canceled")));
-    return Start{position, locator.accepted_loss(), locator.as_of()};
+    return find_start(*Internals::of(client), location, scope);
 }
 
-Result<Start> find_hold_start(Client& client) {
-    pb::Request request;
-    request.mutable_retention();
-    TRY(log, Internals::of(client)->call_retention(request));
-    return Start{Position{log->gapless_lsn()}};
-}
+Result<Start> find_hold_start(Client& client) { return find_hold_start(*Internals::of(client)); }
 
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position) {
     const Location location = in_scope(position, scope);

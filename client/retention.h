@@ -1,6 +1,6 @@
 // The decisions about deletion that Client, raftctl and the gateway share, so that every interface gives the same
 // result: a trim that removes less than it was asked to is an error, and an absent limit means forever.
-// Only request_trim() performs I/O. Read next: client/requests.cpp, which sends the requests.
+// Only request_trim() performs I/O. Read next: client/operations.h, which sends the requests.
 #pragma once
 
 #include <string>

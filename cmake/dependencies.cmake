@@ -1,7 +1,8 @@
 # Finds the third-party libraries. On Debian 12 and 13, scripts/setup installs all of them.
 find_package(Threads REQUIRED)
 find_package(PkgConfig REQUIRED)
-find_package(Boost 1.81 CONFIG REQUIRED)
+set(Boost_USE_STATIC_LIBS ON)  # Only the gateway links Boost.Context, and it must run without Boost.
+find_package(Boost 1.81 CONFIG REQUIRED COMPONENTS context)
 find_package(CLI11 CONFIG REQUIRED)
 find_package(fmt 9.1 CONFIG REQUIRED)
 find_package(nlohmann_json REQUIRED)

@@ -20,9 +20,9 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         http/checkpoint_handler.cpp
         http/control_handler.cpp
         http/erase_handler.cpp
+        http/fiber_handler.cpp
         http/headers.cpp
         http/middleware.cpp
-        http/partition_deletion_handler.cpp
         http/producer_handler.cpp
         http/read_handler.cpp
         http/read_query.cpp
@@ -47,10 +47,12 @@ raftd_add_library(raftd_gateway PCH raftd_proto_pch
         kafka/messages.cpp
         kafka/produce_requests.cpp
         kafka/record_batch.cpp
+        kafka/task.cpp
         kafka/topic_config.cpp
         kafka/topic_requests.cpp
         member_files.cpp
     LINK raftd_client raftd_view raftd_conf fmt::fmt raftd_sha256 PkgConfig::KAFKA_CODECS Snappy::snappy)
+target_link_libraries(raftd_gateway PRIVATE Boost::context)
 
 raftd_add_program(raftgate LINK raftd_gateway raftd_asio raftd_argument_parser)
 

@@ -116,10 +116,10 @@ void report_transfer_progress(const Context& context, uint64_t& transferred, uin
 }
 
 /// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
-Result<void> download_verified(const Context& context, Client& client, std::string_view name,
-                               const Checkpoint& checkpoint, const std::function<Result<void>(ByteView)>& write) {
+Result<void> download_verified(const Context& context, Client& client, const Checkpoint& checkpoint,
+                               const std::function<Result<void>(ByteView)>& write) {
     uint64_t fetched = 0;
-    return client::download_verified(client, name, checkpoint, [&](ByteView bytes) -> Result<void> {
+    return client::download_verified(client, checkpoint, [&](ByteView bytes) -> Result<void> {
         if (is_interrupted()) return interrupted_error();
         report_transfer_progress(context, fetched, bytes.size(), checkpoint.size);
         return write(bytes);
@@ -138,11 +138,17 @@ Result<void> download_checkpoint(const Context& context, Client& client, const C
         file.emplace(std::move(writer));
     }
 
-    TRY_VOID(download_verified(context, client, options.name, checkpoint, [&](ByteView bytes) -> Result<void> {
-        if (!file && !write_stdout(as_text(bytes))) return error(Errc::closed, "standard output is closed");
-        return file ? file->append(bytes) : Result<void>();
-    }));
-    return file ? file->commit() : Result<void>();
+    bool has_output = false;
+    const auto downloaded = download_verified(context, client, checkpoint, [&](ByteView bytes) -> Result<void> {
+        if (file) return file->append(bytes);
+        has_output = true;
+        return write_stdout(as_text(bytes)) ? Result<void>() : error(Errc::closed, "standard output is closed");
+    });
+
+    // The code `not_found` starts another download, whose bytes would follow those that were already printed.
+    if (!downloaded && downloaded.error().code == Errc::not_found && has_output)
+        return error(Errc::unavailable, "the checkpoint was dropped while it was being read", "run the command again");
+    return downloaded && file ? file->commit() : downloaded;
 }
 
 /// Only the application knows which records its state includes. A location that the cluster evaluates could cover more
@@ -162,10 +168,10 @@ std::string describe_stored(const Checkpoint& checkpoint) {
 
 /// Trims the records that the stored `checkpoint` covers. A hold that stops the trim early is not an error, because
 /// holds and checkpoints are used together.
-Result<Report> trim_covered_records(const Context& context, Client& client, std::string_view name,
-                                    const Checkpoint& checkpoint, const Result<TrimEffect>& effect) {
+Result<Report> trim_covered_records(const Context& context, Client& client, const Checkpoint& checkpoint,
+                                    const Result<TrimEffect>& effect) {
     // The records cannot be brought back, so first read back the bytes that will replace them.
-    const auto verified = download_verified(context, client, name, checkpoint, [](ByteView) { return Result<void>(); });
+    const auto verified = download_verified(context, client, checkpoint, [](ByteView) { return Result<void>(); });
     if (!verified) return explain_failure(verified.error(), "the checkpoint was stored, but nothing was trimmed: ");
 
     const auto trimmed = trim_as_previewed(client, checkpoint.upto + 1, effect);
@@ -209,7 +215,7 @@ Result<Report> checkpoint_put(const Context& context, const CheckpointOptions& o
     // An upload can be repeated, so after an interrupt its unknown outcome needs no message.
     if (!stored) return is_interrupted() ? interrupted_error() : stored.error();
 
-    if (options.trim) return trim_covered_records(context, client, options.name, *stored, effect);
+    if (options.trim) return trim_covered_records(context, client, *stored, effect);
     return Report(checkpoint_to_json(*stored)).note(describe_stored(*stored), Formats::all);
 }
 
@@ -231,36 +237,25 @@ Result<void> check_download_target(const Context& context, const CheckpointOptio
     return check_not_mounted(path, options.file);
 }
 
-/// Returns the error for a log that has no checkpoint and starts at `first_lsn`.
-Error no_checkpoint_error(Lsn first_lsn) {
-    if (first_lsn <= Lsn{1}) return error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
-
-    // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
-    return error(Errc::not_found,
-                 fmt::format("there is no checkpoint, and the records before LSN {} were trimmed", first_lsn),
-                 "run raftctl checkpoint put FILE --name NAME --upto LSN from an application instance that has "
-                 "read the trimmed records");
-}
-
 Result<Report> checkpoint_get(const Context& context, const CheckpointOptions& options) {
     const DataOutputGuard guard(options.file == "-");
     TRY_VOID(proto::check_checkpoint_name(options.name));
     TRY_VOID(check_download_target(context, options));
     TRY(connection, connect(context));
-    Client& client = connection.client;
 
-    TRY(checkpoints, client.checkpoints(options.name));
-    const Checkpoint* newest = newest_checkpoint(checkpoints);
-    if (newest == nullptr) {
-        TRY(retention, client.retention());
-        return no_checkpoint_error(retention.first_lsn);
-    }
-
-    const Result<void> downloaded = download_checkpoint(context, client, *newest, options);
+    auto downloaded = client::download_newest(connection.client, options.name, [&](const Checkpoint& checkpoint) {
+        return download_checkpoint(context, connection.client, checkpoint, options);
+    });
     if (!downloaded && is_interrupted()) return interrupted_error();
     // A reader such as `head` may close the pipe. The framework reports any other failure to write.
     if (!downloaded && downloaded.error().code == Errc::closed) return Report();
-    TRY_VOID(downloaded);
+    // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
+    if (!downloaded && downloaded.error().code == Errc::not_found)
+        return error(Errc::not_found, downloaded.error().message,
+                     "run raftctl checkpoint put FILE --name NAME --upto LSN from an application instance that has "
+                     "read the trimmed records");
+    TRY(newest, std::move(downloaded));
+    if (!newest) return error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
 
     // The report is printed after the guard has ended, so this note cannot be part of it.
     const std::string next_step = add_cluster_flag(context, fmt::format("raftctl tail --from {} -f", newest->upto + 1));

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "gateway/backend/fiber.h"
 #include "io/http.h"
 #include "proto/gateways.h"
 
@@ -15,6 +16,8 @@ namespace {
 /// requests. The rest is for the gateway's own requests, such as its lookup of topic IDs.
 constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kListsMax = 1;
 constexpr uint64_t kProducerQueriesMax = 28, kCallerProducerQueriesMax = 24;
+/// A few requests with a stack wait for something other than a query.
+constexpr uint64_t kCallerStacksMax = kCallerQueriesMax + 4;
 /// An overdraft holds at most a partial record, the previous record, and a batch of empty records with their offsets.
 constexpr uint64_t kOverdraftMib = 4;
 /// A request needs a few turns, so one busy caller delays the requests of others by a few times kCallerTimePerTurn.
@@ -50,10 +53,11 @@ constexpr BudgetRow kBudgetRows[] = {
     {&MemoryBudget::upload_bytes, 4, 23},
     {&MemoryBudget::overdraft_bytes, 2 * kOverdraftMib, 4 * kOverdraftMib},
     // A single reader and a single response are never refused, so the minimum covers the largest of each.
-    {&MemoryBudget::download_bytes, 23, 31},
-    {&MemoryBudget::append_bytes, 3, 15},
+    {&MemoryBudget::download_bytes, 23, 29},
+    {&MemoryBudget::append_bytes, 2, 13},
     {&MemoryBudget::broadcast_bytes, 2, 6},
     {&MemoryBudget::topic_cache_bytes, 0, 2},
+    {&MemoryBudget::stack_bytes, 1, 4},
     // The last kKafkaRows apply only to a gateway with a Kafka listener.
     {&MemoryBudget::kafka_state_bytes, 2, 14},
     {&MemoryBudget::compressed_bytes, 0, 2},
@@ -99,7 +103,7 @@ Quotas::Pools Quotas::make_pools(const conf::GatewaySettings& settings, Delays& 
             // One caller can reach the documented limits. The seventh beyond them is for other callers.
             pool_of({"groups", proto::kGroupsMax * 8 / 7 + 1, 7}, proto::kGroupsMax),
             pool_of({"group_members", proto::kGroupMembersMax * 8 / 7 + 1, 7}, proto::kGroupMembersMax),
-            pool_of({"turns"}, 0)};
+            pool_of({"stacks", budget.stack_bytes / Fiber::kStackBytes, 3}, kCallerStacksMax), pool_of({"turns"}, 0)};
 }
 
 bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }

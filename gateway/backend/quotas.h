@@ -34,7 +34,8 @@ enum class Resource : uint8_t {
     kafka_state_bytes,  // consumer groups, and the state of producers and readers that Kafka connections keep
     groups,             // consumer groups, by the caller that created them
     group_members,
-    turns,  // is never held, but has a queue; see Quotas::Usage::acquire_turn()
+    stacks,  // of fibers, each with Fiber::kStackBytes
+    turns,   // is never held, but has a queue; see Quotas::Usage::acquire_turn()
 };
 
 /// Divides memory_bytes_max among everything in the gateway that needs memory, according to the table in quotas.cpp.
@@ -52,6 +53,7 @@ struct MemoryBudget {
     uint64_t append_bytes = 0;       // for unsequenced batches, which can outlive their requests
     uint64_t broadcast_bytes = 0;    // for TailFanout
     uint64_t topic_cache_bytes = 0;  // for the IDs of topic names
+    uint64_t stack_bytes = 0;        // see Resource::stacks
     uint64_t kafka_state_bytes = 0;  // see Resource::kafka_state_bytes; 0 without a Kafka listener
     uint64_t compressed_bytes = 0;   // for kafka::BatchCompressor; 0 without a Kafka listener
 };
@@ -79,7 +81,7 @@ public:
     std::vector<LimitUsage> limits() const;
 
 private:
-    static constexpr size_t kResources = 11;
+    static constexpr size_t kResources = 12;
     struct Account {
         uint64_t held(size_t index) const { return claims[index] ? claims[index]->amount() : 0; }
 

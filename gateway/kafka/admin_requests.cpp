@@ -1,11 +1,12 @@
 // The requests that change topics, their settings and their records, and DescribeConfigs. Each item of a request is
 // handled after the previous one, and is checked for permission before anything is revealed about its topic.
 //
-// Read next: topic_config.h, which translates the settings.
+// The handlers run as tasks (task.h). Read next: topic_config.h, which translates the settings.
 #include "base/format.h"
+#include "client/decode.h"
 #include "client/partitions.h"
 #include "gateway/kafka/brokers.h"
-#include "gateway/kafka/exchange.h"
+#include "gateway/kafka/task.h"
 
 namespace raftd::gateway::kafka {
 namespace {
@@ -19,14 +20,14 @@ static_assert(Codec::kElementsMax * kResultBytesMax + Codec::kStringBytesMax < k
 constexpr uint32_t kRequestedFactorMax = 9;
 constexpr const char* kNoPlacement = "replicas cannot be assigned, because every member stores every partition";
 
-/// Receives the outcome of one item of a request.
-using Completion = std::function<void(const Failure&)>;
+template <class Value>
+Failure to_failure(const Result<Value>& result) {
+    return result ? Failure() : admin_failure(result.error());
+}
 
-/// Sends `request` to the leader on behalf of the client, and calls `then` with the outcome.
-void execute(Exchange& exchange, const pb::Request& request, Completion then) {
-    exchange.query(exchange.on_behalf(request), [then = std::move(then)](const QueryResult& result) {
-        then(result ? Failure() : admin_failure(result.error()));
-    });
+/// Sends `request` to the leader on behalf of the client, and returns the outcome.
+Failure execute(Task& task, const pb::Request& request) {
+    return to_failure(task.query(task.exchange.on_behalf(request)));
 }
 
 ClusterFacts make_cluster_facts(const Exchange& exchange, const pb::RetentionInfo& log) {
@@ -34,31 +35,26 @@ ClusterFacts make_cluster_facts(const Exchange& exchange, const pb::RetentionInf
             replication_factor_of(0, exchange.backend.registration.lease())};
 }
 
-void query_cluster_facts(Exchange& exchange, std::function<void(const Result<ClusterFacts>&)> then) {
-    pb::Request request;
-    request.mutable_retention();
-    exchange.query(request, [&exchange, then = std::move(then)](const QueryResult& log) {
-        if (!log) return then(log.error());
-        then(make_cluster_facts(exchange, (*log)->retained()));
-    });
+Result<ClusterFacts> query_cluster_facts(Task& task) {
+    TRY(log, client::query_log(task, client::LogDetail::none, client::Authority::program));
+    return make_cluster_facts(task.exchange, *log);
 }
 
-/// Calls `proceed` with the current state of the topic `name` if the topic exists, is not kAllTopic, and the client has
-/// the admin permission on it. Otherwise calls `fail`.
-void find_changeable(Exchange& exchange, const std::string& name, const Completion& fail,
-                     std::function<void(const TopicListing&)> proceed) {
+/// Returns the current state of the topic `name` if the topic exists, is not kAllTopic, and the client has the admin
+/// permission on it.
+boost::system::result<TopicListing, Failure> find_changeable(Task& task, const std::string& name) {
+    Exchange& exchange = task.exchange;
     if (!exchange.may(Permission::admin, name))
-        return fail({ErrorCode::topic_authorization_failed,
-                     "the client and the gateway need the admin permission; hint: the gateway gets it from raftctl "
-                     "tls gateway MEMBER --permissions admin"});
-    if (name == kAllTopic) return fail({ErrorCode::invalid_topic, "__all is the entire log; change it with raftctl"});
+        return Failure{ErrorCode::topic_authorization_failed,
+                       "the client and the gateway need the admin permission; hint: the gateway gets it from raftctl "
+                       "tls gateway MEMBER --permissions admin"};
+    if (name == kAllTopic) return Failure{ErrorCode::invalid_topic, "__all is the entire log; change it with raftctl"};
 
     exchange.release_listings();  // those of the previous item
-    exchange.look_up({name}, [name, fail, proceed = std::move(proceed)](const Result<TopicListing>& listing) {
-        if (!listing) return fail(admin_failure(listing.error()));
-        if (listing->topics.contains(name)) return proceed(*listing);
-        fail({ErrorCode::unknown_topic_or_partition, "the topic does not exist"});
-    });
+    Result<TopicListing> listing = task.look_up({name});
+    if (!listing) return admin_failure(listing.error());
+    if (listing->topics.contains(name)) return std::move(*listing);
+    return Failure{ErrorCode::unknown_topic_or_partition, "the topic does not exist"};
 }
 
 // Settings
@@ -146,50 +142,44 @@ DescribedConfigs describe_resource(const Exchange& exchange, const DescribeConfi
 
 /// What the items of AlterConfigs and IncrementalAlterConfigs have in common.
 struct Alteration {
-    IncrementalAlterConfigsRequest request;
+    bool only_validates;
     Unnamed unnamed;
     Result<ClusterFacts> cluster;
-    AlterConfigsResponse response = {};
 };
 
-void alter_resource(Exchange& exchange, const Alteration& alteration,
-                    const IncrementalAlterConfigsRequest::Item& resource, const Completion& then) {
-    if (resource.type != ResourceType::topic && !exchange.may(Permission::admin))
-        return then({ErrorCode::cluster_authorization_failed, "the admin permission is required"});
+Failure alter_resource(Task& task, const Alteration& alteration, const IncrementalAlterConfigsRequest::Item& resource) {
+    if (resource.type != ResourceType::topic && !task.exchange.may(Permission::admin))
+        return {ErrorCode::cluster_authorization_failed, "the admin permission is required"};
     if (resource.type != ResourceType::topic)
-        return then({ErrorCode::invalid_request, "only the settings of topics can be changed; use raftctl for others"});
+        return {ErrorCode::invalid_request, "only the settings of topics can be changed; use raftctl for others"};
 
-    find_changeable(exchange, resource.name, then, [&, then](const TopicListing& listing) {
-        const StoredConfig config = listing.config_of(resource.name);
-        if (!alteration.cluster) return then(admin_failure(alteration.cluster.error()));
+    TRY(listing, find_changeable(task, resource.name));
+    const StoredConfig config = listing.config_of(resource.name);
+    if (!alteration.cluster) return admin_failure(alteration.cluster.error());
 
-        pb::Request request;
-        pb::ChangeSettings& change = *request.mutable_change_settings();
-        change.set_topic(raw(listing.find(resource.name, 0)->id));
-        change.set_only_validates(alteration.request.only_validates);
-        const Failure failure =
-            plan_edits(resource.configs, alteration.unnamed, config, *alteration.cluster, *change.mutable_settings());
+    pb::Request request;
+    pb::ChangeSettings& change = *request.mutable_change_settings();
+    change.set_topic(raw(listing.find(resource.name, 0)->id));
+    change.set_only_validates(alteration.only_validates);
+    Failure failure =
+        plan_edits(resource.configs, alteration.unnamed, config, *alteration.cluster, *change.mutable_settings());
 
-        // MirrorMaker periodically repeats the settings of every topic, which must not write to the log.
-        if (failure.code != ErrorCode::none || config.contains(change.settings())) return then(failure);
-        execute(exchange, request, then);
-    });
+    // MirrorMaker periodically repeats the settings of every topic, which must not write to the log.
+    if (failure.code != ErrorCode::none || config.contains(change.settings())) return failure;
+    return execute(task, request);
 }
 
 void alter_configs(Exchange& exchange, IncrementalAlterConfigsRequest request, Unnamed unnamed) {
-    query_cluster_facts(
-        exchange, [&exchange, request = std::move(request), unnamed](const Result<ClusterFacts>& cluster) mutable {
-            const auto state = std::make_shared<Alteration>(Alteration{std::move(request), unnamed, cluster});
-            const auto alter = [&exchange, state](size_t index, Exchange::Continuation next) {
-                const auto& resource = state->request.resources[index];
-                alter_resource(exchange, *state, resource, [state, &resource, next](const Failure& failure) {
-                    state->response.results.push_back({failure.code, failure.message, resource.type, resource.name});
-                    next();
-                });
-            };
-            exchange.for_each(state->request.resources.size(), alter,
-                              [&exchange, state] { exchange.respond(std::move(state->response)); });
-        });
+    Task::start(exchange, [request = std::move(request), unnamed](Task& task) {
+        const Alteration alteration{request.only_validates, unnamed, query_cluster_facts(task)};
+        AlterConfigsResponse response;
+        for (const IncrementalAlterConfigsRequest::Item& resource : request.resources) {
+            task.yield();
+            const Failure failure = alter_resource(task, alteration, resource);
+            response.results.push_back({failure.code, failure.message, resource.type, resource.name});
+        }
+        task.exchange.respond(std::move(response));
+    });
 }
 
 // Topics
@@ -240,42 +230,33 @@ struct Creation {
 };
 
 /// Asks the leader to create `topic` with `config`, and on success replaces `config` with what the topic gets.
-void send_creation(Exchange& exchange, const CreateTopicsRequest::Topic& topic, StoredConfig& config,
-                   bool only_validates, const Completion& then) {
-    pb::Request request = make_creation(topic.name, partition_count(exchange, topic), config, only_validates);
+Failure send_creation(Task& task, const CreateTopicsRequest::Topic& topic, StoredConfig& config, bool only_validates) {
+    pb::Request request = make_creation(topic.name, partition_count(task.exchange, topic), config, only_validates);
     request.mutable_create_topics()->set_is_exclusive(true);
-    exchange.query(exchange.on_behalf(request), [&config, then](const QueryResult& result) {
-        if (!result) return then(admin_failure(result.error()));
-        const auto& partitions = (*result)->topics().topics();
-        if (!partitions.empty()) config = StoredConfig::of(partitions[0]);
-        then({});
-    });
+    const QueryResult result = task.query(task.exchange.on_behalf(request));
+    if (result && !(*result)->topics().topics().empty()) config = StoredConfig::of((*result)->topics().topics(0));
+    return to_failure(result);
 }
 
 /// Creates `topic`, and stores its configuration in the last element of `creation.configs`.
-void create_topic(Exchange& exchange, Creation& creation, const CreateTopicsRequest::Topic& topic,
-                  const Completion& then) {
+Failure create_topic(Task& task, Creation& creation, const CreateTopicsRequest::Topic& topic) {
     StoredConfig& config = creation.configs.emplace_back();
-    if (const Failure failure = check_creation(exchange, topic); failure.code != ErrorCode::none) return then(failure);
-
-    // Only a description depends on the default, which a gateway without the read permission cannot learn.
-    const bool is_description = may_be_description(to_edits(topic.configs));
-    if (is_description && !creation.cluster) return then(admin_failure(creation.cluster.error()));
+    Failure failure = check_creation(task.exchange, topic);
+    if (failure.code != ErrorCode::none) return failure;
     config.replication_factor = static_cast<uint32_t>(std::max<int>(topic.replication_factor, 0));
 
-    const Completion create = [&, then](Failure failure) {
-        const ClusterFacts cluster = creation.cluster ? *creation.cluster : make_cluster_facts(exchange, {});
-        pb::TopicSettings settings;
-        if (failure.code == ErrorCode::none)
-            failure = plan_edits(to_edits(topic.configs), Unnamed::kept, config, cluster, settings);
-        if (failure.code != ErrorCode::none) return then(failure);
-        config.own = std::move(settings);
-        send_creation(exchange, topic, config, creation.request.only_validates, then);
-    };
+    // A description is compared with that of the new topic without settings, which depends on the rules. Only a
+    // description depends on the default, which a gateway without the read permission cannot learn.
+    if (may_be_description(to_edits(topic.configs)))
+        failure = creation.cluster ? send_creation(task, topic, config, true) : to_failure(creation.cluster);
+    if (failure.code != ErrorCode::none) return failure;
 
-    // A description is compared with that of the new topic without settings, which depends on the rules.
-    if (is_description) return send_creation(exchange, topic, config, true, create);
-    create({});
+    const ClusterFacts cluster = creation.cluster ? *creation.cluster : make_cluster_facts(task.exchange, {});
+    pb::TopicSettings settings;
+    failure = plan_edits(to_edits(topic.configs), Unnamed::kept, config, cluster, settings);
+    if (failure.code != ErrorCode::none) return failure;
+    config.own = std::move(settings);
+    return send_creation(task, topic, config, creation.request.only_validates);
 }
 
 CreatedTopic describe_creation(const Exchange& exchange, const Creation& creation, size_t index) {
@@ -293,136 +274,93 @@ CreatedTopic describe_creation(const Exchange& exchange, const Creation& creatio
     return result;
 }
 
-/// Creates the missing partitions of `topic`, which has `config`. The existing partitions are named too. If the topic
-/// has been deleted since the lookup, the command therefore creates it again, instead of partitions that no Kafka
-/// client could see or delete.
-void add_partitions(Exchange& exchange, const CreatePartitionsRequest::Topic& topic, const StoredConfig& config,
-                    bool only_validates, const Completion& then) {
-    const auto make_request = [&](const StoredConfig& sent) {
-        return make_creation(topic.name, topic.partition_count, sent, only_validates);
-    };
+/// Creates the missing partitions of `topic`. The existing partitions are named too. If the topic has been deleted
+/// since the lookup, the command therefore creates it again, instead of partitions that no Kafka client could see or
+/// delete.
+Failure create_partitions(Task& task, const CreatePartitionsRequest::Topic& topic, bool only_validates) {
+    if (!task.exchange.may(Permission::append, topic.name))
+        return {ErrorCode::topic_authorization_failed, "the append permission is required"};
+
+    TRY(listing, find_changeable(task, topic.name));
+    const auto existing = static_cast<int32_t>(listing.topics.at(topic.name).size());
+    if (topic.partition_count <= existing)
+        return {ErrorCode::invalid_partitions,
+                fmt::format("the topic has {} partitions, and that number can only increase", existing)};
+    if (topic.assignments && !topic.assignments->empty()) return {ErrorCode::invalid_replica_assignment, kNoPlacement};
+    Failure failure = check_partition_count(topic.partition_count);
+    if (failure.code != ErrorCode::none) return failure;
+
+    const StoredConfig config = listing.config_of(topic.name);
+    failure = execute(task, make_creation(topic.name, topic.partition_count, config, only_validates));
+    if (failure.code != ErrorCode::policy_violation) return failure;
+
     // A rule may forbid these settings for a new topic. New partitions of an existing topic inherit them anyway.
-    const pb::Request without_settings = make_request({.replication_factor = config.replication_factor});
-    execute(exchange, make_request(config), [&exchange, without_settings, then](const Failure& failure) {
-        if (failure.code != ErrorCode::policy_violation) return then(failure);
-        execute(exchange, without_settings, then);
-    });
+    const StoredConfig without_settings{.replication_factor = config.replication_factor};
+    return execute(task, make_creation(topic.name, topic.partition_count, without_settings, only_validates));
 }
 
-void create_partitions(Exchange& exchange, const CreatePartitionsRequest::Topic& topic, bool only_validates,
-                       const Completion& then) {
-    if (!exchange.may(Permission::append, topic.name))
-        return then({ErrorCode::topic_authorization_failed, "the append permission is required"});
+/// Deletes `partitions` of the topic `name`, and then those that were added since their lookup. Stops at the first one
+/// that does not exist, or if the topic has been created again.
+Result<void> delete_all_partitions(Task& task, const std::string& name, std::vector<TopicInfo> partitions) {
+    for (uint64_t next = partitions.size();; ++next) {
+        TRY_VOID(client::delete_topics(task, std::move(partitions)));
+        if (next == kTopicsPerCommandMax) return {};
 
-    find_changeable(exchange, topic.name, then, [=, &exchange, &topic](const TopicListing& listing) {
-        const auto existing = static_cast<int32_t>(listing.topics.at(topic.name).size());
-        Failure failure = check_partition_count(topic.partition_count);
-        if (topic.partition_count <= existing)
-            failure = {ErrorCode::invalid_partitions,
-                       fmt::format("the topic has {} partitions, and that number can only increase", existing)};
-        else if (topic.assignments && !topic.assignments->empty())
-            failure = {ErrorCode::invalid_replica_assignment, kNoPlacement};
-        if (failure.code != ErrorCode::none) return then(failure);
-
-        add_partitions(exchange, topic, listing.config_of(topic.name), only_validates, then);
-    });
+        pb::Request lookup;
+        for (const std::string& each : {name, partition_name(name, next)}) lookup.mutable_get_topics()->add_names(each);
+        TRY(response, task.query(lookup));
+        partitions = client::decode_topics(response->topics());
+        if (partitions.empty() || partitions[0].name == name) return {};
+    }
 }
 
-/// Deletes the partitions from `index` on, which were added between the lookup of the topic `name` and its deletion.
-/// Stops at the first one that does not exist, or if the topic has been created again.
-void delete_added_partitions(Exchange& exchange, const std::string& name, uint64_t index, const Completion& then) {
-    if (index == kTopicsPerCommandMax) return then({});
+Failure delete_topic(Task& task, const std::string& name) {
+    if (name == kAllTopic) return {ErrorCode::topic_authorization_failed};
+    TRY(listing, find_changeable(task, name));
 
-    pb::Request lookup;
-    for (const std::string& each : {name, partition_name(name, index)}) lookup.mutable_get_topics()->add_names(each);
-    exchange.query(lookup, [=, &exchange](const QueryResult& result) {
-        if (!result) return then(admin_failure(result.error()));
-        const auto& found = (*result)->topics().topics();
-        if (found.empty() || found[0].name() == name) return then({});
-
-        pb::Request request;
-        request.mutable_delete_topics()->add_topics()->set_id(found[0].id());
-        exchange.backend.session.topics().forget(found[0].name(), TopicId{found[0].id()});
-        execute(exchange, request, [=, &exchange](const Failure& failure) {
-            if (failure.code != ErrorCode::none) return then(failure);
-            delete_added_partitions(exchange, name, index + 1, then);
-        });
-    });
-}
-
-void delete_topic(Exchange& exchange, const std::string& name, const Completion& then) {
-    if (name == kAllTopic) return then({ErrorCode::topic_authorization_failed});
-    find_changeable(exchange, name, then, [=, &exchange](const TopicListing& listing) {
-        pb::Request request;
-        for (uint64_t index = 0; const TopicListing::Partition& partition : listing.topics.at(name)) {
-            request.mutable_delete_topics()->add_topics()->set_id(raw(partition.id));
-            exchange.backend.session.topics().forget(partition_name(name, index++), partition.id);
-        }
-
-        execute(exchange, request, [=, &exchange, count = listing.topics.at(name).size()](const Failure& failure) {
-            if (failure.code != ErrorCode::none) return then(failure);
-            delete_added_partitions(exchange, name, count, then);
-        });
-    });
+    std::vector<TopicInfo> partitions;
+    for (const TopicListing::Partition& partition : listing.topics.at(name))
+        partitions.push_back({.id = partition.id, .name = partition_name(name, partitions.size())});
+    return to_failure(delete_all_partitions(task, name, std::move(partitions)));
 }
 
 // Records
 
-/// Trims `partition`, which is null if it does not exist, before `offset`. Stores the outcome in `result`.
-void trim_partition(Exchange& exchange, const TopicListing::Partition* partition, int64_t offset,
-                    DeleteRecordsResponse::Partition& result, const Exchange::Continuation& next) {
-    if (partition == nullptr) {
-        result.error = ErrorCode::unknown_topic_or_partition;
-        return next();
-    }
-
+/// Trims `partition`, which is null if it does not exist, before `offset`. On success, sets `low_watermark`.
+ErrorCode trim_partition(Task& task, const std::string& topic, const TopicListing::Partition* partition, int64_t offset,
+                         int64_t& low_watermark) {
+    if (partition == nullptr) return ErrorCode::unknown_topic_or_partition;
     const Position before = offset == DeleteRecordsRequest::kEnd ? partition->end : to_position(offset);
-    const auto complete = [=, &exchange, &result](const Failure& failure) {
-        result.error = failure.code;
-        if (failure.code != ErrorCode::none) return next();
-        // Later records may be dead too. If the search for the first record fails, the deletion
-        // has still succeeded, so the result is the known lower bound.
-        exchange.await([=, &exchange, &result](Instant) {
-            exchange.mark_long_poll();
-            ListOffsetsResponse::Partition earliest;
-            if (before < partition->end && !find_offset(exchange, *partition, ListOffsetsRequest::kEarliest, earliest))
-                return false;
-            result.low_watermark = std::max(to_offset(std::max(before, partition->position_floor)), earliest.offset);
-            next();
-            return true;
-        });
-    };
+    if (before == Position{} || before > partition->end) return ErrorCode::offset_out_of_range;
+    if (before > partition->position_floor)
+        if (const auto trimmed = client::trim(task, Scope(topic, partition->id), before); !trimmed)
+            return to_failure(trimmed).code;
 
-    if (before == Position{} || before > partition->end) return complete({ErrorCode::offset_out_of_range});
-    if (before <= partition->position_floor) return complete({});
-
-    pb::Request request;
-    request.mutable_trim_topic()->set_topic(raw(partition->id));
-    request.mutable_trim_topic()->set_before(raw(before));
-    execute(exchange, request, complete);
+    // Later records may be dead too. If the search for the first record fails, the deletion has still succeeded, so
+    // the result is the known lower bound.
+    ListOffsetsResponse::Partition earliest;
+    if (before < partition->end)
+        std::ignore = task.wait_until(
+            [&] { return find_offset(task.exchange, *partition, ListOffsetsRequest::kEarliest, earliest); });
+    low_watermark = std::max(to_offset(std::max(before, partition->position_floor)), earliest.offset);
+    return ErrorCode::none;
 }
 
-void trim_partitions(Exchange& exchange, const PerTopic<DeleteRecordsRequest::Partition>& topic,
-                     std::vector<DeleteRecordsResponse::Partition>& results, const Exchange::Continuation& next) {
-    const auto fail = [&exchange, &topic, &results, next](const Failure& failure) {
-        // The response has no message, and Kafka Streams only retries.
-        exchange.log_rejection("kafka_topic",
-                               fmt::format("cannot delete records of {}: {}",
-                                           to_kafka_string(topic.name, kTopicNameBytesMax), *failure.message));
-        for (DeleteRecordsResponse::Partition& result : results) result.error = failure.code;
-        next();
-    };
+/// Stores the outcomes in `results`, unless the entire topic fails.
+Failure trim_partitions(Task& task, const PerTopic<DeleteRecordsRequest::Partition>& topic,
+                        std::vector<DeleteRecordsResponse::Partition>& results) {
+    TRY(found, find_changeable(task, topic.name));
+    // As in Kafka, an empty policy allows this request.
+    if (found.config_of(topic.name).cleanup() == pb::TopicSettings::COMPACT)
+        return {ErrorCode::policy_violation, "its cleanup.policy does not include delete"};
 
-    find_changeable(exchange, topic.name, fail, [&, fail, next](const TopicListing& found) {
-        // As in Kafka, an empty policy allows this request.
-        if (found.config_of(topic.name).cleanup() == pb::TopicSettings::COMPACT)
-            return fail({ErrorCode::policy_violation, "its cleanup.policy does not include delete"});
-        const auto trim = [&, listing = std::make_shared<TopicListing>(found)](size_t p, Exchange::Continuation then) {
-            const auto [index, offset] = topic.partitions[p];
-            trim_partition(exchange, listing->find(topic.name, index), offset, results[p], then);
-        };
-        exchange.for_each(results.size(), trim, next);
-    });
+    for (size_t p = 0; p < results.size(); ++p) {
+        task.yield();
+        const auto [index, offset] = topic.partitions[p];
+        results[p].error =
+            trim_partition(task, topic.name, found.find(topic.name, index), offset, results[p].low_watermark);
+    }
+    return {};
 }
 
 }  // namespace
@@ -443,83 +381,82 @@ Failure admin_failure(const Error& cause) {
 }
 
 void handle_create_topics(Exchange& exchange, CreateTopicsRequest request) {
-    query_cluster_facts(
-        exchange, [&exchange, request = std::move(request)](const Result<ClusterFacts>& cluster) mutable {
-            const auto state = std::make_shared<Creation>(Creation{std::move(request), cluster});
-            const auto create = [&exchange, state](size_t index, Exchange::Continuation next) {
-                const CreateTopicsRequest::Topic& topic = state->request.topics[index];
-                create_topic(exchange, *state, topic, [state, &topic, next](const Failure& failure) {
-                    state->response.results.push_back({topic.name, failure.code, failure.message});
-                    next();
-                });
-            };
-
-            exchange.for_each(state->request.topics.size(), create, [&exchange, state] {
-                uint64_t bytes = 0;
-                for (const StoredConfig& config : state->configs) bytes += described_bytes_max(config);
-                respond_with_settings(exchange, state->request.topics, bytes, [=, &exchange](size_t index) {
-                    return describe_creation(exchange, *state, index);
-                });
-            });
-        });
+    Task::start(exchange, [&exchange, request = std::move(request)](Task& task) mutable {
+        const auto state = std::make_shared<Creation>(Creation{std::move(request), query_cluster_facts(task)});
+        uint64_t bytes = 0;
+        for (const CreateTopicsRequest::Topic& topic : state->request.topics) {
+            task.yield();
+            const Failure failure = create_topic(task, *state, topic);
+            state->response.results.push_back({topic.name, failure.code, failure.message});
+            bytes += described_bytes_max(state->configs.back());
+        }
+        respond_with_settings(exchange, state->request.topics, bytes,
+                              [=, &exchange](size_t index) { return describe_creation(exchange, *state, index); });
+    });
 }
 
 void handle_create_partitions(Exchange& exchange, CreatePartitionsRequest decoded) {
-    const auto request = std::make_shared<CreatePartitionsRequest>(std::move(decoded));
-    const auto response = std::make_shared<CreateTopicsResponse>();
-    const auto create = [=, &exchange](size_t index, Exchange::Continuation next) {
-        create_partitions(exchange, request->topics[index], request->only_validates, [=](const Failure& failure) {
-            response->results.push_back({request->topics[index].name, failure.code, failure.message});
-            next();
-        });
-    };
-    exchange.for_each(request->topics.size(), create, [=, &exchange] { exchange.respond(std::move(*response)); });
+    Task::start(exchange, [request = std::move(decoded)](Task& task) {
+        CreateTopicsResponse response;
+        for (const CreatePartitionsRequest::Topic& topic : request.topics) {
+            task.yield();
+            const Failure failure = create_partitions(task, topic, request.only_validates);
+            response.results.push_back({topic.name, failure.code, failure.message});
+        }
+        task.exchange.respond(std::move(response));
+    });
 }
 
 void handle_delete_topics(Exchange& exchange, DeleteTopicsRequest request) {
-    const auto response = std::make_shared<DeleteResponse>();
-    for (std::string& name : request.names) response->results.push_back({std::move(name)});
-    const auto remove = [=, &exchange](size_t index, Exchange::Continuation next) {
-        delete_topic(exchange, response->results[index].name, [=](const Failure& failure) {
-            response->results[index].error = failure.code;
-            next();
-        });
-    };
-    exchange.for_each(response->results.size(), remove, [=, &exchange] { exchange.respond(std::move(*response)); });
+    Task::start(exchange, [request = std::move(request)](Task& task) {
+        DeleteResponse response;
+        for (const std::string& name : request.names) {
+            task.yield();
+            response.results.push_back({name, delete_topic(task, name).code});
+        }
+        task.exchange.respond(std::move(response));
+    });
 }
 
 void handle_delete_records(Exchange& exchange, DeleteRecordsRequest decoded) {
-    const auto request = std::make_shared<DeleteRecordsRequest>(std::move(decoded));
-    const auto response = std::make_shared<DeleteRecordsResponse>();
-    response->topics = mirror_topics<DeleteRecordsResponse>(request->topics);
-    const auto trim = [=, &exchange](size_t index, Exchange::Continuation next) {
-        trim_partitions(exchange, request->topics[index], response->topics[index].partitions, next);
-    };
-    exchange.for_each(request->topics.size(), trim, [=, &exchange] { exchange.respond(std::move(*response)); });
+    Task::start(exchange, [&exchange, request = std::move(decoded)](Task& task) {
+        DeleteRecordsResponse response;
+        response.topics = mirror_topics<DeleteRecordsResponse>(request.topics);
+        for (size_t index = 0; index < request.topics.size(); ++index) {
+            task.yield();
+            auto& [name, results] = response.topics[index];
+            const Failure failure = trim_partitions(task, request.topics[index], results);
+            if (failure.code == ErrorCode::none) continue;
+
+            // The response has no message, and Kafka Streams only retries.
+            exchange.log_rejection(
+                "kafka_topic", fmt::format("cannot delete records of {}: {}", to_kafka_string(name, kTopicNameBytesMax),
+                                           *failure.message));
+            for (DeleteRecordsResponse::Partition& result : results) result.error = failure.code;
+        }
+        exchange.respond(std::move(response));
+    });
 }
 
 void handle_describe_configs(Exchange& exchange, DescribeConfigsRequest decoded) {
     const auto request = std::make_shared<DescribeConfigsRequest>(std::move(decoded));
-    std::set<std::string> names;
-    for (const DescribeConfigsRequest::Item& resource : request->resources) names.insert(resource.name);
+    Task::start(exchange, [&exchange, request](Task& task) {
+        std::set<std::string> names;
+        for (const DescribeConfigsRequest::Item& resource : request->resources) names.insert(resource.name);
+        const auto listing = std::make_shared<Result<TopicListing>>(task.look_up(std::move(names)));
+        const Result<ClusterFacts> cluster = query_cluster_facts(task);
 
-    exchange.look_up(std::move(names), [&exchange, request](const Result<TopicListing>& found) {
-        const auto listing = std::make_shared<Result<TopicListing>>(found);
-        query_cluster_facts(exchange, [=, &exchange](const Result<ClusterFacts>& cluster) {
-            uint64_t bytes = 0;
-            for (const DescribeConfigsRequest::Item& resource : request->resources) {
-                const bool is_found = *listing && (*listing)->topics.contains(resource.name);
-                if (is_found)
-                    bytes += described_bytes_max((*listing)->config_of(resource.name));
-                else if (resource.type == ResourceType::broker)
-                    bytes += described_bytes_max({});
-            }
-            if (request->wants_synonyms) bytes *= 2;
+        uint64_t bytes = 0;
+        for (const DescribeConfigsRequest::Item& resource : request->resources) {
+            if (*listing && (*listing)->topics.contains(resource.name))
+                bytes += described_bytes_max((*listing)->config_of(resource.name));
+            else if (resource.type == ResourceType::broker)
+                bytes += described_bytes_max({});
+        }
+        if (request->wants_synonyms) bytes *= 2;
 
-            respond_with_settings(exchange, request->resources, bytes, [=, &exchange](size_t index) {
-                return describe_resource(exchange, request->resources[index], request->wants_synonyms, *listing,
-                                         cluster);
-            });
+        respond_with_settings(exchange, request->resources, bytes, [=, &exchange](size_t index) {
+            return describe_resource(exchange, request->resources[index], request->wants_synonyms, *listing, cluster);
         });
     });
 }

@@ -4,7 +4,7 @@
 #include "base/format.h"
 #include "client/partitions.h"
 #include "gateway/kafka/brokers.h"
-#include "gateway/kafka/exchange.h"
+#include "gateway/kafka/task.h"
 
 namespace raftd::gateway::kafka {
 namespace {
@@ -74,81 +74,74 @@ struct ListedPartition {
 };
 using ListedTopics = std::map<std::string, std::vector<ListedPartition>>;
 
-/// Adds the pages of the topic list that follow the name `after` to `partitions`, and then calls `then`. The result
-/// lacks kAllTopic, or a subscription to a pattern would deliver each record twice.
-void list_all_topics(Exchange& exchange, const std::string& after,
-                     std::map<std::pair<std::string, int32_t>, ListedPartition> partitions,
-                     std::function<void(const Result<ListedTopics>&)> then) {
-    pb::Request request;
-    request.mutable_get_topics()->set_after(after);
-    exchange.query(exchange.on_behalf(request), [&exchange, partitions = std::move(partitions),
-                                                 then = std::move(then)](const QueryResult& result) mutable {
-        if (!result) return then(result.error());
-
-        const pb::Topics& page = (*result)->topics();
+/// Returns all Kafka topics but kAllTopic, with which a subscription to a pattern would deliver each record twice.
+Result<ListedTopics> list_all_topics(Task& task) {
+    std::map<PartitionId, ListedPartition> partitions;
+    for (client::TopicPage next;;) {
+        TRY(response, client::list_topics(task, next));
+        const pb::Topics& page = response.message->topics();
         for (const pb::TopicInfo& info : page.topics())
             if (auto partition = split_partition_name(info.name()))
                 partitions[std::move(*partition)] = {info.bytes(), info.replication_factor()};
-        if (page.more())
-            return list_all_topics(exchange, page.topics().rbegin()->name(), std::move(partitions), std::move(then));
+        if (!page.more()) break;
+        next.after = page.topics().rbegin()->name();
+    }
 
-        // A Kafka topic has the partitions from 0 up to the first missing one. Any later partitions are left out.
-        ListedTopics topics;
-        for (; !partitions.empty(); partitions.erase(partitions.begin())) {
-            const auto& [name, index] = partitions.begin()->first;
-            const auto topic = index == 0 ? topics.try_emplace(name).first : topics.find(name);
-            if (topic != topics.end() && std::ssize(topic->second) == index)
-                topic->second.push_back(partitions.begin()->second);
-        }
-        then(std::move(topics));
-    });
+    // A Kafka topic has the partitions from 0 up to the first missing one. Any later partitions are left out.
+    ListedTopics topics;
+    for (; !partitions.empty(); partitions.erase(partitions.begin())) {
+        const auto& [name, index] = partitions.begin()->first;
+        const auto topic = index == 0 ? topics.try_emplace(name).first : topics.find(name);
+        if (topic != topics.end() && std::ssize(topic->second) == index)
+            topic->second.push_back(partitions.begin()->second);
+    }
+    return topics;
 }
 
-void describe_all_topics(Exchange& exchange, WantedOperations wanted) {
-    list_all_topics(exchange, "", {}, [&exchange, wanted](const Result<ListedTopics>& listed) {
-        if (!listed) return fail_metadata(exchange, wanted, {}, listed.error());
-        TopicSummaries topics;
-        for (const auto& [name, partitions] : *listed)
-            topics[name] = {ErrorCode::none, partitions.size(), partitions[0].replication_factor};
-        send_metadata(exchange, wanted, topics);
-    });
+Result<void> describe_all_topics(Task& task, TopicSummaries& topics) {
+    TRY(listed, list_all_topics(task));
+    for (const auto& [name, partitions] : listed)
+        topics[name] = {ErrorCode::none, partitions.size(), partitions[0].replication_factor};
+    return {};
 }
 
-/// Looks up the topics that have no error yet, creates the missing ones if that is wanted and permitted, and then
-/// responds.
-void describe_topics(Exchange& exchange, WantedOperations wanted, TopicSummaries topics, bool may_create) {
+/// Looks up the topics that have no error yet, and creates the missing ones if that is wanted and permitted.
+Result<void> describe_topics(Task& task, TopicSummaries& topics, bool may_create) {
+    const Exchange& exchange = task.exchange;
     std::set<std::string> names{std::string(kAllTopic)};  // so that only a gateway with a leader responds
     for (const auto& [name, topic] : topics)
         if (topic.error == ErrorCode::none) names.insert(name);
+    TRY(listing, task.look_up(std::move(names)));
 
-    exchange.look_up(std::move(names), [&exchange, wanted, topics = std::move(topics),
-                                        may_create](const Result<TopicListing>& listing) mutable {
-        if (!listing) return fail_metadata(exchange, wanted, std::move(topics), listing.error());
+    const uint64_t count = exchange.backend.settings.kafka_partitions;
+    pb::Request creation;
+    for (auto& [name, topic] : topics) {
+        if (topic.error != ErrorCode::none) continue;
+        if (const auto found = listing.topics.find(name); found != listing.topics.end())
+            topic = {ErrorCode::none, found->second.size(), found->second[0].replication_factor};
+        else if (!may_create || !exchange.backend.settings.kafka_auto_create_topics ||
+                 !exchange.may(Permission::append, name))
+            topic.error = ErrorCode::unknown_topic_or_partition;
+        else if (static_cast<uint64_t>(creation.create_topics().names_size()) + count <= kTopicsPerCommandMax)
+            client::add_partition_names(creation, name, count);
+        else
+            topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
+    }
+    if (!creation.has_create_topics()) return {};
 
-        const uint64_t count = exchange.backend.settings.kafka_partitions;
-        pb::Request creation;
-        for (auto& [name, topic] : topics) {
-            if (topic.error != ErrorCode::none) continue;
-            if (const auto found = listing->topics.find(name); found != listing->topics.end())
-                topic = {ErrorCode::none, found->second.size(), found->second[0].replication_factor};
-            else if (!may_create || !exchange.backend.settings.kafka_auto_create_topics ||
-                     !exchange.may(Permission::append, name))
-                topic.error = ErrorCode::unknown_topic_or_partition;
-            else if (static_cast<uint64_t>(creation.create_topics().names_size()) + count <= kTopicsPerCommandMax)
-                client::add_partition_names(creation, name, count);
-            else
-                topic.error = ErrorCode::leader_not_available;  // the client's retry creates the topic
-        }
+    // A denial means that another client has just created a topic with fewer partitions.
+    const QueryResult created = task.query(exchange.on_behalf(creation));
+    if (!created && created.error().code != Errc::denied) return created.error();
+    return describe_topics(task, topics, false);
+}
 
-        if (!creation.has_create_topics()) return send_metadata(exchange, wanted, topics);
-        exchange.query(exchange.on_behalf(creation),
-                       [&exchange, wanted, topics = std::move(topics)](const QueryResult& created) {
-                           // A denial means that another client has just created a topic with fewer partitions.
-                           if (!created && created.error().code != Errc::denied)
-                               return fail_metadata(exchange, wanted, topics, created.error());
-                           describe_topics(exchange, wanted, topics, false);
-                       });
-    });
+Result<ListedTopics> list_named_topics(Task& task, std::set<std::string> names) {
+    names.erase(std::string(kAllTopic));
+    TRY(listing, task.look_up(std::move(names)));
+    ListedTopics listed;
+    for (const auto& [name, partitions] : listing.topics)
+        for (const TopicListing::Partition& partition : partitions) listed[name].push_back({partition.bytes});
+    return listed;
 }
 
 void send_log_dirs(Exchange& exchange, const DescribeLogDirsRequest& request, const Result<ListedTopics>& listed) {
@@ -183,9 +176,8 @@ bool may_list_topics(const Exchange& exchange) {
 
 void handle_metadata(Exchange& exchange, MetadataRequest request) {
     const WantedOperations wanted{request.wants_topic_operations, request.wants_cluster_operations};
-    const bool is_list = !request.topics || (exchange.header.version == 0 && request.topics->empty());
-    if (is_list && may_list_topics(exchange))
-        return exchange.wait_to_list([&exchange, wanted] { describe_all_topics(exchange, wanted); });
+    const bool names_none = !request.topics || (exchange.header.version == 0 && request.topics->empty());
+    const bool is_list = names_none && may_list_topics(exchange);
 
     TopicSummaries topics;
     for (const std::string& name : request.topics.value_or(std::vector<std::string>())) {
@@ -193,7 +185,14 @@ void handle_metadata(Exchange& exchange, MetadataRequest request) {
         if (!is_valid_topic_name(name)) error = ErrorCode::invalid_topic;
         if (!exchange.may(Permission::describe, name)) error = ErrorCode::topic_authorization_failed;
     }
-    describe_topics(exchange, wanted, std::move(topics), request.allows_creation);
+
+    auto serve = [=, topics = std::move(topics), may_create = request.allows_creation](Task& task) mutable {
+        const Result<void> found =
+            is_list ? describe_all_topics(task, topics) : describe_topics(task, topics, may_create);
+        if (found) return send_metadata(task.exchange, wanted, topics);
+        fail_metadata(task.exchange, wanted, std::move(topics), found.error());
+    };
+    Task::start(exchange, std::move(serve), is_list);
 }
 
 void handle_describe_cluster(Exchange& exchange, DescribeClusterRequest request) {
@@ -206,21 +205,12 @@ void handle_describe_log_dirs(Exchange& exchange, DescribeLogDirsRequest request
     // In these versions, Kafka reports a missing permission as a broker without directories.
     if (!may_list_topics(exchange)) return exchange.respond(DescribeLogDirsResponse{});
 
-    const auto respond = [&exchange, request](const Result<ListedTopics>& listed) {
-        send_log_dirs(exchange, request, listed);
+    const bool is_list = !request.topics;
+    auto serve = [is_list, request = std::move(request)](Task& task) {
+        send_log_dirs(task.exchange, request,
+                      is_list ? list_all_topics(task) : list_named_topics(task, topic_names(*request.topics)));
     };
-    if (!request.topics)
-        return exchange.wait_to_list([&exchange, respond] { list_all_topics(exchange, "", {}, respond); });
-
-    std::set<std::string> names = topic_names(*request.topics);
-    names.erase(std::string(kAllTopic));
-    exchange.look_up(std::move(names), [respond](const Result<TopicListing>& listing) {
-        if (!listing) return respond(listing.error());
-        ListedTopics listed;
-        for (const auto& [name, partitions] : listing->topics)
-            for (const TopicListing::Partition& partition : partitions) listed[name].push_back({partition.bytes});
-        respond(std::move(listed));
-    });
+    Task::start(exchange, std::move(serve), is_list);
 }
 
 // MirrorMaker and the admin tools take this error to mean that the cluster has no access control lists.

@@ -17,15 +17,13 @@ DELETING_REQUEST = re.compile(
 DELETING_FILES = {
     "backup/restored_cluster.cpp": "only removes and pauses limits",
     "client/admin.cpp": "passes on the caller's limits",
-    "client/requests.cpp": "passes on the caller's names, positions and limits",
+    "client/operations.cpp": "passes on the caller's names, positions and limits",
     "daemon/requests/retention_requests.cpp": "completes a client's request",
     "daemon/requests/topic_service.cpp": "completes a client's request",
     "daemon/retention/auto_trimmer.cpp": "enforces the limits of the default policy",
     "daemon/retention/expirer.cpp": "enforces the limits of topics",
     "daemon/retention/planner.cpp": "removes dead records, and superseded ones of compacted topics",
-    "gateway/http/control_handler.cpp": "passes on the caller's names, positions and limits",
-    "gateway/http/partition_deletion_handler.cpp": "deletes the partitions that NAME@* selects",
-    "gateway/kafka/admin_requests.cpp": "passes on the caller's names, offsets and settings",
+    "gateway/kafka/admin_requests.cpp": "passes on the caller's settings",
     "state/command.cpp": "only removes what the feature level does not support",
 }
 

@@ -1,0 +1,387 @@
+#include "client/operations.h"
+
+#include <algorithm>
+#include <map>
+
+#include "base/bare_name.h"
+#include "base/pattern.h"
+#include "base/sha256.h"
+#include "client/checkpoint_parts.h"
+#include "client/decode.h"
+#include "client/partitions.h"
+#include "client/retention.h"
+#include "client/session/locator.h"
+#include "proto/checkpoints.h"
+#include "proto/serialize.h"
+
+namespace raftd::client {
+namespace {
+
+Error unexpected_leader_error() {
+    return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
+}
+
+/// A tail that blocks through a Leader.
+class BlockingTail {
+public:
+    BlockingTail(Leader& leader, TailRequest request, const ReadAllowance& allowance) : leader_(leader) {
+        request.window_bytes = allowance.window_bytes;
+        request.charged_to = allowance.charged_to;
+        id_ = leader.borrow_session().open_tail(std::move(request));
+    }
+    ~BlockingTail() { leader_.borrow_session().close_tail(id_); }
+    BlockingTail(const BlockingTail&) = delete;
+    BlockingTail& operator=(const BlockingTail&) = delete;
+
+    /// Stores the next record in `record`, whose data is valid until the next wait. Returns false at the end.
+    Result<bool> next(StreamRecord& record) {
+        TailStream& stream = leader_.borrow_session().tail(id_);
+        bool has_record = false;
+        TRY_VOID(leader_.wait_until([&] {
+            has_record = has_record || stream.next({&record, 1}) != 0;
+            return has_record || stream.has_ended();
+        }));
+        if (!has_record && stream.failure()) return *stream.failure();
+        return has_record;
+    }
+
+private:
+    Leader& leader_;
+    TailId id_{};
+};
+
+pb::Request make_cursor_change(pb::CursorChange::Op op, const Scope& scope, std::string_view name) {
+    pb::Request request;
+    pb::CursorChange& change = *request.mutable_change_cursor();
+    change.set_op(op);
+    change.set_topic(raw(scope.id()));
+    change.set_name(std::string(name));
+    if (scope.is_pattern()) change.set_pattern(scope.name());
+    return request;
+}
+
+uint64_t encode_age(std::optional<std::chrono::milliseconds> age) {
+    return age ? static_cast<uint64_t>(age->count()) : 0;
+}
+
+}  // namespace
+
+Result<LogState> call_retention(Leader& leader, const pb::Request& request, Authority authority) {
+    TRY(response, leader.call(proto::serialize(request), authority));
+    if (response.retention) return response.retention;
+    return unexpected_leader_error();
+}
+
+// Topics
+
+Result<LeaderResponse> request_topics(Leader& leader, std::span<const std::string> names, bool may_create,
+                                      Authority authority) {
+    pb::Request request;
+    auto& requested =
+        may_create ? *request.mutable_create_topics()->mutable_names() : *request.mutable_get_topics()->mutable_names();
+    for (const std::string& text : names) {
+        TRY_VOID(check_topic_text(text));
+        *requested.Add() = Scope(text).name();
+    }
+
+    TRY(response, leader.call(proto::serialize(request), authority));
+    const pb::Topics& found = response.message->topics();
+    for (int i = 0; i < requested.size(); ++i) {
+        if (i == found.topics_size() || found.topics(i).name() != requested[i])
+            return no_topic_error(requested[i], found.closest());
+        leader.borrow_session().topics().remember(requested[i], TopicId{found.topics(i).id()});
+    }
+    return response;
+}
+
+Result<std::vector<TopicInfo>> find_topics(Leader& leader, std::span<const std::string> names, bool may_create,
+                                           Authority authority) {
+    if (names.empty()) return std::vector<TopicInfo>();
+
+    TRY(response, request_topics(leader, names, may_create, authority));
+    std::vector<TopicInfo> topics = decode_topics(response.message->topics());
+    for (size_t i = 0; i < names.size(); ++i) {
+        topics[i].is_partition = Scope(names[i]).is_partition();
+        topics[i].may_be_new = response.may_have_created && !topics[i].is_new;
+    }
+    return topics;
+}
+
+Result<LeaderResponse> list_topics(Leader& leader, const TopicPage& page) {
+    pb::Request request;
+    request.mutable_get_topics()->set_prefix(page.prefix);
+    request.mutable_get_topics()->set_after(page.after);
+    request.mutable_get_topics()->set_limit(page.limit);
+    return leader.call(proto::serialize(request), Authority::caller);
+}
+
+Result<TopicInfo> find_topic(Leader& leader, const Scope& scope) {
+    const std::string name = scope.text();
+    TRY(found, find_topics(leader, {&name, 1}, false, Authority::program));
+    if (scope.id() != kNoTopic && scope.id() != found[0].id) return wrong_topic_id_error(scope.name(), scope.id());
+    TRY_VOID(check_bare_name(scope, found[0].has_partitions));
+    return found[0];
+}
+
+Result<Start> find_start(Leader& leader, const Location& location, const Scope& scope) {
+    if (location.number() && !scope.is_pattern()) return Start{*location.number()};
+
+    // The leader reports the extent of the scope. Some locations follow from it, and the locator reads to find the
+    // others.
+    Scope found = scope;
+    Locator::Extent extent;
+    if (scope.is_topic()) {
+        TRY(info, find_topic(leader, scope));
+        found = info.scope();
+        extent.end = info.next_position;
+    } else {
+        TRY(log, query_log(leader, LogDetail::none, Authority::program));
+        extent = {Position{log->first_lsn()}, Position{log->last_lsn() + 1}};
+    }
+
+    TRY(allowance, leader.reserve_read(Locator::kWindowBytes));
+    Locator locator(leader.borrow_session(), found, location, extent, allowance.charged_to);
+    TRY_VOID(leader.wait_until([&] { return locator.poll().has_value(); }));
+    TRY(position, *locator.poll());
+    return Start{position, locator.accepted_loss(), locator.as_of()};
+}
+
+Result<Start> find_hold_start(Leader& leader) {
+    TRY(log, query_log(leader, LogDetail::none, Authority::program));
+    const Start start{Position{log->gapless_lsn()}};
+    if (log->first_lsn() >= log->gapless_lsn()) return start;
+
+    // The hold must not skip a record that a reader would get.
+    TRY(allowance, leader.reserve_read(Locator::kWindowBytes));
+    TailRequest request{.from = Location::first(), .allow_gaps = true};
+    request.omits_deleted = true;
+    StreamRecord oldest;
+    TRY(has_record, BlockingTail(leader, std::move(request), allowance).next(oldest));
+    if (!has_record || raw(oldest.lsn) >= log->gapless_lsn()) return start;
+
+    const std::string gapless = std::to_string(log->gapless_lsn());
+    return error(Errc::not_found, Reason::trimmed,
+                 "cannot hold the oldest record, LSN " + std::to_string(raw(oldest.lsn)) +
+                     ": a hold needs the complete log, but records may be missing before LSN " + gapless,
+                 "to skip the earlier records, set the hold at LSN " + gapless);
+}
+
+Result<std::vector<TopicInfo>> find_partitions(Leader& leader, const std::string& name) {
+    pb::Request request;
+    request.mutable_get_topics()->add_names(name);
+    request.mutable_get_topics()->set_with_partitions(check_partitioned_name(name).has_value());
+    TRY(response, leader.call(proto::serialize(request), Authority::caller));
+    if (!response.message->topics().topics().empty()) return decode_topics(response.message->topics());
+
+    // Only a lookup without partitions suggests a similar name.
+    TRY(found, find_topics(leader, {&name, 1}, false));
+    return find_partitions(leader, found[0].name);  // the topic was created between the two requests
+}
+
+// Deleting by ID makes the request safe to repeat: a delayed attempt cannot delete a newer topic of the same name.
+Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::vector<TopicInfo> topics) {
+    if (topics.empty()) return topics;
+
+    pb::Request request;
+    for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(raw(topic.id));
+    const Result<LeaderResponse> response = leader.call(proto::serialize(request), Authority::caller);
+    for (const TopicInfo& topic : topics) leader.borrow_session().topics().forget(topic.name, topic.id);
+    if (!response) return response.error();
+
+    // The response omits the topics that an earlier attempt or another client has deleted.
+    std::map<TopicId, Lsn> ends;
+    for (const pb::TopicInfo& topic : response->message->topics().topics())
+        ends[TopicId{topic.id()}] = Lsn{topic.end_lsn()};
+    for (TopicInfo& topic : topics) topic.end_lsn = ends.contains(topic.id) ? ends[topic.id] : Lsn{UINT64_MAX};
+    return topics;
+}
+
+// Cursors
+
+Result<LogState> query_cursor(Leader& leader, TopicId topic, std::string_view name) {
+    pb::Request request;
+    request.mutable_cursors()->set_topic(raw(topic));
+    request.mutable_cursors()->set_name(std::string(name));
+    return call_retention(leader, request);
+}
+
+Result<LogState> list_cursors(Leader& leader, TopicId topic, const std::string& page) {
+    pb::Request request;
+    request.mutable_cursors()->set_topic(raw(topic));
+    request.mutable_cursors()->set_page(page);
+    return call_retention(leader, request);
+}
+
+Result<void> move_cursor(Leader& leader, const Scope& scope, std::string_view name, const Location& next,
+                         CursorMove move) {
+    // The lookup of a number only tests that the cluster supports patterns, which an existing cursor proves as well.
+    if (next.number() && move.expected > Position{}) return store_cursor(leader, scope, name, *next.number(), move);
+
+    // If the topic is replaced after the lookup, the leader rejects the change.
+    const bool is_first_hold = move.hold.value_or(false) && scope.is_log() && next == Location::first();
+    TRY(start, is_first_hold ? find_hold_start(leader) : find_start(leader, next, scope));
+    if (scope.is_pattern()) move.accepted_loss = std::max(move.accepted_loss, start.accepted_loss);
+    // The lookup has not read from the cursor, so it must not let an advance pass a deletion.
+    if (scope.is_pattern() && !move.is_advance) move.as_of = std::max(move.as_of, start.as_of);
+    return store_cursor(leader, scope, name, start.position, move);
+}
+
+Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view name, Position next,
+                          const CursorMove& move) {
+    pb::Request request =
+        make_cursor_change(move.is_advance ? pb::CursorChange::ADVANCE : pb::CursorChange::SET, scope, name);
+    pb::CursorChange& change = *request.mutable_change_cursor();
+    change.set_lsn(raw(next));
+    change.set_accepted_loss(raw(move.accepted_loss));
+    change.set_as_of(raw(move.as_of));
+    change.set_keeps_hold(!move.is_advance && scope.is_log() && !move.hold.has_value());
+    change.set_hold(move.hold.value_or(false));
+    change.set_hold_bytes_max(move.hold_bytes_max);
+    if (move.expected) set_expected_position(request, *move.expected);
+
+    TRY_VOID(call_retention(leader, request));
+    return {};
+}
+
+Result<void> delete_cursor(Leader& leader, const Scope& scope, std::string_view name) {
+    TRY_VOID(call_retention(leader, make_cursor_change(pb::CursorChange::REMOVE, scope, name)));
+    return {};
+}
+
+// Retention
+
+Result<LogState> query_log(Leader& leader, LogDetail detail, Authority authority) {
+    pb::Request request;
+    request.mutable_retention()->set_with_rules(detail == LogDetail::rules);
+    if (detail == LogDetail::erasure) request.mutable_retention()->set_before(UINT64_MAX);
+    return call_retention(leader, request, authority);
+}
+
+Result<LogState> trim(Leader& leader, const Scope& scope, Position before, std::optional<uint64_t> time_ms) {
+    pb::Request request;
+    if (time_ms) request.set_located_time_ms(*time_ms);
+    if (scope.is_log()) {
+        request.mutable_trim()->set_before(raw(before));
+    } else {
+        request.mutable_trim_topic()->set_topic(raw(scope.id()));
+        request.mutable_trim_topic()->set_before(raw(before));
+    }
+    return call_retention(leader, request);
+}
+
+Result<LogState> change_policy(Leader& leader, const RetentionPolicy& policy) {
+    pb::Request request;
+    request.mutable_change_retention()->set_bytes(policy.bytes.value_or(0));
+    request.mutable_change_retention()->set_age_ms(encode_age(policy.age));
+    request.mutable_change_retention()->set_records(policy.records.value_or(0));
+    return call_retention(leader, request);
+}
+
+Result<LogState> change_rule(Leader& leader, pb::RuleChange::Op op, const RetentionRule& rule) {
+    if (op != pb::RuleChange::RESUME) TRY_VOID(Pattern::parse(rule.pattern));
+
+    pb::Request request;
+    pb::RuleChange& change = *request.mutable_change_rule();
+    change.set_op(op);
+    change.set_pattern(rule.pattern);
+    change.set_age_ms(encode_age(rule.age));
+    change.set_bytes_max(rule.bytes.value_or(0));
+    if (rule.compact) change.set_tombstone_ms(encode_tombstone_age(rule.tombstone_age));
+    return call_retention(leader, request);
+}
+
+Result<LogState> request_erasure(Leader& leader, const pb::EraseRequest& erasure) {
+    pb::Request request;
+    *request.mutable_erase() = erasure;
+    return call_retention(leader, request);
+}
+
+// Checkpoints
+
+Checkpoint CheckpointList::find_progress(const Checkpoint& wanted) const {
+    Checkpoint progress = wanted;
+    for (const Checkpoint& entry : checkpoints)
+        if (entry.upto == wanted.upto && entry.size == wanted.size && entry.sha256 == wanted.sha256) progress = entry;
+    progress.name = wanted.name;
+    return progress;
+}
+
+Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::string_view> name) {
+    if (name) TRY_VOID(proto::check_checkpoint_name(*name));
+    pb::Request request;
+    request.mutable_checkpoints()->set_name(std::string(name.value_or(proto::kAnyCheckpointName)));
+    TRY(log, call_retention(leader, request, Authority::program));
+
+    CheckpointList list{{}, log};
+    for (const pb::CheckpointInfo& entry : log->checkpoints()) list.checkpoints.push_back(decode_checkpoint(entry));
+    return list;
+}
+
+// An upload sends one part at a time and waits until it is committed, so that other clients' appends can interleave.
+Result<Checkpoint> send_checkpoint_parts(Leader& leader, Checkpoint upload, const ByteSource& read) {
+    pb::Request request;
+    pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+    part.set_name(upload.name);
+    part.set_upto(raw(upload.upto));
+    part.set_size(upload.size);
+    part.set_sha256(std::string(as_text(ByteView(upload.sha256))));
+    const uint64_t part_bytes_max = checkpoint_part_bytes_max(leader.borrow_session().pool().limits());
+
+    // An upload needs at least one request to get its ID, even if it has no data.
+    for (uint64_t offset = upload.received_bytes; offset < part.size() || upload.id == 0;) {
+        std::string& data = *part.mutable_data();
+        data.resize(std::min(part_bytes_max, part.size() - offset));
+        if (!data.empty()) TRY_VOID(read({reinterpret_cast<std::byte*>(data.data()), data.size()}));
+        part.set_offset(offset);
+        offset += data.size();
+
+        if (upload.id != 0 && offset <= upload.received_bytes) continue;  // a concurrent upload is further along
+        TRY(state, call_retention(leader, request, Authority::program));
+        if (state->checkpoints_size() != 1) return unexpected_leader_error();
+        upload = decode_checkpoint(state->checkpoints(0));
+    }
+    return upload;
+}
+
+Result<void> download_checkpoint(Leader& leader, const Checkpoint& checkpoint, uint64_t length, const ByteSink& write) {
+    if (length == 0) return {};
+
+    const TailRequest request{.commands_from = Index{checkpoint.id}};
+    TRY(allowance, leader.reserve_read(request.window_bytes));
+    BlockingTail commands(leader, request, allowance);
+    for (uint64_t offset = 0; offset < length;) {
+        StreamRecord command;
+        TRY(has_command, commands.next(command));
+        if (!has_command) return error(Errc::damaged, "the log ends before the last part of the checkpoint");
+
+        // Other commands lie between the parts. They yield no data and are skipped.
+        const std::string data = extract_checkpoint_part(checkpoint, offset, command.data);
+        if (!data.empty()) TRY_VOID(write(as_bytes(data)));
+        offset += data.size();
+    }
+    return {};
+}
+
+Result<void> download_verified(Leader& leader, const Checkpoint& checkpoint, const ByteSink& write) {
+    Sha256Hasher hasher;
+    TRY_VOID(download_checkpoint(leader, checkpoint, checkpoint.size, [&](ByteView bytes) {
+        hasher.add(bytes);
+        return write(bytes);
+    }));
+
+    if (hasher.finish() == checkpoint.sha256) return {};
+    return error(Errc::damaged,
+                 "the checkpoint for LSN " + std::to_string(raw(checkpoint.upto)) +
+                     " does not match its SHA-256 checksum: different bytes were uploaded under that checksum",
+                 "store a checkpoint for a later LSN");
+}
+
+Result<void> delete_checkpoint(Leader& leader, const Checkpoint& checkpoint) {
+    pb::Request request;
+    request.mutable_delete_checkpoint()->set_id(checkpoint.id);
+    request.mutable_delete_checkpoint()->set_only_if_incomplete(!checkpoint.is_complete);
+    TRY_VOID(call_retention(leader, request));
+    return {};
+}
+
+}  // namespace raftd::client

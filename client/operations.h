@@ -1,0 +1,118 @@
+// The operations on cursors, topics, retention and checkpoints. Each is written once, here: Client, raftctl, HTTP and
+// Kafka's administrative requests only check their arguments, call these functions and format the result.
+//
+// All functions block, and fail with the errors of Leader::call(). A topic in a Scope must have its ID, except in
+// find_topic() and find_start(). Read next: client/leader.h.
+#pragma once
+
+#include <span>
+
+#include "client/leader.h"
+#include "client/lookups.h"
+#include "proto/control.pb.h"
+
+namespace raftd::client {
+
+/// The leader's response to a request about retention, cursors or checkpoints. It is never null.
+using LogState = std::shared_ptr<const pb::RetentionInfo>;
+
+/// Sends `request`. Fails with `failed` if the response has another type.
+Result<LogState> call_retention(Leader& leader, const pb::Request& request, Authority authority = Authority::caller);
+
+// Topics
+
+/// Returns the response that describes the topics `names` in the same order, and caches their IDs. A name may end with
+/// `@0`. Unless `may_create` is true, a missing topic fails with Reason::no_topic.
+Result<LeaderResponse> request_topics(Leader& leader, std::span<const std::string> names, bool may_create,
+                                      Authority authority = Authority::caller);
+/// Like request_topics(), but returns the topics.
+Result<std::vector<TopicInfo>> find_topics(Leader& leader, std::span<const std::string> names, bool may_create,
+                                           Authority authority = Authority::caller);
+
+/// Selects one page of the list of topics.
+struct TopicPage {
+    std::string prefix = {}, after = {};
+    uint32_t limit = 0;  // 0 leaves the size of the page to the leader
+};
+Result<LeaderResponse> list_topics(Leader& leader, const TopicPage& page);
+
+// These functions implement those of the same names in lookups.h and partitions.h.
+Result<TopicInfo> find_topic(Leader& leader, const Scope& scope);
+Result<Start> find_start(Leader& leader, const Location& location, const Scope& scope);
+Result<Start> find_hold_start(Leader& leader);
+Result<std::vector<TopicInfo>> find_partitions(Leader& leader, const std::string& name);
+Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::vector<TopicInfo> topics);
+
+// Cursors
+
+/// Returns the cursor `name` of `topic`, if it exists. The entire log and all patterns have the topic kNoTopic.
+Result<LogState> query_cursor(Leader& leader, TopicId topic, std::string_view name);
+/// Returns the cursors of `topic`, or all cursors for kNoTopic. `page` is empty, or the `next_page` of a response.
+Result<LogState> list_cursors(Leader& leader, TopicId topic, const std::string& page);
+
+/// How a cursor changes. See CursorOptions for most fields.
+struct CursorMove {
+    bool is_advance = false;                // the cursor moves only forward, and keeps its hold
+    std::optional<Position> expected = {};  // 0 means that the cursor must not exist
+    std::optional<bool> hold = {};
+    uint64_t hold_bytes_max = 0;
+    Lsn accepted_loss{};
+    Index as_of{};
+};
+/// Looks up `next`, and calls store_cursor().
+Result<void> move_cursor(Leader& leader, const Scope& scope, std::string_view name, const Location& next,
+                         CursorMove move);
+/// Creates the cursor `name` at `next`, or moves it there.
+Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view name, Position next,
+                          const CursorMove& move);
+Result<void> delete_cursor(Leader& leader, const Scope& scope, std::string_view name);
+
+// Retention
+
+/// What query_log() returns besides the log's extent, clock and policy.
+enum class LogDetail : uint8_t {
+    none,
+    rules,  // makes the leader visit the topics of all rules
+    erasure,
+};
+Result<LogState> query_log(Leader& leader, LogDetail detail, Authority authority = Authority::caller);
+
+/// Trims the log or the topic `scope` before `before`. If that position stands for the time `time_ms`, the leader also
+/// checks that its clock can be trusted for that time. The caller must check the result with check_trim().
+Result<LogState> trim(Leader& leader, const Scope& scope, Position before, std::optional<uint64_t> time_ms = {});
+Result<LogState> change_policy(Leader& leader, const RetentionPolicy& policy);
+/// Only pb::RuleChange::SET needs more of `rule` than its pattern.
+Result<LogState> change_rule(Leader& leader, pb::RuleChange::Op op, const RetentionRule& rule);
+/// Starts an erasure, or asks about the one whose ticket `erasure` has.
+Result<LogState> request_erasure(Leader& leader, const pb::EraseRequest& erasure);
+
+// Checkpoints
+
+using ByteSource = std::function<Result<void>(MutableBytes)>;
+using ByteSink = std::function<Result<void>(ByteView)>;
+
+/// The checkpoints and the unfinished uploads, with the state of the log at the same time.
+struct CheckpointList {
+    std::vector<Checkpoint> checkpoints;
+    LogState log;
+
+    /// Returns the entry that has the LSN, the size and the hash of `wanted`, or else `wanted` itself. The result has
+    /// the name of `wanted`.
+    Checkpoint find_progress(const Checkpoint& wanted) const;
+};
+/// Lists the series `name`, or any series if `name` is not set.
+Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::string_view> name);
+
+/// Uploads the rest of `upload`, which is a result of find_progress(), and returns the checkpoint. `read` supplies the
+/// bytes that follow Checkpoint::received_bytes. The members do not check the hash; download_verified() does.
+Result<Checkpoint> send_checkpoint_parts(Leader& leader, Checkpoint upload, const ByteSource& read);
+/// Passes the stored parts of a checkpoint or an unfinished upload to `write`, up to the part that ends at byte
+/// `length`. Fails with `not_found` if the parts are removed meanwhile.
+Result<void> download_checkpoint(Leader& leader, const Checkpoint& checkpoint, uint64_t length, const ByteSink& write);
+/// Passes all bytes of `checkpoint` to `write`, and then fails with `damaged` if they do not match its SHA-256.
+Result<void> download_verified(Leader& leader, const Checkpoint& checkpoint, const ByteSink& write);
+/// Deletes by ID, so that a delayed request cannot remove a later upload. Spares an upload that has become a checkpoint
+/// since it was listed.
+Result<void> delete_checkpoint(Leader& leader, const Checkpoint& checkpoint);
+
+}  // namespace raftd::client
