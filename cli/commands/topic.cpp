@@ -306,18 +306,30 @@ Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std:
                  "raftctl topic describe " + name);
 }
 
-/// Calls create_with_partitions() for each of `names` until one fails. The error then names the new topics.
-Result<std::vector<TopicInfo>> create_each(Client& client, const std::vector<std::string>& names, int64_t count) {
+/// Does create_with_partitions() for each of `names` until one fails. The error then names the new topics.
+Result<std::vector<TopicInfo>> create_each(Client& client, std::span<const std::string> names, int64_t count) {
     std::vector<TopicInfo> topics;
     std::vector<std::string> created;
-    for (const std::string& name : names) {
-        const auto partitions = create_with_partitions(client, name, count);
+    size_t group_size = kTopicsPerCommandMax / static_cast<uint64_t>(count);
+    bool may_be_new = false;  // a lost attempt for a group may have created the remaining names
+    while (!names.empty()) {
+        const auto group = names.first(std::min(group_size, names.size()));
+        auto partitions = group.size() > 1 ? create_partitioned_topics(client, group, count)
+                                           : create_with_partitions(client, group.front(), count);
+        // A group fails as a whole, even if one of its topics merely exists.
+        if (!partitions && group.size() > 1 && may_concern_one_topic(partitions.error())) {
+            may_be_new = partitions.error().code == Errc::unknown;
+            group_size = 1;
+            continue;
+        }
         if (!partitions && created.empty()) return partitions;
         if (!partitions)
             return explain_failure(partitions.error(), fmt::format("created {}, but ", fmt::join(created, ", ")));
 
-        if (partitions->front().is_new) created.push_back(name);
+        if (partitions->front().is_new) created.insert(created.end(), group.begin(), group.end());
+        for (TopicInfo& partition : *partitions) partition.may_be_new |= may_be_new && !partition.is_new;
         topics.insert(topics.end(), partitions->begin(), partitions->end());
+        names = names.subspan(group.size());
     }
     return topics;
 }
