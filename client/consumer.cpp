@@ -87,10 +87,7 @@ private:
 
         // A missing cursor is not an error. The first save() creates it.
         if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
-        TRY(start,
-            client::find_new_cursor_start(
-                client_, scope_, name_,
-                "set ConsumeOptions::topic; to consume the entire log, first call set_cursor() with must_not_exist"));
+        TRY(start, client::find_new_cursor_start(client_, scope_));
         next_ = start;
         return {};
     }

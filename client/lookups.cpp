@@ -38,17 +38,9 @@ Result<FoundRecord> find_record(Client& client, const Scope& scope, Position pos
     return FoundRecord{Internals::of(tail).stream->nearest_position()};
 }
 
-Result<Position> find_new_cursor_start(Client& client, const Scope& scope, const std::string& name, std::string hint) {
+Result<Position> find_new_cursor_start(Client& client, const Scope& scope) {
     if (scope.is_topic()) return Position{1};
     if (scope.is_pattern()) return client.locate(Lsn{1}, scope);
-
-    TRY(cursors, client.cursors());
-    for (const Cursor& cursor : cursors)
-        if (cursor.name == name && !cursor.topic.empty())
-            return error(Errc::conflict,
-                         "cannot create cursor " + name + " for the entire log: topic " + cursor.topic +
-                             " has a cursor with that name",
-                         std::move(hint));
     return client.locate(Location::first());
 }
 

@@ -40,11 +40,8 @@ Result<FoundRecord> find_record(Client& client, const Scope& scope, Position pos
 /// valid arguments. Is implemented in tail.cpp.
 Tail open_consumer_tail(Client& client, const Location& from, const TailOptions& options);
 
-/// Returns where a consumer starts if its cursor `name` does not exist: at position 1 of a topic or a pattern, even if
+/// Returns where a consumer starts if its cursor does not exist: at position 1 of a topic or a pattern, even if
 /// that position was trimmed, or at the first untrimmed record of the entire log.
-///
-/// Fails with `conflict` and `hint` if the cursor would belong to the entire log although a topic has a cursor with the
-/// same name. The caller has probably omitted the topic, and would process the records of all topics.
-Result<Position> find_new_cursor_start(Client& client, const Scope& scope, const std::string& name, std::string hint);
+Result<Position> find_new_cursor_start(Client& client, const Scope& scope);
 
 }  // namespace raftd::client

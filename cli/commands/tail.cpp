@@ -238,8 +238,8 @@ Result<Cursor> find_cursor(Client& client, const Scope& scope, const std::string
     if (cursor.error().code != Errc::not_found || cursor.error().reason == Reason::no_topic) return cursor.error();
 
     // A topic's cursor with this name is probably the intended one, and would make the usual hint fail.
-    const auto start = client::find_new_cursor_start(client, scope, name, {});
-    if (!start && start.error().code == Errc::conflict)
+    TRY(others, scope.is_log() ? client.cursors() : std::vector<Cursor>());
+    if (std::ranges::count(others, name, &Cursor::name) != 0)
         return error(Errc::not_found,
                      "cursor " + name + " does not exist for the entire log, but a topic has one; add --topic",
                      "raftctl cursor list");

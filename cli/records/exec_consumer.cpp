@@ -131,9 +131,7 @@ private:
 /// restore causes all records to be delivered again.
 Result<Cursor> announce_new_cursor(const Context& context, Client& client, const Scope& scope,
                                    const std::string& name) {
-    const std::string hint =
-        "add --topic; to consume the entire log, first run " + cursor_set_command(name, "first", " --expect-lsn 0");
-    TRY(first, client::find_new_cursor_start(client, scope, name, hint));
+    TRY(first, client::find_new_cursor_start(client, scope));
     print_note(
         context,
         fmt::format("cursor {} does not exist; creating it at the first record{}", escape_unprintable(name),

@@ -227,7 +227,10 @@ Result<void> CursorRequests::check_cursor_pattern(const pb::CursorChange& params
 /// same name.
 Result<void> CursorRequests::check_log_cursor_name(const pb::CursorChange& params) {
     const bool is_for_log = params.topic() == 0 && params.pattern().empty();
-    const bool may_create = params.op() != pb::CursorChange::REMOVE && !params.has_expected_lsn();
+    // A consumer creates its cursor with an advance that expects LSN 0, whether or not its user has omitted the topic.
+    const bool may_create = params.op() == pb::CursorChange::ADVANCE
+                                ? params.expected_lsn() == 0
+                                : params.op() == pb::CursorChange::SET && !params.has_expected_lsn();
     if (!is_for_log || !may_create || cursors().find(kNoTopic, params.name()) != nullptr) return {};
 
     if (context_.now < next_name_search_at_) return busy_error();
@@ -243,7 +246,8 @@ Result<void> CursorRequests::check_log_cursor_name(const pb::CursorChange& param
             Errc::conflict,
             fmt::format("cannot create cursor {} for the entire log: topic {} has a cursor with that name",
                         params.name(), state_.topics().name_of(topic)),
-            "name the topic; to create a cursor for the entire log, expect LSN 0 (--expect-lsn 0 or expect_lsn=0)");
+            "name the topic; to create a cursor for the entire log, set it with --expect-lsn 0, expect_lsn=0 or "
+            "must_not_exist");
     }
     return {};
 }

@@ -122,7 +122,7 @@ class Topics(unittest.TestCase):
             append(cluster, "t", "a")
             self.assertEqual(cluster.run("cursor", "set", "c", 1, "--topic", "t").stderr.count("warning"), 0)
             done = cluster.run("tail", "--cursor", "c", "--exec", "cat", check=7)
-            self.assertIn("topic t has a cursor with that name\nhint: add --topic", done.stderr)
+            self.assertIn("topic t has a cursor with that name\nhint: name the topic", done.stderr)
             self.assertEqual(len(objects(cluster, "cursor", "list")), 1)
             cluster.run("cursor", "set", "c", "first", "--expect-lsn", 0)
             self.assertEqual(cluster.run("tail", "--cursor", "c", "--exec", "cat").stdout, "a")
