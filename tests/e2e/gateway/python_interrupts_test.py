@@ -370,6 +370,21 @@ class Interrupts(unittest.TestCase):
                     with self.subTest(driver_type.kind.__name__, call=call, by=interrupt.__name__, request=request):
                         self.check(driver_type, call, interrupt, request, usual_type)
 
+    @long_tier
+    def test_the_wait_for_an_erasure_can_be_interrupted(self):
+        """Interrupts the first poll. The checkpoints in the shared cluster would block an erasure."""
+        def erase(log, it):
+            self.admin.delete_topic(it.name)  # Otherwise the first response would end the wait.
+            return log.erase(wait=True)
+
+        self.url = self.enterContext(Cluster(1)).url()
+        self.admin = self.enterContext(raftd.Log(self.url, timeout=TIMEOUT))
+        self.enterContext(unittest.mock.patch.dict(CALLS, erase=erase))
+        interrupts = self.cancel, self.time_out, self.press_ctrl_c, self.close, self.fork
+        for driver_type, interrupt in itertools.product((Blocking, Asynchronous), interrupts):
+            with self.subTest(driver_type.kind.__name__, by=interrupt.__name__):
+                self.check(driver_type, "erase", interrupt, 1, raftd.Erased)
+
     def test_the_table_has_every_public_method(self):
         for kind in (raftd.Log, raftd.AsyncLog):
             public = {name for name, _ in inspect.getmembers(kind, callable) if not name.startswith("_")}

@@ -63,6 +63,8 @@ class Apply(unittest.TestCase):
         with Cluster(1) as cluster:
             File(cluster).add("n2", 20, 'data = "n2"', "id = 5")
             self.assertNotIn("warning", self.apply(cluster, "--dry-run"))
+            cluster.run("stop", "n1")
+            self.assertNotIn("is missing", cluster.run("start").stderr)
 
     @long_tier
     def test_grows_and_shrinks_by_editing_the_file(self):

@@ -178,7 +178,7 @@ class Resuming(unittest.TestCase):
             self.assertEqual(data_of(cluster), ["a", "b", "c"])
 
     @long_tier
-    def test_the_rest_of_an_uncertain_file_goes_to_another_name(self) -> None:
+    def test_a_name_that_a_restore_has_cut_off_never_resumes(self) -> None:
         with Cluster(1, gateways=0) as cluster:
             (cluster.work / "input").write_text("same\n" * 4)
             command = ("append", "--producer", "job", "--file", cluster.work / "input", "--batch", 1)
@@ -188,7 +188,8 @@ class Resuming(unittest.TestCase):
 
             with Restored(cluster.work, cluster.work / "restored", ["n1"]) as restored:
                 self.assertIn("to a new producer on standard input", restored.run(*command, check=7).stderr)
-                restored.run("append", "--producer", "rest", stdin="same\n")
+                # A user may ignore that advice. The name would then count one record of the four.
+                restored.run("append", "--producer", "job", stdin="same\n")
                 restored.run(*command, check=7)
                 self.assertEqual(data_of(restored), ["same"] * 4)
 

@@ -129,7 +129,8 @@ class TailByTime(TimedLog):
             one.run("append", "--topic", "other", "b")
             stamp = json.loads(one.run("tail", "-n", 1, "-o", "jsonl").stdout)["timestamp_ms"]
             for flags, expected in (((), "a\nb\n"), (("--topic", "order/1"), "a\n"), (("--topic", "order/*"), "a\n"),
-                                    (("--from", "end"), ""), (("--cursor", "c", "--exec", "cat"), "ab")):
+                                    (("--from", "end"), ""), (("--from", 9), ""), (("--topic", "missing"), ""),
+                                    (("--cursor", "c", "--exec", "cat"), "ab")):
                 self.assertEqual(one.run("tail", "-f", "--to", self.at(stamp), *flags).stdout, expected, flags)
 
             # A later bound ends the command too, and includes what is appended before it.
@@ -147,7 +148,8 @@ class TailByTime(TimedLog):
             log.append("a", topic="order/1")
             stamp = log.get(log.append("b", topic="other").last_lsn).timestamp_ms
             for topic, start, expected in ((None, 1, [b"a", b"b"]), ("order/1", 1, [b"a"]), ("order/*", 1, [b"a"]),
-                                           (None, "end", []), ("order/1", "end", []), ("none/*", 1, [])):
+                                           (None, "end", []), ("order/1", "end", []), ("none/*", 1, []),
+                                           (None, 9, []), ("missing", 1, [])):
                 records = log.tail(start, follow=True, to=self.at(stamp), topic=topic, timeout=TIMEOUT)
                 self.assertEqual([record.data for record in records], expected, (topic, start))
 

@@ -97,6 +97,18 @@ class Servers(unittest.TestCase):
         self.assertEqual(self.server.skipped & set(keys[:-1]), set())
         self.assertEqual(self.server.list("demo/log/"), {})
 
+    def test_single_saves_delete_a_log_object_that_arrives_late(self):
+        def expire(key):
+            until(lambda: self.save("--keep", "1s") and key not in self.server.objects, f"{key} has expired")
+
+        key = self.upload_log_object()
+        late = self.server.objects[key]
+        append(self.cluster, "c")
+        expire(key)
+        self.server.objects[key] = late
+        append(self.cluster, *"d" * 600)  # enough entries for a rescan
+        expire(key)
+
     def test_only_temporary_errors_are_retried(self):
         for status, code, exit_code in [(400, "ThrottlingException", 0), (200, "InternalError", 0),
                                         (501, "NotImplemented", 2)]:

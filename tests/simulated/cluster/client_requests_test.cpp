@@ -72,6 +72,27 @@ TEST_F(SimClientRequestTest, CallEachReportsResultPerMember) {
     EXPECT_TRUE(replies[paused - 1].timed_out) << replies[paused - 1].failure;
 }
 
+// No later record shows these tails that their time is over.
+TEST_F(SimClientRequestTest, FollowingTailEndsAtItsTimeOnAQuietLog) {
+    Client app = connect(std::make_unique<SimRunner>(*this, kAppHost), seconds(5));
+    AppendOptions in_topic;
+    in_topic.topic = "t";
+    ASSERT_TRUE(app.append("first", in_topic));
+
+    for (const auto& [topic, count] : {std::pair{Scope(), 1}, {Scope("t"), 1}, {Scope("t*"), 1}, {Scope("none"), 0}}) {
+        TailOptions options;
+        options.follow = true;
+        options.topic = topic;
+        options.to = From::unix_ms(client::Admin(app).estimate_trim(Lsn{})->time_ms + 2000);
+        Tail tail = app.tail(options);
+        int received = 0;
+        for (int polls = 0; polls < 10 && !tail.has_ended(); ++polls)
+            received += tail.next(std::chrono::seconds(1)).value().has_value();
+        EXPECT_TRUE(tail.has_ended()) << topic.name();
+        EXPECT_EQ(received, count) << topic.name();
+    }
+}
+
 TEST_F(SimClientRequestTest, CallLeaderFailsOverToNewLeader) {
     client::Admin requester = client();
     for (int deaths = 0; deaths < 3; ++deaths) {

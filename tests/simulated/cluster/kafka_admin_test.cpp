@@ -137,6 +137,21 @@ TEST_F(SimKafkaAdmin, AnEmptyCleanupPolicyKeepsEverything) {
     EXPECT_EQ(topics.describe(topics.find("t")->id)->details.policy, state::TopicPolicy{UINT64_MAX});
 }
 
+// A member of the previous release would apply the default policy instead, and delete records.
+TEST(SimKafkaLevels, AnEmptyCleanupPolicyIsRefusedBelowItsLevel) {
+    sim::ClusterOptions options;
+    options.feature_level = state::kNoCleanupLevel - 1;
+    KafkaWorld world(1, options);
+    TestClient client = world.connect();
+    const CreateTopicsRequest creation{{{"u", 1, {}, {{"cleanup.policy", ""}}}}};
+    const std::vector<ConfigEdit> edits{{"cleanup.policy", ""}};
+    for (const auto& message :
+         {client.call(kCreateTopics, creation).results.at(0).error_message,
+          client.call(kIncrementalAlterConfigs, {{{ResourceType::topic, "t", edits}}}).results.at(0).error_message})
+        EXPECT_NE(message.value_or("").find("feature raise"), std::string::npos) << message.value_or("");
+    EXPECT_EQ(world.state(world.leader()).topics().find("u"), nullptr);
+}
+
 TEST_F(SimKafkaAdmin, DescribeConfigsReportsThePolicyInForce) {
     set_policy(100, 1u << 30);
     EXPECT_EQ(describe("t", "ret") + describe("t", "raftd"),
