@@ -1,7 +1,6 @@
 """The at-least-once consumer loop that Log and AsyncLog share. "Consumer" in docs/guides/concepts.md specifies its
 behavior, which client/consumer.cpp shares."""
 
-import collections
 import concurrent.futures
 import contextlib
 import dataclasses
@@ -12,9 +11,11 @@ import types
 from ._arguments import gap_query
 from ._deadline import Deadline
 from ._topics import Pattern, is_name, is_pattern, key_of, position_of, topic_query, unit_of
-from ._types import Error, Refused, Topic
+from ._types import Error, Refused
 
-_COMMIT_RECORDS, _COMMIT_S = 100, 1.0
+# A busy consumer processes records for _WORK_PER_COMMIT times as long as its last commit took, within these limits.
+# Commits therefore take a small part of its time even on a slow link.
+_COMMIT_S_MIN, _COMMIT_S_MAX, _WORK_PER_COMMIT = 0.1, 1.0, 10
 _LAST_READ_S_MIN = 1.0  # for reading the cursor after its last update has used up the timeout
 
 
@@ -41,7 +42,7 @@ class Consumer:
         self._next = 0  # the first unprocessed record
         self._stored = 0  # the last position that was read or written; 0 if the cursor does not exist
         self._unconfirmed = set()  # positions that may have been written since then
-        self._records_left, self._commit_at = 0, 0.0  # The next commit is due after these records or at this time.
+        self._commit_at = 0.0  # when the next commit is due
         self.batches = log._until_closed(self._read(), follow)
 
     def mark_processed(self, record, result):
@@ -49,7 +50,6 @@ class Consumer:
         if result is not None:
             _check_result(result)
         self._next = getattr(record, self._key) + 1
-        self._records_left -= 1
 
     def finish(self, error):
         """Stores the final position. If the loop ended with `error`, a failure is only added to it as a note."""
@@ -124,42 +124,45 @@ class Consumer:
         return self._find_first()
 
     def _find_first(self):
-        return self._retry(lambda: self._log._find_first(self._topic))
+        return self._retry(lambda: self._log._create_locator().find_first(self._topic))
 
     def _find_last(self):
-        self._topic, last = self._retry(lambda: self._log._find_last(self._topic))
+        self._topic, last = self._retry(lambda: self._log._create_locator().find_last(self._topic))
         return last
 
     def _read_from_next(self, last):
-        self._schedule_commit()
-        with contextlib.closing(self._open_tail(last)) as items:
+        stop, timeout = (math.inf, math.inf) if self._follow else (last, self._log._timeout)
+        reader = self._log._create_range_reader(self._topic, self._follow, timeout)
+        self._schedule_commit(0)
+
+        with contextlib.closing(reader.read({"from": self._next, **self._gap_query}, stop)) as items:
             for item in items:
-                if isinstance(item, int):
+                if isinstance(item, int):  # skips a gap, or records that do not match
                     self._next = item
                     last = self._commit_if_due(last)
-                    continue
+                elif isinstance(item, list):
+                    pending, end = iter(item), getattr(item[-1], self._key)
+                    while self._next <= end:
+                        self._log._get_producer()  # raises ValueError once the Log is closed
+                        yield self._take_until_due(pending)
+                        last = self._commit_if_due(last)
 
-                pending = collections.deque(item)
-                while pending:
-                    gateways = self._log._get_producer().gateways  # raises ValueError once the Log is closed
-                    yield self._pop_until_due(pending, last, gateways)
-                    last = self._commit_if_due(last)
+    def _take_until_due(self, pending):
+        state, get_time, commit_at = self._log._state, time.monotonic, self._commit_at
+        if "closed" not in state:
+            for record in pending:
+                yield record
+                if get_time() >= commit_at or "closed" in state:
+                    return
 
-    def _pop_until_due(self, pending, last, gateways):
-        while pending and not gateways.is_closed:
-            yield pending.popleft()
-            if self._is_commit_due(last):
-                return
-
-    def _schedule_commit(self):
-        self._records_left, self._commit_at = _COMMIT_RECORDS, time.monotonic() + _COMMIT_S
-
-    def _is_commit_due(self, last):
-        return self._next > last or self._records_left <= 0 or time.monotonic() >= self._commit_at
+    def _schedule_commit(self, duration):
+        """`duration` is how long the last commit took."""
+        self._commit_at = time.monotonic() + min(max(_WORK_PER_COMMIT * duration, _COMMIT_S_MIN), _COMMIT_S_MAX)
 
     def _commit_if_due(self, last):
-        """Returns `last`, or the current end once the consumer has passed `last`."""
-        if not self._is_commit_due(last):
+        """Returns `last`, or the current end once a consumer that follows has passed `last`."""
+        start = time.monotonic()
+        if self._next <= last and start < self._commit_at:
             return last
 
         try:
@@ -169,16 +172,8 @@ class Consumer:
             if refusal.code != "trimmed" or (self._next > last and not self._follow):
                 raise
 
-        self._schedule_commit()
-        return self._find_last() if self._next > last else last
-
-    def _open_tail(self, last):
-        """Returns the batches from `_next` on. A number among them skips a gap, or records that do not match."""
-        skips = self._topic.has_gaps if isinstance(self._topic, Topic) else not self._gap_query
-        if not skips:
-            return self._log._tail_batches(self._next, self._follow, topic=self._topic)
-        to, timeout = (math.inf, math.inf) if self._follow else (last, self._log._timeout)
-        return self._log._read(None, self._next, to, self._follow, timeout, self._topic, {})
+        self._schedule_commit(time.monotonic() - start)
+        return self._find_last() if self._next > last and self._follow else last
 
     def _retry(self, action):
         """Returns action(). A consumer that follows the log repeats the action until an outage is over."""

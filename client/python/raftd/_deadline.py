@@ -30,10 +30,10 @@ class Deadline:
         self.restart()
 
     def restart(self):
-        self.end = self.clock.get_time() + self.timeout
+        self.end = time.monotonic() - self.clock.transfer_s + self.timeout
 
     def get_left(self):
-        return self.end - self.clock.get_time()
+        return self.end - time.monotonic() + self.clock.transfer_s
 
     def move_to(self, clock):
         """Continues on `clock` with the time that is left."""
@@ -63,7 +63,7 @@ class Attempt:
         """Adds the time that `byte_count` bytes take at the minimum rate, but no more than has been used. A burst, such
         as the one that fills the buffers of a paused gateway, therefore does not delay the timeout. Returns the added
         seconds."""
-        seconds = min(byte_count / _BYTES_PER_S_MIN, self._left_max - self.get_left())
+        seconds = min(byte_count / _BYTES_PER_S_MIN, self._left_max - self._end + time.monotonic())
         self._end += seconds
         self.deadline.clock.transfer_s += seconds
         return seconds

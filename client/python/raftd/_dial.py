@@ -17,7 +17,7 @@ import urllib.parse
 from typing import Any, NamedTuple, cast
 
 from ._deadline import Attempt
-from ._transfer import LinkError, LinkTimeout, Selector, Transfer, is_from_system
+from ._transfer import Connection, LinkError, LinkTimeout, Selector, is_from_system
 
 _UNSENT_BYTES_MAX = 16 << 10  # The kernel would accept megabytes, whose transfer would then look like silence.
 _LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
@@ -87,22 +87,21 @@ class TlsContext:
         return self._loaded[1]
 
 
-def connect(url: urllib.parse.SplitResult, tls: TlsContext, attempt: Attempt) -> http.client.HTTPConnection:
+def connect(url: urllib.parse.SplitResult, tls: TlsContext, attempt: Attempt) -> Connection:
     """Returns a connection whose socket does not block, or raises LinkError. Each step restarts `attempt`."""
     host = url.hostname or ""
     if url.scheme == "http":
-        connection = http.client.HTTPConnection(host, url.port or 80)
-        connection.sock = _connect_to_any(_look_up(host, connection.port, attempt), attempt)
-        return connection
+        client = http.client.HTTPConnection(host, url.port or 80)
+        return Connection(client, _connect_to_any(_look_up(host, client.port, attempt), attempt), url.netloc)
 
     # A certificate has no trailing dot, but the lookup needs it.
     context = tls.get()
-    connection = http.client.HTTPSConnection(host.removesuffix("."), url.port or 443, context=context)
-    connection.sock = _connect_to_any(_look_up(host, connection.port, attempt), attempt)
+    client = http.client.HTTPSConnection(host.removesuffix("."), url.port or 443, context=context)
+    connection = Connection(client, _connect_to_any(_look_up(host, client.port, attempt), attempt), url.netloc)
     with contextlib.ExitStack() as on_failure:
         on_failure.callback(connection.close)
         try:
-            connection.sock = context.wrap_socket(connection.sock, server_hostname=connection.host,
+            connection.sock = context.wrap_socket(connection.sock, server_hostname=client.host,
                                                   do_handshake_on_connect=False)
         except OSError as reason:
             if not is_from_system(reason):
@@ -110,7 +109,7 @@ def connect(url: urllib.parse.SplitResult, tls: TlsContext, attempt: Attempt) ->
             raise LinkError(reason) from reason
 
         attempt.restart()
-        Transfer(connection.sock, url.netloc, attempt).shake_hands()
+        connection.shake_hands(attempt)
         on_failure.pop_all()
     return connection
 

@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from ._deadline import Attempt, Deadline
 from ._dial import connect
 from ._identity import CLUSTER_HEADER, Answer, Identity, OtherCluster
-from ._responses import error_document, is_temporary, read_document, refusal_from, settle
-from ._transfer import LINK_ERRORS, LinkError, LinkTimeout, Transfer, active_at, is_ready
+from ._responses import error_document, is_lost, is_temporary, read_document, refusal_from, settle
+from ._transfer import LINK_ERRORS, LinkError, LinkTimeout, active_at, is_ready
 from ._types import Refused
 
 _ATTEMPT_S = 12  # The next gateway is tried after this time. A gateway gives up after 10 s without progress.
@@ -52,9 +52,9 @@ class _NoResponse(Exception):
 
 class Gateways:
     """The connections of one process. Thread-safe without a lock: a request owns its connection, and the shared
-    containers are changed only by atomic operations."""
+    containers are changed only by atomic operations. The idle connections belong to `lender` if that is set."""
 
-    def __init__(self, targets, tls, shared, state):
+    def __init__(self, targets, tls, shared, state, lender=None):
         self._targets = targets
         self._tls = tls
         self._shared = shared  # Log._shared
@@ -64,7 +64,8 @@ class Gateways:
         self._current = shared.get("target", 0)  # the index of the preferred target
         self._hung = set()  # the indexes of targets that have failed a health check since their last request began
         self._response_s = 0.0  # the duration of the latest response, or a lower bound after a timeout
-        self._idle = []  # pairs of index and connection
+        self._lender = lender
+        self._idle = lender._idle if lender else []  # pairs of index and connection
         self._reading = set()  # the sockets of the requests in progress that close() ends
 
     @property
@@ -86,8 +87,15 @@ class Gateways:
 
     def close_idle(self):
         with contextlib.suppress(IndexError):
-            while True:
+            while not self._lender:
                 self._idle.pop()[1].close()
+
+    def _keep(self, index, connection):
+        """Keeps `connection` for a later request. Returns False if there will be none."""
+        if "closed" in self._state or (self._lender and self._lender.is_closed):
+            return False
+        self._idle.append((index, connection))
+        return True
 
     def sleep(self, seconds):
         """Sleeps, but returns early once the Log is closed."""
@@ -95,16 +103,19 @@ class Gateways:
         while not self.is_closed and (left := end - time.monotonic()) > 0:
             time.sleep(min(left, PAUSE_MIN_S))
 
-    def _connect(self, index, attempt):
-        """Returns an idle connection that the gateway has not closed, or a new one."""
-        with contextlib.suppress(IndexError):
-            while True:
+    def _take_idle(self, index):
+        """Returns an idle connection that the gateway has not closed, or None."""
+        while True:
+            try:
                 idle_index, connection = self._idle.pop()
-                if idle_index == index and not is_ready(connection.sock):
-                    return connection
-                connection.close()
+            except IndexError:
+                return None
+            if idle_index == index and not is_ready(connection.sock):
+                return connection
+            connection.close()
 
-        return connect(self._targets[index].url, self._tls, attempt)
+    def _connect(self, index, timeout, is_stopped):
+        return connect(self._targets[index].url, self._tls, Attempt(timeout, is_stopped=is_stopped))
 
     def _get_patience(self):
         """Returns how long a gateway may take to accept a connection or to respond to a health check. The time follows
@@ -121,18 +132,15 @@ class Gateways:
         """Makes a health check, and returns its response."""
         url, headers = self._targets[index]
         start = time.monotonic()
-        connection = self._connect(index, Attempt(get_timeout(), is_stopped=is_stopped))
+        connection = self._take_idle(index) or self._connect(index, get_timeout(), is_stopped)
         try:
             on_connected()
-            Transfer(connection.sock, url.netloc, Attempt(get_timeout(), is_stopped=is_stopped)).attach(connection)
-
-            connection.request("GET", url.path.rstrip("/") + "/healthz", headers=headers)
-            with connection.getresponse() as response:  # Any status will do, because a proxy may deny the path.
-                response.read()
+            attempt = Attempt(get_timeout(), is_stopped=is_stopped)
+            with connection.exchange("GET", url.path.rstrip("/") + "/healthz", None, headers, attempt) as response:
+                response.read()  # Any status will do, because a proxy may deny the path.
 
             self._response_s = time.monotonic() - start
-            if keeps_connection and not response.will_close and not self.is_closed:
-                self._idle.append((index, connection))
+            if keeps_connection and not response.will_close and self._keep(index, connection):
                 connection = None
         finally:
             if connection:
@@ -199,7 +207,7 @@ class Gateways:
                 self._is_isolated(index, change.get_left, change)
 
     def _choose_check(self, index, sock, attempt, method, body, is_stream):
-        """Returns the `check` for a Transfer."""
+        """Returns the `check` for Connection.exchange()."""
         if len(body or b"") > _MONITORED_BYTES_MAX:
             return lambda silence_s: self._restart_if_alive(index, attempt, silence_s)
         change = attempt if method != "GET" else None
@@ -209,7 +217,7 @@ class Gateways:
         return lambda silence_s: self._check_alive(index, sock, silence_s, is_stream, change)
 
     @contextlib.contextmanager
-    def request(self, method, path, body, attempt, headers=None):
+    def request(self, method, path, body, attempt, is_stream=False):
         """Makes one attempt and yields its response. Raises _NoResponse if the connection fails."""
         index = self._current
         connection = sock = response = None
@@ -224,12 +232,11 @@ class Gateways:
                 index, start = self._current, time.monotonic()
 
             url, common_headers = self._targets[index]
-            patience = min(attempt.get_left(), self._get_patience())
-            connection = self._connect(index, Attempt(patience, is_stopped=attempt.is_stopped))
+            if not (connection := self._take_idle(index)):
+                connection = self._connect(index, min(attempt.get_left(), self._get_patience()), attempt.is_stopped)
+                attempt.restart()
             sock = connection.sock
-            attempt.restart()
-            check = self._choose_check(index, sock, attempt, method, body, is_stream=bool(headers))
-            Transfer(sock, url.netloc, attempt, check, _SILENCE_S).attach(connection)
+            check = self._choose_check(index, sock, attempt, method, body, is_stream)
 
             # close() ends a read by shutting its socket down. The check comes second, so that no close() is missed.
             if ends_on_close:
@@ -237,9 +244,8 @@ class Gateways:
                 if self.is_closed:
                     raise LinkError("the Log is closed")
 
-            connection.request(method, url.path.rstrip("/") + path, body,
-                               {**common_headers, **self.identity.get_headers(), **(headers or {})})
-            response = connection.getresponse()
+            response = connection.exchange(method, url.path.rstrip("/") + path, body,
+                                           common_headers | self.identity.get_headers(), attempt, check, _SILENCE_S)
             self._response_s = time.monotonic() - start
 
             self.identity.check_response(index, response.status, response.headers.get(CLUSTER_HEADER))
@@ -249,7 +255,7 @@ class Gateways:
             yield response
             if response.status >= 500:
                 self.prefer_next(index)
-            is_reusable = response.isclosed() and not response.will_close and not headers
+            is_reusable = response.isclosed() and not response.will_close
 
         except LINK_ERRORS as reason:
             self.prefer_next(index)
@@ -260,9 +266,7 @@ class Gateways:
 
         finally:
             self._reading.discard(sock)
-            if is_reusable and not self.is_closed:
-                self._idle.append((index, connection))
-            else:
+            if not (is_reusable and self._keep(index, connection)):
                 for resource in filter(None, (response, connection)):
                     resource.close()
 
@@ -272,8 +276,8 @@ class Gateways:
         not repeatable gets no attempt after such a one."""
         path += "?" + encode_query(query) if query else ""
         lost, slow_failures, pause = 0, 0, PAUSE_MIN_S
-        share_s, attempt_s = self.get_share(deadline.get_left()), _ATTEMPT_S
         unextended = Deadline(deadline.get_left())
+        share_s, attempt_s = self.get_share(unextended.timeout), _ATTEMPT_S
 
         while True:
             wait, transfer_s = pause, deadline.clock.transfer_s
@@ -284,8 +288,7 @@ class Gateways:
                 if not is_temporary(status):
                     return status, document, lost
 
-                # A proxy may respond with 503 after it has forwarded the request.
-                lost += status >= 500 and not (status in (503, 507) and "schema" in document)
+                lost += is_lost(status, document)
                 if (retry_after := response.headers.get("Retry-After", "")).isdecimal():
                     wait = max(wait, int(retry_after))
 

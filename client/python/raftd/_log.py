@@ -1,41 +1,31 @@
 """The blocking client."""
 
 import base64
-import contextlib
 import copy
-import dataclasses
 import inspect
 import itertools
-import json
-import math
 import os
-import time
 import urllib.parse
-import warnings
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from types import EllipsisType
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Self, TypeVar
 
 from ._appends import Append, encode_comparison
-from ._arguments import (check_location, check_number, check_seconds, check_text, check_topic_name, choose_location,
-                         condition_query, gap_query)
+from ._arguments import check_seconds, check_text, check_topic_name, choose_location, condition_query
 from ._calls import make_timeout_error
 from ._checkpoints import CheckpointMethods
 from ._consumer import Consumer
 from ._deadline import Deadline
 from ._dial import Path, TlsContext, parse_url
-from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways
+from ._http import Gateways
 from ._identity import shorten_id
 from ._lanes import BlockingCallQueue
 from ._producer import Producer, close_producers, keep_unknown
-from ._responses import TEMPORARY_CODES, read_bytes, refusal_from, settle
+from ._reads import ReadMethods
+from ._responses import refusal_from, settle
 from ._retention import RetentionMethods
-from ._stream import parse_record, stream
-from ._tails import Tail
 from ._threads import is_held
-from ._topics import (Pattern, TopicIds, check_bare_name, is_name, is_pattern, key_of, name_of, position_of, topic_path,
-                      topic_query, unit_of)
-from ._types import Committed, Cursor, Data, Error, Headers, NewRecord, ReadTimeout, Record, Refused, Topic, Unknown
+from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, name_of, position_of, topic_path, topic_query
+from ._types import Committed, Cursor, Data, Headers, NewRecord, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
 _RESUME_HINT = "for several topics, give each NewRecord its topic, or skip as many records as take_over() returns"
@@ -52,18 +42,7 @@ def _cursor_name(document):
     return base64.b64decode(encoded).decode(errors="surrogateescape") if encoded else document["name"]
 
 
-def _only_batches(items):
-    """Yields the batches among the `items` of a read, closes the read, and returns the number of records."""
-    count = 0
-    with contextlib.closing(items):
-        for item in items:
-            if isinstance(item, list):
-                count += len(item)
-                yield item
-    return count
-
-
-class Log(CheckpointMethods, RetentionMethods):
+class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     """A client for one cluster.
 
     Threads can share a Log, which combines the appends that are waiting into one request. A forked child gets its own
@@ -143,6 +122,7 @@ class Log(CheckpointMethods, RetentionMethods):
         self._producers = {}  # by process ID
         self._queues = {}  # by process ID
         self._topic_ids = TopicIds()
+        self._lender = None  # the Log whose idle connections this one uses
 
     def close(self) -> None:
         """Ends all tails and consumers and closes the connections.
@@ -163,8 +143,10 @@ class Log(CheckpointMethods, RetentionMethods):
         self.close()
 
     def _create_reader(self):
-        """Returns a Log for the same cluster that has no producer name and can be closed separately."""
+        """Returns a Log for the same cluster that has no producer name and can be closed separately. It borrows the idle
+        connections of this Log."""
         reader = copy.copy(self)
+        reader._lender = self._lender or self
         reader._name, reader._state, reader._producers, reader._queues = None, set(self._state), {}, {}
         return reader
 
@@ -179,8 +161,12 @@ class Log(CheckpointMethods, RetentionMethods):
         if "closed" in self._state and not allow_closed:
             raise ValueError("the Log is closed")
         pid = os.getpid()
-        return self._producers.get(pid) or self._producers.setdefault(
-            pid, Producer(Gateways(self._targets, self._tls, self._shared, self._state), self._name, self._topic_ids))
+        if producer := self._producers.get(pid):
+            return producer
+
+        lender = self._lender and self._lender._get_producer(allow_closed=True).gateways
+        gateways = Gateways(self._targets, self._tls, self._shared, self._state, lender)
+        return self._producers.setdefault(pid, Producer(gateways, self._name, self._topic_ids))
 
     def _list_producers(self):
         """Returns the producers of all lanes of this process."""
@@ -334,37 +320,6 @@ class Log(CheckpointMethods, RetentionMethods):
             raise Refused("different_input", f"the input has {count} records, but {state['records']} were committed")
         return rest
 
-    # Reading
-
-    def get(self, at: int | str | None = None, *, topic: str | Topic | None = None, lsn: int | None = None) -> Record:
-        """Returns the record at the location `at`, or the last one for `end`. Without a topic, `lsn` can replace `at`.
-
-        Raises:
-            Refused: With the code `trimmed` if the record was trimmed or is in a gap of the log, `beyond_end` if it
-                does not exist yet, or `not_found` if compaction has removed it from `topic`.
-        """
-        at, query = choose_location(at, lsn, topic), topic_query(topic)
-        found = self._get("/v1/records/" + urllib.parse.quote(str(at), safe=""), query, read=read_bytes)
-
-        headers, name = found["headers"], name_of(query.get("topic"))
-        number = int(headers["Raftd-Position" if name else "Raftd-Lsn"])
-        position = int(headers["Raftd-Position"]) if "Raftd-Position" in headers else None
-        if name:
-            query["topic_id"] = int(headers["Raftd-Topic-Id"])
-            self._topic_ids.remember(name, query["topic_id"])
-
-        if "Raftd-Has-Metadata" not in headers and (name or not position):
-            return Record(int(headers["Raftd-Lsn"]), int(headers["Raftd-Timestamp-Ms"]), found["data"], name, position,
-                          is_tombstone="Raftd-Tombstone" in headers)
-
-        # The response lacks the record's key and headers, and the topic's name.
-        query.update(gap_query(topic, False))
-        if not (document := self._get("/v1/records", {"from": number, "to": number, "bytes": 1, **query})):
-            if str(at) != str(number):  # The location now selects another record.
-                return self.get(at, topic=topic)
-            raise Refused("not_found", f"the record at position {number} was removed by compaction")
-        return dataclasses.replace(parse_record(document), data=found["data"])
-
     def status(self) -> dict[str, Any]:
         """Returns the status of the cluster and its members, with the same keys as `raftctl status -o json`.
 
@@ -372,291 +327,9 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         return self._get("/v1/status")
 
-    def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
-             to: int | str | None = None, timeout: float | None = None,
-             topic: str | Topic | None = None, allow_gaps: bool = False) -> Generator[Record, None, None]:
-        """Returns an iterator over the records in order, without duplicates, and by default without gaps.
-
-        If the start is `end`, a relative time or `last`, this call determines it, so the tail includes every later
-        append. Otherwise no request is sent until the first record is requested. The iterator reconnects after a
-        failure. A RuntimeWarning reports that a time reaches back to records that were trimmed.
-
-        The tail of a pattern fails with `trimmed` if a matching topic may have lost records after the start, or is
-        deleted before the tail has read it. `first`, `end` and a time accept the earlier losses. Topics that were
-        deleted before the tail started are omitted without an error, so use consume() to resume such a read. If a
-        topic has a tombstone age, a tail that falls behind by more than that can miss deletions without an error.
-
-        Args:
-            start: The location of the first record. The default is `first` without a topic. With a topic or a
-                pattern, the default is 1, so the tail returns the complete history or fails.
-            follow: Whether to wait for new records, and through outages, until close() is called. Such a tail also
-                waits for a topic that does not exist yet, and `end` and `last` then start at its first record. If
-                False, the tail ends with the record that was last when the tail started. Without `to`, the end of a
-                topic or a pattern moves forward if compaction passes it, so that no key is missing.
-            last: If set, the tail starts with the last `last` records up to `to`, or with the first available record
-                if there are fewer. Cannot be combined with `start` or a pattern. Numbers whose records were
-                compacted or deleted count too.
-            to: If set, the tail ends after the record with this number at the latest, or before the first record that
-                is newer than this time. `end` is the default, and cannot be combined with `follow`.
-            timeout: The longest wait for each record in seconds, not counting the time in which the record arrives at
-                8 KiB/s or more. The default is the Log's timeout, or no limit if `follow` is True.
-            topic: If set, the tail returns only this topic's records, and `start` and `to` are positions. The tail
-                never continues in a newer topic with the same name, and skips what compaction has removed.
-            allow_gaps: Without `topic`, whether to skip the LSNs whose records were deleted from their topics.
-
-        Raises:
-            Refused: The next record was trimmed or is in a gap, `start` is after the log's next LSN and `follow` is
-                False, the topic was deleted, or the cluster was restored from a backup.
-            TimeoutError: No record arrived within `timeout`. If `follow` is False, the cause is an outage, and the
-                exception is also a Refused with the code `unavailable`.
-            ValueError: close() interrupted a tail with `follow=False`.
-            RuntimeError: An earlier exception, such as one of these or KeyboardInterrupt, has ended the tail.
-        """
-        return Tail(self._tail_batches(start, follow, last, to, timeout, topic, allow_gaps), self._state, follow)
-
-    def _tail_batches(self, start=..., follow=False, last=None, to=None, timeout=None, topic=None, allow_gaps=False):
-        """Like tail(), but the iterator yields lists of the records that arrived together."""
-        if start is not ... and last is not None:
-            raise ValueError("start and last cannot be combined; pass only one of them")
-        if start is ...:
-            start = 1 if topic is not None and last is None else "first"
-
-        check_location("start", start)
-        if last is not None:
-            check_number("last", last, minimum=0)
-            if is_pattern(topic):
-                raise ValueError("last cannot be used with a pattern; start at a time instead")
-        if to is not None:
-            check_location("to", to)
-        if to == "first":
-            raise ValueError("to must be a number, end or a time")
-        if to == "end" and follow:
-            raise ValueError("to='end' cannot be combined with follow=True")
-
-        if timeout is None:
-            timeout = math.inf if follow else self._timeout
-        check_seconds("timeout", timeout)
-        topic_query(topic)  # checks the argument before the first record is requested
-        query = gap_query(topic, allow_gaps)
-
-        batches = self._until_closed(self._tail(start, follow, to, timeout, last, topic, query), follow)
-        next(batches, None)
-        return batches
-
-    def _until_closed(self, batches, follow):
-        """Yields from `batches`. With `follow`, an error that close() caused ends the iteration normally."""
-        try:
-            yield from batches
-        except (Error, ValueError):
-            if not follow or "closed" not in self._state:
-                raise
-
-    def _tail(self, start, follow, to, timeout, last, topic, query):
-        """Yields None, after it has determined a start that depends on the time of the call, and then the batches."""
-        def try_to_locate():
-            return self._locate(start, follow, topic, query) if last is None else self._locate_last(last, to, topic)
-
-        def locate():
-            return self._retry(try_to_locate, time.monotonic() + timeout) if follow else try_to_locate()
-
-        # A start that depends on the time of the call is determined before tail() returns.
-        located = None
-        if last is not None or (isinstance(start, str) and start != "first" and not start.startswith("@")):
-            try:
-                located = locate()
-            except Refused as refusal:
-                if refusal.code != "no_topic" or not follow or not is_name(topic):
-                    raise
-                start, last = 1, None  # All records of the topic will be newer than this call.
-        yield None
-
-        if not located and follow and is_name(topic):
-            topic = self._wait_for_topic(topic, time.monotonic() + timeout)
-        topic, number, newest = located or locate()
-
-        if follow or number is not None:
-            stop = min(to if isinstance(to, int) else math.inf, math.inf if follow else newest)
-            bound = {"to": to} if isinstance(to, str) and to != "end" else {}
-            if topic is None and not follow and not query:  # A gateway omits deleted records only from a range.
-                bound = bound or {"to": stop}
-            count = yield from _only_batches(self._read(start, number, stop, follow, timeout, topic, query | bound))
-            if follow or to not in (None, "end") or topic is None:
-                return
-
-            # Compaction may have replaced a record with one after `stop` before the read has reached it.
-            has_gaps = count <= stop - number or (isinstance(topic, Topic) and topic.has_gaps)
-            while has_gaps and (later := self._find_compacted_end(topic, stop)):
-                yield from _only_batches(self._read(None, stop + 1, later, follow, timeout, topic, query))
-                stop = later
-
-    def _find_compacted_end(self, topic, stop):
-        """Returns the last number of a topic or a pattern if compaction may have replaced a record up to the number
-        `stop` with a later one. A read that ended at `stop` would then lack the key. Otherwise returns None."""
-        log = self._get("/v1/retention")
-        gapless = log["gapless_lsn"]
-
-        if is_pattern(topic):
-            prefix = topic_query(topic)["topic"].removesuffix("*").removesuffix("@")
-            is_overtaken = gapless > stop + 1 and any(each.has_gaps for each in self.topics(prefix))
-            return log["last_lsn"] if is_overtaken else None
-
-        found = self._get("/v1/records", {"from": stop + 1, "count": 1, "bytes": 1, **topic_query(topic)})
-        return self._find_last(topic)[1] if found.get("lsn", gapless) < gapless else None
-
-    def _locate(self, start, follow, topic, query=None, warns=True):
-        """Returns the Topic, the LSN or position at which a tail starts, and the last LSN or position if it is needed.
-        The start is None for an absolute time that no record has reached yet. `query` is from gap_query()."""
-        if follow and isinstance(start, int):
-            return topic, start, None
-        if is_pattern(topic) and not isinstance(start, int):
-            return self._locate_in_pattern(start, topic)
-
-        topic, newest = self._find_last(topic)
-        unit, whole = unit_of(topic), f"topic {topic.name}" if isinstance(topic, Topic) else "the log"
-        if isinstance(start, int):
-            if start > newest + 1:
-                raise Refused("beyond_end", f"{unit} {start} is beyond the end of {whole}; the last {unit} is {newest}",
-                              details={f"last_{key_of(topic)}": newest})
-            return topic, start, newest
-
-        number = self._find_start(start, topic, newest, query)
-        first = 1 if start in ("first", "end") else self._find_first(topic)
-        is_clipped = first >= (number or newest + 1)
-
-        if warns and is_clipped and isinstance(topic, Topic) and topic.has_gaps:  # The topic may start with a gap.
-            query = {"from": "first", "count": 1, "bytes": 1, **topic_query(topic)}
-            first = int(self._get("/v1/records", query, read=read_bytes)["headers"].get("Raftd-Trimmed-Before", 1))
-        if warns and is_clipped and first > 1:
-            warnings.warn(f"the records of {whole} before {unit} {first} were trimmed", RuntimeWarning)
-        return topic, number, newest
-
-    def _locate_last(self, count, to, topic):
-        """Like _locate(), but for the last `count` records up to `to`. The last number is that of this range."""
-        topic, end = self._find_last(topic)
-        if isinstance(to, int):
-            end = min(end, to)
-        elif to not in (None, "end"):
-            end = self._find_end_of_time(to, topic, end)
-        return topic, max(self._find_first(topic), end + 1 - count), end
-
-    def _find_end_of_time(self, to, topic, newest):
-        """Returns the number, at most `newest`, that precedes the first record which is newer than the time `to`."""
-        number = self._find_start(to, topic, newest)
-        if number is None or number > newest:
-            return newest
-
-        # A start includes the records that have exactly this time, and so does an end.
-        query = {"from": number, "to": to, "bytes": 1, **topic_query(topic)}
-        lines = self._get("/v1/records", query, read=read_bytes)["data"].splitlines()
-        return min(newest, max([number - 1, *(json.loads(line).get(key_of(topic), 0) for line in lines)]))
-
-    def _locate_in_pattern(self, start, pattern):
-        """Like _locate(), but returns a Pattern that accepts the losses so far. `start` is not a number."""
-        found = self._get("/v1/records", {"topic": pattern, "from": start, "count": 1, "bytes": 1}, read=read_bytes)
-        headers, newest = found["headers"], int(found["headers"]["Raftd-Last-Lsn"])
-        if "Raftd-Trimmed-Before" in headers and start not in ("first", "end"):
-            warnings.warn(f"some records of the topics that match {pattern} were trimmed", RuntimeWarning)
-        unreached = None if start.startswith("@") else newest + 1
-        number = json.loads(found["data"])["lsn"] if found["data"] else unreached
-        return Pattern(pattern, int(headers["Raftd-Accepted-Loss"]), int(headers["Raftd-As-Of"])), number, newest
-
-    def _wait_for_topic(self, name, end=math.inf):
-        """Returns the Topic `name` as soon as it exists. Raises TimeoutError at the time `end`."""
-        while not (topic := self._retry(lambda: self.topic(name), end)):
-            gateways, retry_at = self._get_producer().gateways, min(time.monotonic() + PAUSE_MAX_S, end)
-            if time.monotonic() >= end:
-                raise TimeoutError(f"topic {name} was not created in time")
-
-            # The stream's first event reports the creation. If the stream is refused, poll instead.
-            events = stream(gateways, "end", None, Deadline(end - time.monotonic()), {"topic": name})
-            with contextlib.suppress(Refused), contextlib.closing(events):
-                if next(events, None):
-                    continue
-            gateways.sleep(retry_at - time.monotonic())
-        return topic
-
-    def _retry(self, action, end=math.inf):
-        """Returns action(), which is repeated until an outage is over. Raises TimeoutError after the time `end`."""
-        while True:
-            try:
-                return action()
-            except Error as error:
-                if error.code not in TEMPORARY_CODES:
-                    raise
-                if time.monotonic() >= end:
-                    raise TimeoutError(f"the cluster did not respond in time: {error}") from error
-            self._get_producer().gateways.sleep(PAUSE_MAX_S)  # raises ValueError once the Log is closed
-
-    def _read(self, start, number, to, follow, timeout, topic, query):
-        """Yields batches of the records from `number` through `to`, or until the gateway reaches a bound in `query`.
-        Without a `number`, starts at the time `start`. Also yields the next number after a gap or unmatched records."""
-        event_id, pause, deadline = None, PAUSE_MIN_S, Deadline(timeout)
-        has_gaps = is_pattern(topic) and to < math.inf  # The record `to` may not match.
-        query = {**({"to": to} if has_gaps else {}), **query, **topic_query(topic)}
-
-        while number is None or number <= to:
-            gateways, pid = self._get_producer().gateways, os.getpid()
-            if deadline.get_left() <= 0:
-                message = f"no record arrived within {timeout} s"
-                raise TimeoutError(message) if follow else ReadTimeout(message)
-
-            with contextlib.closing(stream(gateways, number or start, event_id, deadline, query)) as events:
-                for event_id, item in events:
-                    if event_id is None:
-                        yield from [to + 1] if has_gaps else []
-                        return
-                    if item is None:
-                        continue
-
-                    is_progress, pause = isinstance(item, int), PAUSE_MIN_S
-                    number = item if is_progress else position_of(item[-1], topic) + 1
-                    if is_progress:
-                        yield min(number, to + 1)
-                    elif number - 1 <= to:
-                        yield item
-                    elif wanted := [record for record in item if position_of(record, topic) <= to]:
-                        yield wanted
-                    if not is_progress or to < math.inf:  # Only a tail with an end gets closer to it without a record.
-                        deadline.restart()
-
-                    # A forked child must not read from its parent's connection.
-                    if gateways.is_closed or pid != os.getpid() or number > to:
-                        break
-                else:
-                    gateways.sleep(min(pause, deadline.get_left()))
-                    pause = min(pause * 2, PAUSE_MAX_S)
-
-    def _find_last(self, topic):
-        """Returns the current Topic and its last position, or `topic` and the last LSN for the log or a pattern."""
-        if key_of(topic) == "lsn":
-            return topic, self._get("/v1/retention")["last_lsn"]
-
-        query = topic_query(topic)
-        found = self._get(topic_path(query["topic"]))
-        if query.get("topic_id", found["id"]) != found["id"]:
-            raise Refused("no_topic", f"topic {topic.name} was deleted and its name was reused, or the Topic belongs "
-                          "to another cluster")
-        check_bare_name(query["topic"], found.get("has_partitions", False))
-        return self._topic_ids.parse(found, query["topic"]), found["next_position"] - 1
-
-    def _find_first(self, topic):
-        """Returns the first LSN, or the first position of `topic`, that has not been trimmed."""
-        if topic is None:
-            return self._get("/v1/retention")["first_lsn"]
-        return self._find_start("first", *self._find_last(topic))
-
-    def _find_start(self, start, topic, newest, query=None):
-        """Converts `start` to an LSN or position, so that reconnecting before the first record does not move the start.
-        `newest` is from an earlier _find_last(). Returns None for an absolute time that no record has reached yet."""
-        if start == "end":
-            return newest + 1
-        if start == "first" and topic is None:  # The log may start with a gap.
-            return self._find_first(topic)
-        found = self._get("/v1/records", {"from": start, "count": 1, "bytes": 1, **topic_query(topic), **(query or {})})
-        return found.get(key_of(topic), None if start.startswith("@") else newest + 1)
-
-    def _get(self, path, query=None, **options):
-        return self._get_producer().gateways.get(path, query, Deadline(self._timeout), **options)
+    def _get(self, path, query=None, timeout=None, **options):
+        deadline = Deadline(self._timeout if timeout is None else timeout)
+        return self._get_producer().gateways.get(path, query, deadline, **options)
 
     # Topics
 
@@ -667,25 +340,12 @@ class Log(CheckpointMethods, RetentionMethods):
         """
         if prefix != "":
             check_text("prefix", prefix)
-
-        found: list[Topic] = []
-        query = {"prefix": prefix} if prefix else {}
-        while True:
-            page = self._get("/v1/topics", query)
-            found += map(self._topic_ids.parse, page["topics"])
-            if not page["more"]:
-                return found
-            query["after"] = found[-1].name
+        return self._create_locator().list_topics(prefix)
 
     def topic(self, name: str) -> Topic | None:
         """Returns the topic `name`, or None if there is no such topic."""
         check_topic_name(name)
-        try:
-            return self._topic_ids.parse(self._get(topic_path(name)), name)
-        except Refused as refusal:
-            if refusal.code == "no_topic":
-                return None
-            raise
+        return self._create_locator().find_topic(name)
 
     def describe_topic(self, name: str) -> Topic:
         """Returns the topic `name` with its `first_position`, for which the gateway has to read a record."""
@@ -721,7 +381,7 @@ class Log(CheckpointMethods, RetentionMethods):
             return
         if not isinstance(topic, Topic):  # With the ID, a retry cannot delete a newer topic of the same name.
             check_topic_name(topic)
-            topic = self._find_last(topic)[0]
+            topic = self._create_locator().find_last(topic)[0]
         self._get_producer().gateways.change(
             "DELETE", topic_path(topic_query(topic)["topic"]), {"topic_id": topic.id}, Deadline(self._timeout))
 
@@ -731,10 +391,11 @@ class Log(CheckpointMethods, RetentionMethods):
                 skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False) -> None:
         """Calls `handler` for each record in order, at least once, and stores the progress in a cursor.
 
-        The cursor moves only past records for which `handler` has returned. It is updated after 100 records or one
-        second, whenever the consumer has caught up, and when this method ends for any reason. After a crash, the
-        records since the last update are delivered again. An exception from `handler` is propagated. If a topic has
-        a tombstone age, a consumer that falls behind by more than that can miss deletions without an error.
+        The cursor moves only past records for which `handler` has returned. It is updated about every 100 ms (at least
+        every second on a slow link), whenever the consumer has caught up, and when this method ends for any reason.
+        After a crash, the records since the last update are delivered again. An exception from `handler` is propagated.
+        If a topic has a tombstone age, a consumer that falls behind by more than that can miss deletions without an
+        error.
 
         Args:
             cursor: The cursor's name. If the cursor does not exist, it is created at 1 if `topic` is set, or else at
@@ -853,12 +514,12 @@ class Log(CheckpointMethods, RetentionMethods):
             query["hold"] = "true" if hold else "false"
 
         if isinstance(at, str):  # All attempts must set the same position in the same topic.
-            topic, number, newest = self._locate(at, False, topic)
+            topic, number, newest = self._create_locator().locate(at, topic)
             at = self._get("/v1/retention")["gapless_lsn"] if hold and at == "first" else number or newest + 1
             if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
                 topic = Pattern(topic.name, topic.accepted_loss)
         elif is_name(topic):
-            topic = self._find_last(topic)[0]
+            topic = self._create_locator().find_last(topic)[0]
 
         self._change_cursor(self._get_producer().gateways, "PUT", name,
                             {key_of(topic): at, **query, **topic_query(topic)})
@@ -871,7 +532,7 @@ class Log(CheckpointMethods, RetentionMethods):
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
         if is_name(topic):  # With the ID, a retry cannot delete the cursor of a newer topic.
-            topic = self._find_last(topic)[0]
+            topic = self._create_locator().find_last(topic)[0]
         self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(topic))
 
     def _change_cursor(self, gateways, method, name, query, deadline=None):

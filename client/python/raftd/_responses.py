@@ -3,7 +3,6 @@
 A response that a proxy has generated becomes a document like a gateway's, but without `schema`. _http.py decides
 whether to repeat the request."""
 
-import contextlib
 import http.client
 import json
 from typing import Any
@@ -22,10 +21,12 @@ def error_document(code: str, message: str) -> Document:
 def read_document(response: http.client.HTTPResponse) -> Document:
     """Returns the JSON document of a response."""
     body = response.read()
-    with contextlib.suppress(ValueError):
-        document = json.loads(body.partition(b"\n")[0])
-        if isinstance(document, dict) and "schema" in document and (response.status < 300) != ("error" in document):
-            return document
+    try:
+        document = json.loads(body.partition(b"\n")[0].decode())
+    except ValueError:
+        document = None
+    if isinstance(document, dict) and "schema" in document and (response.status < 300) != ("error" in document):
+        return document
 
     if response.status == 204 or (not body and response.headers.get_content_type() == "application/x-ndjson"):
         return {}
@@ -48,6 +49,12 @@ def read_bytes(response: http.client.HTTPResponse) -> Document:
 
 def is_temporary(status: int) -> bool:
     return status >= 500 or status == 429
+
+
+def is_lost(status: int, document: Document) -> bool:
+    """Returns True if the request may have had an effect despite its temporary status. A proxy may respond with 503
+    after it has forwarded the request."""
+    return status >= 500 and not (status in (503, 507) and "schema" in document)
 
 
 def refusal_from(document: Document) -> Refused:

@@ -43,7 +43,7 @@ class RetentionMethods:
     _timeout: float
     _get: Callable[..., Any]
     _get_producer: Callable[..., Any]
-    _locate: Callable[..., Any]
+    _create_locator: Callable[..., Any]
 
     def retention(self) -> Retention:
         """Returns the default policy, the extent of the log and the rules."""
@@ -129,7 +129,7 @@ class RetentionMethods:
             raise ValueError("a trim applies to one topic, not to a pattern")
 
         # All attempts must trim the same records of the same topic.
-        topic, number, newest = self._locate(before, False, topic, warns=False)
+        topic, number, newest = self._create_locator().locate(before, topic, warns=False)
         query = {"before": number or newest + 1, **topic_query(topic)}
         if isinstance(before, str):
             query["located_from"] = before

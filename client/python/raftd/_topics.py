@@ -19,6 +19,9 @@ class Pattern:
     as_of: int = 0
 
 
+AnyTopic = str | Topic | Pattern | None
+
+
 def topic_query(topic):
     """Returns the query parameters that select `topic`, which is a name, a pattern, a Topic, a Pattern or None."""
     if topic is None:

@@ -5,13 +5,14 @@ which a signal handler may have raised to end the call. The thread that makes th
 
 import http.client
 import io
+import select
 import selectors
 import socket
 import ssl
 import time
 import types
 from collections.abc import Callable
-from typing import Any, cast
+from typing import cast
 
 from ._deadline import Attempt
 
@@ -20,6 +21,7 @@ _TLS_EVENTS: dict[type, int] = {ssl.SSLWantReadError: selectors.EVENT_READ,
                                 ssl.SSLWantWriteError: selectors.EVENT_WRITE}
 # poll() needs fewer system calls than the default selector.
 Selector: type[selectors.BaseSelector] = getattr(selectors, "PollSelector", selectors.SelectSelector)
+_HAS_POLL = hasattr(select, "poll")
 Check = Callable[[float], None]
 
 active_at: dict[str, float] = {}  # a gateway's host and port -> when a transfer of any Log last advanced after a wait
@@ -43,42 +45,64 @@ def is_from_system(error: OSError) -> bool:
 
 
 def is_ready(sock: socket.socket, event: int = selectors.EVENT_READ, wait: float = 0) -> bool:
-    with Selector() as selector:
-        selector.register(sock, event)
-        return bool(selector.select(wait))
+    """Waits until `sock` is ready for `event`. A selector would take several times as long as the system call."""
+    is_read = event == selectors.EVENT_READ
+    if not _HAS_POLL:
+        return any(select.select([sock] * is_read, [sock] * (not is_read), [], max(wait, 0)))
+
+    poll = select.poll()
+    poll.register(sock, select.POLLIN if is_read else select.POLLOUT)
+    return bool(poll.poll(wait * 1000 if wait > 0 else 0))
 
 
-class Transfer:
-    """Sends a request to the gateway at `address` and receives its response. The bytes extend `attempt`, and
-    LinkTimeout is raised when it expires. While no bytes arrive, check(seconds of silence) is called every `period`,
-    and raises LinkError to give up."""
+class Connection:
+    """Exchanges requests and responses with the gateway at `address`, one at a time. This object owns `sock`, and
+    `client` only formats and parses the messages."""
 
-    def __init__(self, sock: socket.socket, address: str, attempt: Attempt, check: Check | None = None,
-                 period: float = 1.0) -> None:
-        self._sock, self._address, self._attempt, self._check, self._period = sock, address, attempt, check, period
+    def __init__(self, client: http.client.HTTPConnection, sock: socket.socket, address: str) -> None:
+        self.sock, self._client, self._address = sock, client, address
+        self._attempt: Attempt
+        self._check: Check | None = None
+        self._period = 1.0
 
-    def attach(self, connection: Any) -> None:
-        """Makes the HTTPConnection `connection` use this object for its next request."""
-        connection.send, connection.response_class = self._send, self._make_response
+    def close(self) -> None:
+        self.sock.close()
 
-    def shake_hands(self) -> None:
+    def shake_hands(self, attempt: Attempt) -> None:
         """Completes the handshake of a TLS socket."""
         def step(_: memoryview) -> int:
-            cast(ssl.SSLSocket, self._sock).do_handshake()
+            cast(ssl.SSLSocket, self.sock).do_handshake()
             return 0
 
+        self._attempt = attempt
         self._run(step, memoryview(b""), selectors.EVENT_READ, None)
 
-    def _send(self, data: bytes) -> None:
-        rest = memoryview(data)
-        while rest:
-            rest = rest[self._run(self._sock.send, rest[:BLOCK_BYTES], selectors.EVENT_WRITE, None):]
+    def exchange(self, method: str, target: str, body: bytes | None, headers: dict[str, str], attempt: Attempt,
+                 check: Check | None = None, period: float = 1.0) -> http.client.HTTPResponse:
+        """Sends a request and returns its response, whose body has yet to be read. The bytes extend `attempt`, and
+        LinkTimeout is raised when it expires. While no bytes arrive, check(seconds of silence) is called every
+        `period`, and raises LinkError to give up."""
+        self._attempt, self._check, self._period = attempt, check, period
 
-    def _make_response(self, sock: socket.socket, **options: Any) -> http.client.HTTPResponse:
-        raw = _Reader(sock, lambda buffer: self._run(sock.recv_into, buffer, selectors.EVENT_READ, self._check))
-        reader = io.BufferedReader(raw)
-        source: Any = types.SimpleNamespace(makefile=lambda _: reader)
-        return http.client.HTTPResponse(source, **options)
+        # http.client gets a stand-in for the socket, which it would close before the body of a last response is read.
+        parts: list[bytes] = []
+        self._client.sock = types.SimpleNamespace(sendall=parts.append, makefile=self._open_input, close=lambda: None)
+        self._client.request(method, target, body, headers)
+
+        # A small request is sent at once, so that the gateway does not wake up for its headers alone.
+        for part in parts if len(body or b"") > BLOCK_BYTES else [b"".join(parts)]:
+            rest = memoryview(part)
+            while rest:
+                rest = rest[self._run(self.sock.send, rest[:BLOCK_BYTES], selectors.EVENT_WRITE, None):]
+        return self._client.getresponse()
+
+    def _open_input(self, _: str) -> io.BufferedReader:
+        raw = _Input()
+        raw.readinto = self._receive  # type: ignore[assignment]  # A method would cost another call for each block.
+        return io.BufferedReader(raw)
+
+    def _receive(self, buffer: memoryview) -> int:
+        return self._run(self.sock.recv_into, buffer, selectors.EVENT_READ, self._check)
 
     def _run(self, operation: Callable[[memoryview], int], buffer: memoryview, event: int, check: Check | None) -> int:
         """Returns operation(buffer), which is a number of bytes, as soon as the operation does not block."""
@@ -99,7 +123,7 @@ class Transfer:
                 raise LinkTimeout
             if check and left > self._period:
                 check(now - start)
-            is_ready(self._sock, awaited, now + min(left, self._period) - time.monotonic())
+            is_ready(self.sock, awaited, now + min(left, self._period) - time.monotonic())
             has_waited = True
 
         self._attempt.extend(count)
@@ -108,14 +132,6 @@ class Transfer:
         return count
 
 
-class _Reader(io.RawIOBase):
-    def __init__(self, sock: socket.socket, readinto: Callable[[Any], int]) -> None:
-        self.readinto = readinto  # type: ignore[assignment]  # A method would cost another call for each block.
-        self._file = sock.makefile("rb", buffering=0)  # keeps the socket open if http.client closes the connection
-
+class _Input(io.RawIOBase):
     def readable(self) -> bool:
         return True
-
-    def close(self) -> None:
-        self._file.close()
-        super().close()

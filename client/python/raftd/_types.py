@@ -34,7 +34,7 @@ class Record:
 
     A record of a topic also has the topic's name and a position in the topic. A deleted topic's name is None.
     NewRecord describes the other attributes. In the name of a header, a byte that is not UTF-8 is a surrogate.
-    `headers` is None if the gateway has omitted them because they exceed 64 KiB.
+    `headers` is None if they exceed 64 KiB.
     """
 
     lsn: int

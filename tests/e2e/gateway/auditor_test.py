@@ -14,9 +14,16 @@ from client.python import raftd
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, ROOT, TIMEOUT, Cluster, main, raftctl, stop_processes_in
 from tests.harness.helpers import append_with_large_header
 from tests.harness.lossy_proxy import Forwarder, LossyProxy
+from tests.harness.packed import MEDIA_TYPE, encode_notice, encode_record
 from tests.harness.tiers import long_tier
 
 REFUSED, UNREACHABLE, MISMATCH = 2, 3, 8
+
+
+def to_record(line):
+    headers = [(header["name"], header["value"].encode()) for header in line.get("headers", ())]
+    return raftd.Record(line["lsn"], line["timestamp_ms"], line["data"].encode(), None, line["position"],
+                        line["key"].encode() if "key" in line else None, headers, line.get("tombstone", False))
 
 
 class Forger(Forwarder):
@@ -35,11 +42,11 @@ class Forger(Forwarder):
         self.server.forge(records)
 
         self.send_response(200)
-        self.send_header("Content-Type", "text/event-stream")
+        self.send_header("Content-Type", MEDIA_TYPE)
         self.end_headers()
-        events = [f"id: 00000000-{record['position']}\ndata: {json.dumps(record)}\n\n" for record in records
-                  if record["position"] >= int(parameters["from"])]
-        self.wfile.write("".join(events).encode())
+        first, last = int(parameters["from"]), int(parameters.get("to", len(records)))
+        items = [encode_record(to_record(record)) for record in records if first <= record["position"] <= last]
+        self.wfile.write(b"".join([encode_notice(next=first, last=last), *items, encode_notice(end=True, complete=True)]))
 
 
 class Auditor(unittest.TestCase):

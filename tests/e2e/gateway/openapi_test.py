@@ -142,6 +142,7 @@ class OpenApi(unittest.TestCase):
         records = client.call("GET", "/v1/records?from=first&bytes=4")[1]
         self.assertEqual((records[0]["size"], records[1]["data_base64"]), (5, "/wD+"))
         client.call("GET", "/v1/records?format=lines")
+        client.call("GET", "/v1/records?format=packed")
         stream = "/v1/records?from=1&count=2"
         client.call("GET", stream, headers=EVENT_STREAM)
         last_id = re.findall(rb"^id: (.*)$", client.send("GET", stream, None, EVENT_STREAM, None)[1], re.M)[-1]

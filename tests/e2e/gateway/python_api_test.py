@@ -12,6 +12,7 @@ from client.python import raftd
 from tests.e2e.gateway.python_test import OneMember
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.lossy_proxy import LossyProxy
+from tests.harness.tiers import long_tier
 
 
 class Api(OneMember):
@@ -50,13 +51,46 @@ class Api(OneMember):
         """A program that catches raftd.Error must survive an outage that begins after the read has found its end."""
         log = self.log()
         first = log.append("a").first_lsn
-        with unittest.mock.patch.object(raftd._log, "stream", lambda *_: (event for event in ())):
+        with unittest.mock.patch.object(raftd._reader, "stream", lambda *_: (item for item in ())):
             error = self.assert_refused("unavailable", list, log.tail(first, timeout=0.01))
             self.assertIsInstance(error, TimeoutError)
             self.assertEqual(str(pickle.loads(pickle.dumps(error))), str(error))
             with self.assertRaises(TimeoutError) as caught:
                 next(log.tail(first, follow=True, timeout=0.01))
             self.assertNotIsInstance(caught.exception, raftd.Error)
+
+    def test_a_read_is_one_request_on_an_idle_connection(self):
+        async def read_async():
+            async with raftd.AsyncLog(self.url) as other:
+                await other.status()
+                connect.reset_mock()
+                for _ in range(2):
+                    self.assertEqual([record async for record in other.tail(topic="one/a")], records)
+
+        log = self.log()
+        lsn = log.append("a", raftd.NewRecord("b", "key"), topic="one/a").first_lsn
+        records = list(log.tail(topic="one/a"))
+        connect = self.enterContext(unittest.mock.patch.object(raftd._http, "connect", wraps=raftd._http.connect))
+        gateways = log._get_producer().gateways
+
+        for read in (lambda: log.tail(topic="one/a"), lambda: log.tail("first", topic="one/*"), lambda: log.tail(lsn),
+                     lambda: log.tail(last=2), lambda: log.tail("-1h", to=2, topic="one/a"),
+                     lambda: [records[0], log.get(lsn + 1)]):
+            with unittest.mock.patch.object(gateways, "request", wraps=gateways.request) as request:
+                self.assertEqual(list(read()), records)
+            self.assertEqual((request.call_count, connect.call_count), (1, 0))
+        asyncio.run(read_async())
+        self.assertEqual(connect.call_count, 0)
+
+    @long_tier
+    def test_the_timeout_of_a_tail_applies_to_its_lookups(self):
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            log = self.log(f"http://127.0.0.1:{silent.getsockname()[1]}", timeout=1000)
+            self.enterContext(unittest.mock.patch.object(raftd._http, "_ATTEMPT_S", 1000))
+            for options in ({}, {"last": 1, "to": 5}, {"start": "end", "follow": True}, {"topic": "t", "follow": True}):
+                with self.assertRaises(TimeoutError) as caught:
+                    next(log.tail(timeout=0.1, **options))
+                self.assertEqual(isinstance(caught.exception, raftd.Refused), "follow" not in options)
 
     def test_tail_starts_at_the_last_records(self):
         log = self.log()
@@ -114,7 +148,6 @@ class Api(OneMember):
 
         def handle(record):
             if record.lsn == first + 204:
-                self.assertGreater(log.cursor("held"), record.lsn - 100)
                 raise KeyError
 
         self.assertRaises(KeyError, log.consume, "held", handle)
@@ -140,9 +173,21 @@ class Api(OneMember):
 
     def test_a_slow_consumer_commits_between_records_that_arrived_together(self):
         (log, first), cursors = self.prepare("slow", 3), []
-        with unittest.mock.patch.object(raftd._consumer, "_COMMIT_S", 0):
+        with unittest.mock.patch.object(raftd._consumer, "_COMMIT_S_MAX", 0):
             log.consume("slow", lambda _: cursors.append(log.cursor("slow")), follow=False)
         self.assertEqual(cursors, [first, first + 1, first + 2])
+
+    @long_tier
+    def test_a_consumer_commits_by_time_and_not_by_count(self):
+        def handle(record):
+            cursors.add(log.cursor("timed"))
+            clock.monotonic.return_value += 2 * (record.lsn == first + 149)
+
+        (log, first), cursors = self.prepare("timed", 300), set()
+        clock = self.enterContext(unittest.mock.patch.object(raftd._consumer, "time"))
+        clock.monotonic.return_value = 0
+        log.consume("timed", handle, follow=False)
+        self.assertEqual((cursors, log.cursor("timed")), ({first, first + 150}, first + 300))
 
     def test_consumer_commits_when_caught_up_and_when_closed(self):
         (log, first), worker = self.prepare("live", 2), self.log()

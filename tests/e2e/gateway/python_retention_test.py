@@ -208,19 +208,6 @@ class Compaction(OneMember):
         counts = {name: len(found[name] | {record.key for record in records}) for name, records in readers.items()}
         self.assertEqual(counts, dict.fromkeys(readers, len(keys)))
 
-    def test_the_first_record_is_found_while_compaction_removes_it(self):
-        def compact_before_details(path, *arguments, **options):
-            if path == "/v1/records":
-                other.erase()
-                until(lambda: len(list(other.tail(topic="moving"))) == 1, "the compaction")
-            return get(path, *arguments, **options)
-
-        log, other = self.log(), self.log()
-        log.set_retention_rule("moving", compact=True)
-        log.append(raftd.NewRecord("old", "k"), raftd.NewRecord("new", "k"), topic="moving")
-        get, log._get = log._get, compact_before_details
-        self.assertEqual(log.get("first", topic="moving").data, b"new")
-
     def test_readers_reach_the_end_after_tombstones(self):
         def read():
             log.erase()

@@ -13,6 +13,7 @@ import unittest.mock
 
 from client.python import raftd
 from tests.harness.cluster import TIMEOUT, main, until
+from tests.harness.packed import MEDIA_TYPE, encode_notice, encode_record
 from tests.harness.tiers import long_tier
 
 SHORT_S = 2  # a timeout that outlasts the pauses of a busy machine
@@ -20,8 +21,8 @@ STEP_BYTES, STEP_S = 16 << 10, 0.05  # the speed of the link
 LARGE = "x" * (1 << 20)  # takes more than 3 s
 
 
-def encode_event(data):
-    return f"id: 0123abcd-1\ndata: {json.dumps({'lsn': 1, 'timestamp_ms': 7, 'data': data})}\n\n".encode()
+def encode_text(data):
+    return encode_record(raftd.Record(1, 7, data.encode()))
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -170,20 +171,21 @@ class Uploads(FakeGateway):
 class Downloads(FakeGateway):
     def tail(self, *streams):
         """Returns a tail whose connections each receive the next of the `streams` and are then closed."""
-        def send_events(request):
-            request.start(200, [("Content-Type", "text/event-stream")])
+        def send_items(request):
+            request.start(200, [("Content-Type", MEDIA_TYPE)])
             request.send_slowly(next(remaining, b""))
 
-        remaining, self.gateway.on_request = iter(streams), send_events
+        remaining, self.gateway.on_request = iter(streams), send_items
         return self.enterContext(contextlib.closing(self.log().tail(1, follow=True, timeout=SHORT_S)))
 
     def test_the_bytes_of_an_incomplete_record_are_progress(self):
-        records = self.tail(b":\n\n" + encode_event(LARGE)[:-1], encode_event("x"))
+        records = self.tail(encode_notice() + encode_text(LARGE)[:-1], encode_text("x"))
         self.assertEqual(next(records).data, b"x")
 
     @long_tier
     def test_heartbeats_are_not_progress(self):
-        self.assertRaises(TimeoutError, next, self.tail((b":" * 1000 + b"\n\n") * 5000 + encode_event("late")))
+        heartbeats = encode_notice(padding="x" * 1000) * 5000
+        self.assertRaises(TimeoutError, next, self.tail(heartbeats + encode_text("late")))
 
     def test_a_trickle_times_out(self):
         self.gateway.on_request = lambda request: request.respond(step_bytes=1, padding="x" * 200)

@@ -1,55 +1,54 @@
-"""Tests how the Python client parses an event stream and hands out its batches. Without these tests, a record could be
+"""Tests how the Python client decodes packed records and hands out its batches. Without these tests, a record could be
 lost, repeated or delayed if a read or a connection ends at an unusual byte. No process is started."""
 
 import asyncio
 import dataclasses
 import http.client
 import io
-import json
 import types
 import unittest
 import unittest.mock
+import urllib.parse
 
 from client.python import raftd
 from tests.harness.cluster import main
+from tests.harness.packed import MEDIA_TYPE, encode_notice, encode_record
 
-RECORDS = [raftd.Record(1, 7, b"plain"), raftd.Record(2, 7, "\n\nid: é\r\n".encode()),
-           raftd.Record(3, 7, b"\xff", "t", 1, b"k", (("h", None),)), raftd.Record(5, 7, b""),
-           raftd.Record(6, 7, b"", "t", 2, b"k", None, True)]
-FIELDS = [{"data": "plain"}, {"data": "\n\nid: é\r\n"},
-          {"data_base64": "/w==", "topic": "t", "position": 1, "key": "k", "headers": [{"name": "h", "value": None}]},
-          {"data": ""}, {"topic": "t", "position": 2, "key": "k", "headers_omitted": True, "tombstone": True}]
+RECORDS = [raftd.Record(1, 7, b"plain"), raftd.Record(2, 7, b"\r\n0\r\n\r\n"),
+           raftd.Record(3, 7, b"\xff", "t", 1, b"k", (("h", None), ("", b""), ("long", b"v" * 64))),
+           raftd.Record(5, 7, b""), raftd.Record(6, 7, b"", "t", 2, b"", (), True)]
+UNKNOWN_FLAG = 8
 
-
-def encode(lsn, fields, prefix=""):
-    document = json.dumps({"lsn": lsn, "timestamp_ms": 7, **fields}, ensure_ascii=False)
-    return f"{prefix}id: 0123abcd-{lsn}\ndata: {document}\n\n".encode()
+# The items with which each LSN ends. LSN 4 is a gap, which follows a heartbeat.
+ITEMS = {record.lsn: encode_record(record, UNKNOWN_FLAG if record.lsn == 5 else 0) for record in RECORDS}
+ITEMS[4] = encode_notice() + encode_notice(next=5)
 
 
-# The event with which each LSN ends. LSN 4 is a gap, and a comment precedes LSN 5.
-EVENTS = {record.lsn: encode(record.lsn, fields, ": comment\n" if record.lsn == 5 else "")
-          for record, fields in zip(RECORDS, FIELDS)}
-EVENTS[4] = b':\n\nevent: gap\nid: 0123abcd-4\ndata: {"gap":{"last_lsn":4}}\n\n'
-
-
-def encode_response(first, newline=b"\n"):
-    """Returns a response with the events from LSN `first` on. Its chunks end in the middle of events."""
-    body = b"".join(EVENTS[lsn] for lsn in range(first, 7)).replace(b"\n", newline)
+def encode_response(query, **notice):
+    """Returns the response with the items that `query` requests. Its chunks end in the middle of items."""
+    first, last = int(query["from"]), int(query.get("to", 6))
+    body = b"".join([encode_notice(next=first, last=last, **notice), *(ITEMS[lsn] for lsn in range(first, last + 1)),
+                     encode_notice(end=True, complete=True)])
     chunks = [body[at:at + 200] for at in range(0, len(body), 200)]
-    return (b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n"
-            + b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks))
+    return (f"HTTP/1.1 200 OK\r\nContent-Type: {MEDIA_TYPE}\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
+            + b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in [*chunks, b""]))
+
+
+WHOLE = encode_response({"from": 1})
+
+
+def respond(query):
+    return [encode_response(query)]
 
 
 class Connection(io.RawIOBase):
-    """Stands in for an HTTPConnection and its socket. A read never goes past the end of one of the `parts`."""
+    """Stands in for a Connection and its socket. A read never goes past the end of one of the `parts`."""
 
-    def __init__(self, respond):
-        self.sock, self.parts, self._respond = self, [], respond
+    def __init__(self, get_parts):
+        self.sock, self.parts, self._get_parts = self, [], get_parts
 
-    def request(self, method, path, body, headers):
-        self.parts = self._respond(int(headers.get("Last-Event-ID", "0123abcd-0").partition("-")[2]) + 1)
-
-    def getresponse(self):
+    def exchange(self, _, target, *__):
+        self.parts = self._get_parts(dict(urllib.parse.parse_qsl(target.partition("?")[2])))
         response = http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _: io.BufferedReader(self, 1 << 20)))
         response.begin()
         return response
@@ -68,10 +67,10 @@ class Connection(io.RawIOBase):
 
 class Streams(unittest.TestCase):
     def setUp(self):
-        self.responses = []  # for each connection, a function from the first LSN to the parts of the response
+        self.responses = []  # for each connection, a function from the query to the parts of the response
         self.enterContext(unittest.mock.patch.multiple(
             raftd._http.Gateways, _connect=lambda *_: Connection(self.responses.pop(0)), sleep=lambda *_: None,
-            interrupt_reads=lambda _: None))
+            interrupt_reads=lambda _: None, _take_idle=lambda *_: None))
         self.log = self.enterContext(raftd.Log("http://127.0.0.1:1"))
 
     def tail(self, *responses, log=None, to=6):
@@ -79,27 +78,45 @@ class Streams(unittest.TestCase):
         return (log or self.log).tail(1, follow=True, to=to, allow_gaps=True)
 
     def test_a_read_may_end_at_any_byte(self):
-        for newline in (b"\n", b"\r\n"):
-            whole = encode_response(1, newline)
-            for at in range(1, len(whole)):
-                self.assertEqual(list(self.tail(lambda _: [whole[:at], whole[at:]])), RECORDS, at)
-            self.assertEqual(list(self.tail(lambda _: [bytes([byte]) for byte in whole])), RECORDS)
+        for at in range(1, len(WHOLE)):
+            self.assertEqual(list(self.tail(lambda _: [WHOLE[:at], WHOLE[at:]])), RECORDS, at)
+        self.assertEqual(list(self.tail(lambda _: [bytes([byte]) for byte in WHOLE])), RECORDS)
 
     def test_a_connection_may_end_at_any_byte(self):
-        whole = encode_response(1)
-        for at in range(whole.index(b"\r\n\r\n"), len(whole)):
-            self.assertEqual(list(self.tail(lambda _: [whole[:at]], lambda first: [encode_response(first)])), RECORDS)
+        for at in range(WHOLE.index(b"\r\n\r\n") + 4, len(WHOLE)):
+            self.assertEqual(list(self.tail(lambda _: [WHOLE[:at]], respond)), RECORDS, at)
+            self.responses[:] = lambda _: [WHOLE[:at]], respond
+            self.assertEqual(list(self.log.tail(1, allow_gaps=True)), RECORDS, at)
+
+    def test_a_later_stream_keeps_what_the_first_one_has_selected(self):
+        """Otherwise a tail could continue in a newer topic, miss a deletion, or move its end."""
+        def respond_partly(query):
+            queries.append(query)
+            whole = encode_response({"from": 1, "to": 2}, **notice)
+            return [whole[:whole.index(ITEMS[1])]]
+
+        for options, notice, expected in (
+                ({"topic": "t@0"}, {"topic_id": 9}, {"topic": "t@0", "topic_id": "9", "from": "1", "to": "2"}),
+                ({"topic": "t*", "start": "first"}, {"accepted_loss": 1, "as_of": 8},
+                 {"topic": "t*", "accepted_loss": "1", "as_of": "8", "from": "1", "to": "2"}),
+                ({"last": 1}, {}, {"allow_gaps": "false", "from": "1", "to": "1"}),
+                ({"start": 1, "to": "-1h", "follow": True}, {"to_ms": 1500},
+                 {"allow_gaps": "false", "from": "1", "to": "@1970-01-01T00:00:01.500+00:00"})):
+            queries = []
+            self.responses[:] = respond_partly, respond_partly
+            with self.assertRaises(IndexError):  # There is no third response.
+                list(self.log.tail(**options))
+            self.assertEqual(queries[1], {"format": "packed", "follow": "true", **expected})
 
     def test_a_record_is_delivered_without_a_further_read(self):
-        whole = encode_response(1)
-        end = whole.index(EVENTS[1]) + len(EVENTS[1])
-        parts = [whole[:end], whole[end:]]
+        end = WHOLE.index(ITEMS[1]) + len(ITEMS[1])
+        parts = [WHOLE[:end], WHOLE[end:]]
         self.assertEqual(next(self.tail(lambda _: parts)), RECORDS[0])
-        self.assertEqual(parts, [whole[end:]])
+        self.assertEqual(parts, [WHOLE[end:]])
 
     def test_a_tail_can_end_inside_a_batch(self):
-        self.assertEqual(list(self.tail(lambda first: [encode_response(first)], to=1)), RECORDS[:1])
-        records = self.tail(lambda first: [encode_response(first)])
+        self.assertEqual(list(self.tail(respond, to=1)), RECORDS[:1])
+        records = self.tail(respond)
         next(records)
         self.log.close()
         self.assertEqual(list(records), [])
@@ -107,7 +124,7 @@ class Streams(unittest.TestCase):
     def test_other_tasks_run_inside_a_batch(self):
         async def read():
             async with raftd.AsyncLog("http://127.0.0.1:1") as log:
-                async for record in self.tail(lambda first: [encode_response(first)], log=log, to=2):
+                async for record in self.tail(respond, log=log, to=2):
                     order.append(record.lsn)
                     asyncio.get_running_loop().call_soon(order.append, "other")
 
@@ -119,19 +136,19 @@ class Streams(unittest.TestCase):
     def test_an_async_tail_can_end_inside_a_batch(self):
         async def read():
             async with raftd.AsyncLog("http://127.0.0.1:1") as log:
-                records = self.tail(lambda first: [encode_response(first)], log=log)
+                records = self.tail(respond, log=log)
                 await anext(records)
                 await records.aclose()
                 await asyncio.sleep(0)  # An abandoned generator would now have a task that closes it.
                 self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
-                records = self.tail(lambda first: [encode_response(first)], log=log)
+                records = self.tail(respond, log=log)
                 await anext(records)
             self.assertEqual([record async for record in records], [])
 
         asyncio.run(read())
 
     def test_a_parsed_record_has_every_field(self):
-        record = next(self.tail(lambda first: [encode_response(first)]))
+        record = next(self.tail(respond))
         self.assertEqual(vars(record), dataclasses.asdict(RECORDS[0]))
 
 

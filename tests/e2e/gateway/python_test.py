@@ -361,17 +361,17 @@ class Outcomes(OneMember):
     def test_a_tail_from_a_future_time_skips_earlier_records(self):
         log, real, seen = self.log(), raftd._stream.stream, []
 
-        def stream_until_first_event(*arguments):
+        def stream_until_first_item(*arguments):
             log.append("too early")
-            events = real(*arguments)
-            seen.append(next(events)[1])
-            events.close()
+            items = real(*arguments)
+            seen.append(next(items).get("next"))
+            items.close()
             log.close()
             yield from ()
 
         tomorrow = f"@{int(time.time()) + 86400}"
         self.assertEqual(list(log.tail(tomorrow, follow=False)), [])
-        with unittest.mock.patch.object(raftd._log, "stream", stream_until_first_event):
+        with unittest.mock.patch.object(raftd._reader, "stream", stream_until_first_item):
             list(log.tail(tomorrow, follow=True))
         self.assertEqual(seen, [None])
 
@@ -543,7 +543,7 @@ class Restores(unittest.TestCase):
             listing.cursors()
             self.assertEqual(list(waiting.tail("end", follow=False)), [])
             streaming = self.enterContext(raftd.Log(cluster.url()))
-            self.assertIsNone(next(raftd._stream.stream(streaming._get_producer().gateways, 4, None))[1])
+            self.assertEqual(next(streaming.tail(3, follow=True)).lsn, 3)
             backup, restored = cluster.work / "backup.tar", cluster.work / "restored"
             cluster.run("snapshot", "save", backup)
             cluster.run("stop")

@@ -133,7 +133,7 @@ class Topics(OneMember):
         self.assertEqual(self.log().append("x", topic=payments).first_position, 1)
 
     def test_a_reconnecting_tail_stays_with_its_topic(self):
-        """The first connection fails before it delivers an event ID, so only `topic_id` identifies the topic."""
+        """The first connection fails before it delivers a notice, so only `topic_id` identifies the topic."""
         log, real, attempts = self.log(), raftd._stream.stream, []
         log.append("old", topic="reconnect")
 
@@ -144,7 +144,7 @@ class Topics(OneMember):
             else:
                 yield from real(*arguments)
 
-        with unittest.mock.patch.object(raftd._log, "stream", stream_after_one_failure):
+        with unittest.mock.patch.object(raftd._reader, "stream", stream_after_one_failure):
             self.assert_refused("no_topic", next, log.tail(2, follow=True, topic="reconnect"))
         records = log.tail(3, follow=True, topic="reconnect")
         self.assertEqual(next(records).position, 3)
@@ -297,9 +297,9 @@ class Topics(OneMember):
 
     @contextlib.contextmanager
     def observe_streams(self):
-        """Yields a queue that receives an item whenever a reader opens a stream."""
+        """Yields a queue that receives an item whenever a reader opens a stream to wait for its topic."""
         opened, real = queue.SimpleQueue(), raftd._stream.stream
-        with unittest.mock.patch.object(raftd._log, "stream", lambda *arguments: opened.put(1) or real(*arguments)):
+        with unittest.mock.patch.object(raftd._reads, "stream", lambda *arguments: opened.put(1) or real(*arguments)):
             yield opened
 
     def test_following_readers_wait_for_their_topic(self):
@@ -353,13 +353,13 @@ class Topics(OneMember):
             log = self.log()
             get, failures = log._get, [raftd.Refused("unavailable", "no response")]
 
-            def get_after_one_failure(*arguments):
+            def get_after_one_failure(*arguments, **options):
                 if failures:
                     raise failures.pop()
-                return get(*arguments)
+                return get(*arguments, **options)
 
             with unittest.mock.patch.object(log, "_get", get_after_one_failure), \
-                 unittest.mock.patch.object(raftd._log, "PAUSE_MAX_S", 0):
+                 unittest.mock.patch.object(raftd._reads, "PAUSE_MAX_S", 0):
                 self.assertEqual(list(log.tail(follow=True, to=lsn, **options))[-1].lsn, lsn)
 
     def test_an_exception_from_a_signal_handler_ends_a_tail(self):
@@ -368,7 +368,7 @@ class Topics(OneMember):
             raise TimeoutError("from the handler")
 
         def interrupt_read(main=threading.get_ident()):
-            until(lambda: sys._current_frames()[main].f_code.co_name == "select", "the tail waits for its socket")
+            until(lambda: sys._current_frames()[main].f_code.co_name == "is_ready", "the tail waits for its socket")
             signal.pthread_kill(main, signal.SIGUSR1)
 
         self.addCleanup(signal.signal, signal.SIGUSR1, signal.SIG_IGN)  # a late signal must not kill the process
