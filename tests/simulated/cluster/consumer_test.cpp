@@ -49,13 +49,14 @@ TEST_F(PublicConsumer, FailedRecordIsProcessedAgain) {
     EXPECT_TRUE(seen.empty());
 }
 
-TEST_F(PublicConsumer, SavesEveryHundredRecordsAndEverySecond) {
+TEST_F(PublicConsumer, SavesByTimeAndNotByCount) {
     const auto handler = [&](const Record& record) {
         if (record.lsn == Lsn{110}) run_for(seconds(1));
-        if (record.lsn == Lsn{100} || record.lsn == Lsn{101} || record.lsn == Lsn{111}) seen.push_back(Lsn{position()});
+        if (record.lsn == Lsn{120}) run_for(milliseconds(500));
+        if (record.lsn == Lsn{109} || record.lsn == Lsn{111} || record.lsn == Lsn{121}) seen.push_back(Lsn{position()});
     };
     ASSERT_TRUE(api->consume("c", handler, {.follow = false}));
-    EXPECT_EQ(seen, (std::vector{Lsn{1}, Lsn{101}, Lsn{111}}));
+    EXPECT_EQ(seen, (std::vector{Lsn{1}, Lsn{111}, Lsn{121}}));
 }
 
 TEST_F(PublicConsumer, FollowingConsumerSavesWhenCaughtUp) {
