@@ -8,17 +8,18 @@ import copy
 
 from ._arguments import condition_query
 from ._atomic import collect_uses, encode_conditions, has_own_topic, single_topic_query
+from ._batch import AtomicBatch, Batch
 from ._calls import ALONE, Call, attempt, is_progress, make_timeout_error
 from ._http import PAUSE_MIN_S
-from ._producer import encode_records, select_records, to_bytes
-from ._responses import TEMPORARY_CODES
+from ._producer import PLAIN_TYPES, encode_records, select_records, to_bytes
+from ._responses import TEMPORARY_CODES, is_temporary
 from ._topics import name_of
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
 COMBINED_BYTES_MAX = 64 << 10  # as in the C++ client
 # These refusals are not caused by any of the records, and would go unreported if a second attempt succeeded.
 _PRODUCER_CODES = ("expired", "not_found", "out_of_order", "sequence_reused")
-_PLAIN_TYPES = frozenset((bytes, str))
+_ERROR_TYPES = Refused, Unknown
 
 
 class Append(Call):
@@ -29,7 +30,7 @@ class Append(Call):
 
     def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, expect=None, key=None, headers=(),
                  is_tombstone=False):
-        if len(records) == 1 and isinstance(records[0], list | tuple):
+        if len(records) == 1 and isinstance(records[0], (list, tuple)):
             records = records[0]
         if key is not None or headers or is_tombstone:
             if len(records) != (0 if is_tombstone else 1) or any(isinstance(item, Record) for item in records):
@@ -39,7 +40,7 @@ class Append(Call):
 
         if not records:
             raise ValueError("cannot append an empty batch: pass at least one record")
-        may_name_topics = not _PLAIN_TYPES.issuperset(map(type, records))
+        may_name_topics = not PLAIN_TYPES.issuperset(map(type, records))
         if may_name_topics and topic is None and any(isinstance(item, Record) and item.topic for item in records):
             raise ValueError("a Record belongs to a topic, but the append has none; pass topic=, or pass a NewRecord")
 
@@ -101,97 +102,156 @@ def encode_comparison(records, topic, options):
 
 
 class BatchSender:
-    """Sends appends that can share a batch with the first of the `producers`. The others have an unresolved batch,
-    which must not be committed afterward. wake(appends) tells callers that their outcomes are set."""
+    """Sends `appends`, which can share a batch, with the first of the `producers`. The others have an unresolved batch,
+    which must not be committed afterward. wake(appends) tells callers that their outcomes are set.
 
-    def __init__(self, producers, wake):
-        self._producer, self._others, self._wake = producers[0], producers[1:], wake
-        self._has_progress = False
+    The first attempt can be an item of a shared request (_append_list.py). Another thread may then call send_all()."""
 
-    def send_all(self, appends):
-        """Sets the outcome of each append that is not canceled. Returns True if the cluster has decided on any."""
-        pending, count_max = collections.deque(appends), len(appends)
+    def __init__(self, producers, appends):
+        self.producer, self._others = producers[0], producers[1:]
+        self.has_progress = False  # The cluster has decided on some of the appends.
+        self._pending, self._count_max = collections.deque(appends), len(appends)
+        self._item = None  # the appends and the Batch of an item that has been sent and has no outcome
+        self._wake = None
         for append in appends:  # The transfer of the batch extends all of its deadlines.
-            append.deadline.move_to(self._producer.clock)
+            append.deadline.move_to(self.producer.clock)
+
+    @property
+    def is_done(self):
+        return not self._pending and not self._item
+
+    def begin_item(self, room, wake):
+        """Numbers the batch and returns it as an item of at most `room` bytes, or returns None if there is no such
+        item. The caller holds the producer's lock until it has called end_item()."""
+        self._wake = wake
+        if not self.producer.is_open or self._pending[0].starts or not (appends := self._pop_batch()):
+            return None
+
+        batch = self._create_batch(appends)
+        item = attempt(self.producer.encode_item, batch)
+        if isinstance(item, Exception) or len(item) > room:
+            self._pending.extend(appends)
+            return None
+
+        self.producer.begin(batch)
+        self._item = appends, batch
+        return item
+
+    def get_time_left(self):
+        """Returns the seconds until the first deadline of the item."""
+        return self._item[0][0].deadline.get_left()
+
+    def end_item(self, response, transfer_s):
+        """Sets the outcomes if `response` decides them without a further request."""
+        appends, batch = self._item
+        self.producer.clock.transfer_s += transfer_s
+        if response[0] == 200:
+            self._item, self.has_progress = None, True
+            self._finish(appends, attempt(self.producer.commit, batch, response[1]))
+            return
+
+        batch.response = response
+        if response[0] == 412:  # Competing writers often get this status, and it is always final.
+            self._send_next()
+
+    def send_all(self, wake):
+        """Sets the outcome of each append that is not canceled, and of each that has been sent."""
+        self._wake = wake
+        with self.producer.lock:
+            # close() may have returned since end_item(), so no request may follow. After a temporary status, the
+            # producer sends none, and reports whether an attempt was lost. After any other, nothing was appended.
+            if self._item and self.producer.gateways.is_closed and not is_temporary(self._item[1].response[0]):
+                self._finish(self._item[0], ValueError("the Log is closed"))
+                self._item = None
+            while self._item or self._pending:
+                self._send_next()
+
+    def _send_next(self):
+        (appends, batch), self._item = self._item or (self._pop_batch(), None), None
+        if not appends:
+            return
 
         # Halving a refused batch finds the append that has caused the refusal.
-        with self._producer.lock:
-            while pending:
-                if batch := self._pop_batch(pending, count_max):
-                    rest = self._send(batch, pending)
-                    pending.extendleft(reversed(rest))
-                    count_max = len(batch) // 2 if len(rest) == len(batch) else min(count_max * 2, len(pending))
-        return self._has_progress
+        rest = self._send(appends, batch)
+        self._pending.extendleft(reversed(rest))
+        is_refused = len(rest) == len(appends)
+        self._count_max = max(len(appends) // 2, 1) if is_refused else min(self._count_max * 2, len(self._pending))
 
-    def _pop_batch(self, pending, count_max):
+    def _pop_batch(self):
         """Removes and returns the first appends, and fails those that must not be sent."""
-        batch, offset = [], 0
-        is_closed, now = self._producer.gateways.is_closed, self._producer.clock.get_time()
-        while pending and len(batch) < count_max:
-            append = pending.popleft()
+        appends, offset = [], 0
+        is_closed, now = self.producer.gateways.is_closed, self.producer.clock.get_time()
+        while self._pending and len(appends) < self._count_max:
+            append = self._pending.popleft()
             if is_closed:
                 self._finish([append], ValueError("the Log is closed"))
             elif append.deadline.end < now:
                 self._finish([append], make_timeout_error())
             elif not append.waiter.cancelled():
-                batch.append(append)
+                appends.append(append)
                 append.offset, offset = offset, offset + append.count
-        return batch
+        return appends
 
-    def _send(self, batch, pending):
-        """Sends a batch. Returns the appends without an outcome, which were not committed and never will be.
+    def _create_batch(self, appends):
+        first = appends[0]
+        if first.uses:
+            return AtomicBatch(first.body, first.uses, first.options, self.producer.topic_ids)
+        body = b"".join([append.body for append in appends]) if len(appends) > 1 else first.body
+        return Batch((first.format, body), first.options, self.producer.topic_ids)
+
+    def _send(self, appends, sent):
+        """Sends a batch, or continues the Batch `sent`. Returns the appends without an outcome, which were not
+        committed and never will be.
 
         Each step ends at the first deadline. If the step fails, the appends that have more time continue."""
-        outcome = attempt(self._append, batch)
-        self._record_progress(outcome, batch, pending)
+        outcome = attempt(self._append, appends, sent)
+        self._record_progress(outcome, appends)
+        is_error = isinstance(outcome, _ERROR_TYPES)
 
         # A refusal that one record may have caused must not fail the other appends, so they are sent again in parts.
-        if isinstance(outcome, Refused) and len(batch) > 1 and outcome.code not in TEMPORARY_CODES + _PRODUCER_CODES:
-            return batch
+        if isinstance(outcome, Refused) and len(appends) > 1 and outcome.code not in TEMPORARY_CODES + _PRODUCER_CODES:
+            return appends
 
         # After a timeout, only the appends that have no time for another retry get the error. The others are sent
         # again, but not before the batch is known to have failed.
-        while isinstance(outcome, Refused | Unknown) and not self._producer.gateways.is_closed:
-            end = max(batch[0].deadline.end, self._producer.clock.get_time()) + PAUSE_MIN_S
-            self._finish([append for append in batch if append.deadline.end <= end], outcome)
-            batch = [append for append in batch if append.deadline.end > end]
-            if not batch or isinstance(outcome, Refused):
-                return batch
+        while is_error and not self.producer.gateways.is_closed:
+            end = max(appends[0].deadline.end, self.producer.clock.get_time()) + PAUSE_MIN_S
+            self._finish([append for append in appends if append.deadline.end <= end], outcome)
+            appends = [append for append in appends if append.deadline.end > end]
+            if not appends or isinstance(outcome, Refused):
+                return appends
 
-            outcome = attempt(self._producer.resolve, outcome, batch[0].deadline)
+            outcome = attempt(self.producer.resolve, outcome, appends[0].deadline)
             if isinstance(outcome, Refused):  # This is not progress, because the appends themselves have not advanced.
-                return batch
-            self._record_progress(outcome, batch, pending)
+                return appends
+            self._record_progress(outcome, appends)
+            is_error = isinstance(outcome, Unknown)
 
-        self._finish(batch, outcome)
+        self._finish(appends, outcome)
         return []
 
-    def _append(self, batch):
-        first = batch[0]
+    def _append(self, appends, sent):
+        first = appends[0]
         first.wait_for_starts()
         for other in self._others:
             with other.lock:
                 other.fence_unresolved(first.deadline)
+        return self.producer.append(sent or self._create_batch(appends), first.deadline)
 
-        if first.uses:
-            return self._producer.append_atomic(first.body, first.uses, first.options, first.deadline)
-        body = first.format, b"".join([append.body for append in batch])
-        return self._producer.append(body, first.options, first.deadline)
-
-    def _record_progress(self, outcome, batch, pending):
+    def _record_progress(self, outcome, appends):
         """Keeps the requests for some parts of a refused batch from using up the timeouts of the other parts."""
         if not is_progress(outcome):
             return
 
-        self._has_progress = True
-        for append in pending if isinstance(outcome, Committed) else (*batch, *pending):
+        self.has_progress = True
+        for append in self._pending if isinstance(outcome, Committed) else (*appends, *self._pending):
             append.deadline.restart()
 
     def _finish(self, appends, outcome):
         for append in appends:
             if isinstance(outcome, Committed):
                 append.outcome = select_records(outcome, append.offset, append.count)
-            elif isinstance(outcome, Refused | Unknown):  # Raising an exception changes it, so each caller gets a copy.
+            elif isinstance(outcome, _ERROR_TYPES):  # Raising an exception changes it, so each caller gets a copy.
                 append.outcome = copy.copy(outcome)
                 append.outcome.__cause__ = outcome.__cause__
                 if isinstance(outcome, Unknown):

@@ -27,6 +27,9 @@ def has_own_topic(record):
 
 def _add_use(uses, topic):
     """Returns the entry of `uses` for a name, a Topic or None, and adds the entry if necessary."""
+    if type(topic) is str and topic in uses:  # The name has been checked.
+        return uses[topic]
+
     query = topic_query(topic)
     if topic is not None:
         check_topic_name(query["topic"])
@@ -50,7 +53,7 @@ def collect_uses(records, topic, expect_position, expect):
             first, second = uses
             raise ValueError(f"record {number} belongs to topic {second}, not to {first}; omit topic=")
 
-    if not isinstance(expect, Mapping | None):
+    if expect is not None and not isinstance(expect, Mapping):
         raise TypeError(f"expect must map topics to their next positions, got {type(expect).__name__}")
     for subject, position in (expect or {}).items():
         if subject is None:
@@ -74,7 +77,10 @@ def encode_conditions(uses, pins):
     """Returns the lines for the conditions and IDs in `uses`. `pins` has further IDs by name."""
     lines = []
     for name, use in uses.items():
-        fields = {"topic_id": use.id or pins.get(name), "expect_position": use.position}
-        if fields := {field: value for field, value in fields.items() if value}:
-            lines.append(json.dumps({"topic": name, **fields}, separators=(",", ":")) + "\n")
+        topic_id = use.id or pins.get(name)
+        fields = f',"topic_id":{topic_id:d}' if topic_id else ""
+        if use.position:
+            fields += f',"expect_position":{use.position:d}'
+        if fields:
+            lines.append(f'{{"topic":{json.dumps(name)}{fields}}}\n')
     return "".join(lines).encode()

@@ -1,24 +1,32 @@
 """Sends the appends of different topics concurrently, and those of one topic in order (docs/internals/design.md#lanes).
 
 A lane is a producer with at most one batch in flight. Callers only add their calls to a deque. Worker threads do all
-the scheduling, because no KeyboardInterrupt can leave their changes incomplete. _appends.py sends each batch."""
+the scheduling, because no KeyboardInterrupt can leave their changes incomplete. A worker starts all batches that have
+an open lane, and _append_list.py makes their first attempt in one request. _appends.py sends any other batch."""
 
 import collections
 import contextlib
 import heapq
 import itertools
 import math
+import queue
 import threading
 import time
 
+from ._append_list import send_list
 from ._appends import COMBINED_BYTES_MAX, Append, BatchSender
-from ._calls import ALONE, Action, attempt, is_progress
+from ._calls import ALONE, attempt, is_progress
 from ._deadline import Clock, Deadline
+from ._http import PAUSE_MAX_S
 from ._threads import is_held
 
-LANES_MAX = 16
+LANES_MAX = 32
 # No batch starts while this much is in flight, so that a slow link is not divided into transfers that count as stopped.
 _IN_FLIGHT_BYTES_MAX = COMBINED_BYTES_MAX
+# Appends accumulate while this many requests are in flight. Otherwise each request would carry only one. A request
+# counts only at first, so that neither a distant gateway nor a stalled topic delays other appends for longer.
+_REQUESTS_MAX, _REQUEST_COUNTS_S = 2, 0.01
+_IDLE_S = 0.1  # A Log's worker thread ends after this time without work.
 
 
 class _Backlog:
@@ -41,17 +49,63 @@ class _Backlog:
 
 
 class _Job:
-    """One Action, or the appends of one batch. They are sent by the first of the `producers`, after the unresolved
-    batches of all of them have been resolved."""
+    """The work of one lane, or one Action. Other jobs may start next to it unless blocks_others() is True."""
 
-    def __init__(self, backlogs, calls, producers):
-        self.backlogs, self.calls, self.producers = backlogs, calls, producers
-        self._is_resolving = any(producer.is_unresolved for producer in producers)
-        self.size = sum(len(call.body) for call in calls) if producers else 0
+    backlogs, calls, producers, size = (), (), (), 0
+    has_progress, is_done = False, True
+
+    def run(self, wake):
+        """Gives each of the `calls` that is not canceled its outcome, and passes it to wake() in a list."""
+        raise NotImplementedError
 
     def blocks_others(self):
-        """Returns True for an Action, and if an append that no caller waits for could be committed after a new job."""
-        return not self.producers or self._is_resolving or any(call.is_abandoned() for call in self.calls)
+        return False
+
+
+class _ActionJob(_Job):
+    def __init__(self, backlogs, calls):
+        self.backlogs, self.calls = backlogs, calls
+
+    def run(self, wake):
+        action, = self.calls
+        if not action.waiter.cancelled():
+            action.outcome = attempt(action.run)
+            self.has_progress = is_progress(action.outcome)
+            wake(self.calls)
+
+    def blocks_others(self):
+        return True
+
+
+class _AppendJob(BatchSender, _Job):
+    """The appends of one batch. They are sent by the first of the `producers`, after the unresolved batches of all of
+    them have been resolved."""
+
+    run = BatchSender.send_all
+
+    def __init__(self, backlogs, calls, producers):
+        super().__init__(producers, calls)
+        self.backlogs, self.calls, self.producers = backlogs, calls, producers
+        self._is_resolving = producers[0].is_unresolved
+        for call in calls:
+            self.size += len(call.body)
+
+    def blocks_others(self):
+        """Returns True if an append that no caller waits for could be committed after a new job."""
+        return self._is_resolving or any(map(Append.is_abandoned, self.calls))
+
+
+class _OpeningJob(_Job):
+    """Opens a further lane. No append depends on that, because the cluster's table of producers may be full."""
+
+    def __init__(self, producer, timeout):
+        self.producers, self._timeout = (producer,), timeout
+
+    def run(self, wake):
+        producer, = self.producers
+        with producer.lock:
+            if not producer.gateways.is_closed:
+                attempt(producer.open, Deadline(self._timeout))
 
 
 class CallQueue:
@@ -73,8 +127,13 @@ class CallQueue:
         self._backlogs = {}  # by key
         self._ready = []  # a heap of the backlogs that wait for a lane, by the deadline of their first call
         self._numbers = itertools.count()  # breaks ties in `_ready`
-        self._jobs = []
+        self._jobs = set()
+        self._handed = collections.deque()  # the `_jobs` that a shared request has left unfinished, and no worker runs
         self._progress = Deadline(timeout, self._clock)  # restarted by each job that makes progress
+        self._requests = {}  # when each first request in flight began, by its first job, oldest first
+        self._opening_at = -math.inf  # No further lane is opened before this time.
+        self._is_waiting = False  # The scheduled worker waits until a job may start, or for an item in `_signals`.
+        self._signals = queue.SimpleQueue()
 
     def _start_worker(self, is_required):
         """Runs _work() in another thread. Raises RuntimeError if that is impossible, unless the worker `is_required`
@@ -113,29 +172,52 @@ class CallQueue:
 
     def _work(self):
         """Runs jobs until none can start."""
-        job, has_progress = None, False
+        jobs = []
         while True:
             self._await_callers()
             with self._lock:
-                if job:
-                    self._end_job(job, has_progress)
+                if jobs:
+                    self._end_jobs(jobs)
                 else:
-                    self._is_scheduled = False
+                    self._is_scheduled = self._is_waiting = False
                 self._collect()
-                job = self._start_job() if self._can_start_job() else None
-                needs_help = job and not self._is_scheduled and self._can_start_job()
-            if not job:
+                jobs, delay_s = self._start_jobs()
+                must_schedule = self._schedule_worker(jobs, delay_s)
+
+            if jobs:
+                if must_schedule:
+                    self._start_helper()
+                self._run(jobs)
+            elif must_schedule:
+                with contextlib.suppress(queue.Empty):
+                    self._signals.get(timeout=min(delay_s, _REQUEST_COUNTS_S))
+            else:
                 return
 
-            # Without another thread, this one runs the other jobs afterward.
-            if needs_help:
-                self._is_scheduled = True
-                try:
-                    self._start_worker(is_required=False)
-                except RuntimeError:
-                    self._is_scheduled = False
+    def _schedule_worker(self, jobs, delay_s):
+        """Returns True if work remains that no worker is scheduled for. A worker with `jobs` must then start another
+        one, and any other worker must wait for `delay_s`."""
+        if self._is_waiting and (self._handed or self._get_request_delay() <= 0):
+            self._is_waiting = False
+            self._signals.put(None)
 
-            has_progress = self._run(job.calls, job.producers)
+        has_work = (self._handed or self._can_start_job()) if jobs else delay_s
+        if not has_work or self._is_scheduled:
+            return False
+        self._is_scheduled, self._is_waiting = True, not jobs
+        return True
+
+    def _start_helper(self):
+        try:
+            self._start_worker(is_required=False)
+        except RuntimeError:  # Without another thread, this one runs the other jobs afterward.
+            self._is_scheduled = False
+
+    def _run(self, jobs):
+        if len(jobs) > 1:
+            send_list(jobs, self._wake)
+        else:
+            jobs[0].run(self._wake)
 
     def _collect(self):
         """Moves the new calls to their backlogs, except for those behind a call that runs alone."""
@@ -162,11 +244,68 @@ class CallQueue:
     def _can_start_job(self):
         if not self._ready or len(self._jobs) >= self._lanes_max:
             return False
-        has_room = sum(job.size for job in self._jobs) < _IN_FLIGHT_BYTES_MAX
-        return has_room and not any(job.blocks_others() for job in self._jobs)
+        return self._get_room() > 0 and not any(job.blocks_others() for job in self._jobs)
 
-    def _start_job(self):
-        """Returns a job for the call that has waited longest."""
+    def _get_room(self):
+        return _IN_FLIGHT_BYTES_MAX - sum([job.size for job in self._jobs])
+
+    def _get_request_delay(self):
+        """Returns the seconds until a further request may start, unless one ends earlier."""
+        if len(self._requests) < _REQUESTS_MAX:
+            return 0
+        return list(self._requests.values())[-_REQUESTS_MAX] + _REQUEST_COUNTS_S - time.monotonic()
+
+    def _start_jobs(self):
+        """Returns the jobs for one request. If there are none, also returns the seconds after which there may be some,
+        or None if only a new call or the end of a job can change that."""
+        if self._handed:
+            return [self._handed.popleft()], None
+        if not self._can_start_job():
+            return [], None
+        if not isinstance(self._ready[0][-1].calls[0], Append):
+            return [self._add_job(_ActionJob(*self._pop_calls()))], None
+
+        producers = self._choose_producers()
+        if producers and producers[0].is_open:
+            return self._start_appends(producers)
+        if (producers and producers[0].is_unresolved) or not any(job.calls for job in self._jobs):
+            return [self._add_job(_AppendJob(*self._pop_calls(), producers))], None
+        return self._start_opening(producers)
+
+    def _start_appends(self, open_producers):
+        if (delay_s := self._get_request_delay()) > 0:
+            return [], delay_s
+
+        jobs, room = [], self._get_room()
+        for producer in open_producers:
+            jobs.append(self._add_job(_AppendJob(*self._pop_calls(), [producer])))
+            room -= jobs[-1].size
+            if room <= 0 or not self._ready:
+                break
+        self._requests[jobs[0]] = time.monotonic()
+        return jobs, None
+
+    def _start_opening(self, idle_producers):
+        """Opens a lane for a call that finds all open ones busy. The call gets the first lane that becomes idle."""
+        # The cluster's table of producers is limited, so no more lanes are opened than calls wait for.
+        if sum(isinstance(job, _OpeningJob) for job in self._jobs) >= len(self._ready):
+            return [], None
+        if (delay_s := self._opening_at - time.monotonic()) > 0:
+            return [], delay_s
+
+        if not idle_producers:
+            if len(self.producers) >= self._lanes_max:  # One job holds several producers.
+                return [], None
+            idle_producers = [self.producers[0].create_sibling()]
+            self.producers += idle_producers
+        return [self._add_job(_OpeningJob(idle_producers[0], self._timeout))], None
+
+    def _add_job(self, job):
+        self._jobs.add(job)
+        return job
+
+    def _pop_calls(self):
+        """Returns the backlogs and the calls of a job for the call that has waited longest."""
         backlog = heapq.heappop(self._ready)[-1]
         calls, backlogs = backlog.pop_calls(), [backlog]
 
@@ -182,41 +321,43 @@ class CallQueue:
         if self._progress.end != backlog.ignored_end:
             backlog.end_min = self._progress.end
         for call in calls:
-            call.deadline.end = max(call.deadline.end, backlog.end_min)
-
-        self._jobs.append(_Job(backlogs, calls, self._choose_producers() if isinstance(calls[0], Append) else []))
-        return self._jobs[-1]
+            if call.deadline.end < backlog.end_min:
+                call.deadline.end = backlog.end_min
+        return backlogs, calls
 
     def _choose_producers(self):
-        """Returns the idle producers that have an unresolved batch, or else one idle producer."""
-        busy = {producer for job in self._jobs for producer in job.producers}
-        idle = [producer for producer in self.producers if producer not in busy]
+        """Returns the idle producers that have an unresolved batch, or else the open ones, or else at most one other.
+        While only openings are in progress, the result is not empty."""
+        idle = self.producers
+        if self._jobs:
+            busy = {producer for job in self._jobs for producer in job.producers}
+            idle = [producer for producer in idle if producer not in busy]
 
-        # The cluster's table of producers is limited, so a lane is opened only if all others are busy.
-        if not idle:
-            self.producers.append(self.producers[0].create_sibling())
-            return self.producers[-1:]
-        return [producer for producer in idle if producer.is_unresolved] or idle[:1]
+        opened = [producer for producer in idle if producer.is_open]
+        if len(opened) == len(idle):
+            return opened
+        return [producer for producer in idle if producer.is_unresolved] or opened or idle[:1]
 
-    def _run(self, calls, producers):
-        """Gives each of the `calls` that is not canceled its outcome. Returns True if they have made progress."""
-        if not isinstance(calls[0], Action):
-            return BatchSender(producers, self._wake).send_all(calls)
-        if calls[0].waiter.cancelled():
-            return False
-
-        calls[0].outcome = attempt(calls[0].run)
-        self._wake(calls)
-        return is_progress(calls[0].outcome)
-
-    def _end_job(self, job, has_progress):
-        self._jobs.remove(job)
-        if has_progress:
+    def _end_jobs(self, jobs):
+        """Ends the `jobs` of one request, and leaves each unfinished one to the next worker."""
+        self._requests.pop(jobs[0], None)
+        if any(job.has_progress for job in jobs):
             self._progress.restart()
+        if isinstance(jobs[0], _OpeningJob) and not jobs[0].producers[0].is_open:
+            self._opening_at = time.monotonic() + PAUSE_MAX_S
+
+        for job in jobs:
+            if job.is_done:
+                self._end_job(job)
+            else:
+                self._handed.append(job)
+
+    def _end_job(self, job):
+        self._jobs.remove(job)
 
         # add() relies on a later _collect() if it has found the backlog.
         for backlog in job.backlogs:
-            backlog.ignored_end = None if has_progress else self._progress.end
+            backlog.ignored_end = None if job.has_progress else self._progress.end
             if backlog.calls:
                 self._push_ready(backlog)
             else:
@@ -240,6 +381,7 @@ class BlockingCallQueue(CallQueue):
     def __init__(self, producer, timeout):
         super().__init__(producer, timeout)
         self._callers = set()  # the IDs of the threads that are in run()
+        self._idle = collections.deque()  # For each thread without work, a lock whose release gives it some.
 
     def has_current_thread(self):
         if (thread := threading.get_ident()) in self._callers:
@@ -270,15 +412,34 @@ class BlockingCallQueue(CallQueue):
         append.deadline = Deadline(self._timeout, self._clock)
         with self._lock:
             is_idle = not self._arrived and not self._backlogs  # An interrupted append must not be overtaken.
-            if is_idle and self._run([append], self._choose_producers()):
-                self._progress.restart()
+            if is_idle:
+                producers = self._choose_producers()
+                sender = BatchSender(producers[:1] if producers[0].is_open else producers, [append])
+                sender.send_all(self._wake)
+                if sender.has_progress:
+                    self._progress.restart()
         return is_idle
 
     def _start_worker(self, is_required):
+        with contextlib.suppress(IndexError):
+            return self._idle.pop().release()
+
         # The process may have too many threads, or may be exiting.
         with contextlib.suppress(RuntimeError) if is_required else contextlib.nullcontext():
-            return threading.Thread(target=self._work, name="raftd-append", daemon=True).start()
+            return threading.Thread(target=self._serve, name="raftd-append", daemon=True).start()
         return self._work()
+
+    def _serve(self):
+        """Works until the thread has been idle for a while. Starting a thread for each request would be slow."""
+        while True:
+            self._work()
+
+            signal = threading.Lock()
+            signal.acquire()
+            self._idle.append(signal)
+            if not signal.acquire(timeout=_IDLE_S):
+                with contextlib.suppress(ValueError):  # Another thread has just chosen this one.
+                    return self._idle.remove(signal)
 
     def _wake(self, calls):
         for call in calls:

@@ -50,7 +50,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     producer, and in a signal handler that interrupted an append. An append that is interrupted, for example by
     KeyboardInterrupt, is committed before the next append or not at all.
 
-    Appends to different topics are sent concurrently, by up to 16 anonymous producers. A named producer sends one
+    Concurrent appends to different topics share requests, and use up to 32 anonymous producers. A named one sends one
     request at a time. Only appends to one topic that are consecutive and have no condition are combined, up to 64 KiB.
     Appends with keys or headers are not combined with appends that have neither. Each call remains atomic and has its
     own result. Combined appends are one batch in the log, so a restore to an earlier point keeps or drops all of them.

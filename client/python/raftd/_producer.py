@@ -3,25 +3,30 @@
 A named producer opens its name once, and appends only in an epoch that a successful opening has returned to it. Its ID,
 epoch and sequence number therefore identify one batch forever, whose outcome follows from what the cluster states."""
 
-import base64
+import binascii
 import contextlib
 import json
 import threading
 from collections.abc import Mapping
 
-from ._atomic import encode_conditions, has_own_topic
+from ._atomic import has_own_topic
+from ._batch import NOT_EXECUTED
 from ._deadline import Clock, Deadline
+from ._http import PAUSE_MIN_S, encode_query
 from ._responses import is_temporary, refusal_from
 from ._threads import is_held
 from ._topics import topic_query
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
 _CLOSE_S = 1  # the time that close() waits for the cluster
-_BYTES_TYPE = frozenset((bytes,))
+PLAIN_TYPES = frozenset((bytes, str))
+_RECORD_TYPES = Record, NewRecord
 
 
 def to_bytes(data):
     """Returns a bytes-like object as bytes, a string as UTF-8, and the data of a Record."""
+    if type(data) is bytes:
+        return data
     if isinstance(data, Record):
         return data.data
     if isinstance(data, str):
@@ -33,7 +38,7 @@ def to_bytes(data):
 
 
 def _to_base64(data):
-    return base64.b64encode(to_bytes(data)).decode()
+    return binascii.b2a_base64(to_bytes(data), newline=False).decode()
 
 
 def _encode_header(name, value):
@@ -49,25 +54,27 @@ def _encode_line(record, has_topics):
     if record.is_tombstone and (data or (record.key is None and not isinstance(record, Record))):
         raise ValueError("a tombstone must have a key and no data")
 
-    fields = {"tombstone": True} if record.is_tombstone else {"data_base64": data}
+    # Base64 needs no escapes, and json.dumps() of the entire line would take several times as long.
+    line = '{"tombstone":true' if record.is_tombstone else f'{{"data_base64":"{data}"'
     if has_topics and has_own_topic(record):
-        fields["topic"] = topic_query(record.topic)["topic"]
+        line += f',"topic":{json.dumps(topic_query(record.topic)["topic"])}'
     if record.key is not None:
-        fields["key_base64"] = _to_base64(record.key)
+        line += f',"key_base64":"{_to_base64(record.key)}"'
     if record.headers:
         pairs = record.headers.items() if isinstance(record.headers, Mapping) else record.headers
-        fields["headers"] = [_encode_header(*pair) for pair in pairs]
-    return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
+        line += f',"headers":{json.dumps([_encode_header(*pair) for pair in pairs], separators=(",", ":"))}'
+    return f"{line}}}\n".encode()
 
 
 def encode_records(records, has_topics=False):
     """Returns the format and the body of an append. With `has_topics`, each line names the topic of its NewRecord."""
     # Creating a NewRecord would take most of the time.
-    if not has_topics and _BYTES_TYPE.issuperset(map(type, records)):
-        return "length", b"".join([len(data).to_bytes(4, "big") + data for data in records])
+    if not has_topics and PLAIN_TYPES.issuperset(map(type, records)):
+        parts = [record if type(record) is bytes else record.encode() for record in records]
+        return "length", b"".join([len(data).to_bytes(4, "big") + data for data in parts])
 
-    records = [record if isinstance(record, Record | NewRecord) else NewRecord(record) for record in records]
-    if any(isinstance(record, Record) and record.headers is None for record in records):
+    records = [record if isinstance(record, _RECORD_TYPES) else NewRecord(record) for record in records]
+    if any(record.headers is None and isinstance(record, Record) for record in records):
         raise ValueError("cannot append a Record whose headers were omitted when it was read")
 
     if has_topics or any(record.key is not None or record.headers or record.is_tombstone for record in records):
@@ -83,9 +90,16 @@ def _committed(document):
 
 def select_records(batch, offset, count):
     """Returns the part of the Committed `batch` that has `count` records and starts after `offset` records."""
+    if count == batch.count:
+        return batch
     lsn, position = batch.first_lsn, batch.first_position
     return Committed(lsn and lsn + offset, lsn and lsn + offset + count - 1, count,
                      position and position + offset, position and position + offset + count - 1)
+
+
+def _append_query(state, sequence, body, options):
+    return {"format": body[0], "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
+            "sequence": sequence, **options}
 
 
 def decide_outcome(epoch, sequence, producer):
@@ -131,7 +145,7 @@ def close_producers(producers):
 class Producer:
     """Numbers the batches of one lane. Callers hold `lock`, except for send().
 
-    An exception such as KeyboardInterrupt can arrive between any two statements. Therefore `_is_open` is cleared before
+    An exception such as KeyboardInterrupt can arrive between any two statements. Therefore `is_open` is cleared before
     a batch is sent and is set last, and an interrupted call makes the next one reopen the producer."""
 
     def __init__(self, gateways, name, topic_ids):
@@ -139,11 +153,11 @@ class Producer:
         self.clock = Clock()  # for the deadlines of the calls that hold `lock` or wait for it
         self.gateways = gateways
         self._name = name
-        self._topic_ids = topic_ids
+        self.topic_ids = topic_ids
         self._state = None  # the response to the last opening, with `last_sequence` kept current
-        self._is_open = False  # The next sequence number is known.
+        self.is_open = False  # The next sequence number is known.
         self._ended = None  # the refusal, once a named producer is fenced or has expired
-        self._unresolved = None  # the Unknown for the last batch
+        self._unresolved = None  # the last Batch, unless its outcome is known
 
     @property
     def is_named(self):
@@ -156,17 +170,17 @@ class Producer:
 
     def is_waiting_for(self, unknown):
         """Returns True if `unknown` belongs to this producer's unresolved batch. Does not require `lock`."""
-        unresolved = self._unresolved
-        return unresolved is not None and unknown._batch is unresolved._batch
+        batch = self._unresolved
+        own = batch and batch.unknown
+        return own is not None and unknown._batch is own._batch
 
     def create_sibling(self):
         """Returns an anonymous producer with the same connections. Its first append opens it."""
-        return Producer(self.gateways, None, self._topic_ids)
+        return Producer(self.gateways, None, self.topic_ids)
 
     def send(self, state, sequence, body, options, deadline):
         """Sends a `body` from encode_records(). `options` are the query parameters for its topic and condition."""
-        query = {"format": body[0], "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
-                 "sequence": sequence, **options}
+        query = _append_query(state, sequence, body, options)
         return self.gateways.call("POST", "/v1/records", query, deadline, body[1])
 
     def compare(self, state, sequence, body, options, deadline):
@@ -179,67 +193,77 @@ class Producer:
             if deadline.get_left() <= 0:
                 raise Refused("unavailable", "the input could not be compared with the committed batches", "try again")
 
-    def append(self, body, options, deadline):
-        # Sending the ID also keeps the retry of a committed batch from recreating a topic that was deleted meanwhile.
-        pinned = self._topic_ids.pin(options)
-        try:
-            return self._append(body, pinned, deadline, is_by_name="topic" in pinned and "topic_id" not in pinned)
-        except Refused as refusal:
-            if refusal.code != "no_topic" or pinned == options or options.get("expect_position", 1) > 1:
-                raise
-        return self._append(body, options, deadline, is_by_name=True)
+    def encode_item(self, batch):
+        """Returns `batch` as an item of POST /v1/appends, with the number that begin() will give it."""
+        query = _append_query(self._state, self._state["last_sequence"] + 1, batch.body, batch.options)
+        return f"{len(batch.body[1])} {encode_query(query)}\n".encode() + batch.body[1]
 
-    def append_atomic(self, lines, uses, options, deadline):
-        """Like append(), for `lines` of records that involve the several topics in `uses`."""
-        pins = self._topic_ids.find(name for name, use in uses.items() if not use.id)
+    def begin(self, batch):
+        """Gives `batch` the next sequence number. The producer must be open."""
+        batch.state, batch.sequence, batch.unknown = self._state, self._state["last_sequence"] + 1, None
+        self.is_open = False
+        self._unresolved = batch
+
+    def commit(self, batch, document):
+        """Returns the Committed for the successful response to `batch`."""
+        self._state, self._unresolved, self.is_open = {**batch.state, "last_sequence": batch.sequence}, None, True
+        if "topic" in batch.options:
+            self.topic_ids.remember(batch.options["topic"], document["topic_id"])
+        for topic in document.get("topics", ()):
+            self.topic_ids.remember(topic["name"], topic["id"])
+        return _committed(document)
+
+    def append(self, batch, deadline):
+        """Returns the Committed for `batch`, or raises Refused or Unknown. Continues a batch that has a `response`."""
         while True:
-            is_by_name = any(name and use.is_written and not use.id and name not in pins for name, use in uses.items())
-            try:
-                return self._append(("jsonl", lines + encode_conditions(uses, pins)), options, deadline, is_by_name)
-            except Refused as refusal:
-                # The other pins must stay, or their conditions could match topics that were recreated too.
-                name = refusal.details.get("topic")
-                if refusal.code != "no_topic" or name not in pins or (uses[name].position or 1) > 1:
-                    raise
-                del pins[name]
-
-    def _append(self, body, options, deadline, is_by_name):
-        """`is_by_name` is True if the request writes to a topic whose ID it does not state."""
-        while True:
-            if not self._is_open:
-                self._open(deadline)
-
-            state = self._state
-            sequence = state["last_sequence"] + 1
-            batch = {"producer": state["id"], "sequence": sequence, "epoch": state["epoch"] if self._name else None}
-            self._is_open = False
-            self._unresolved = Unknown("the call was interrupted", **batch)
-            status, document, lost = self.send(state, sequence, body, options, deadline)
-
+            if batch.response:  # Another number could store the batch twice.
+                status, document, lost = self._continue_item(batch, deadline)
+            else:
+                if not self.is_open:
+                    self.open(deadline)
+                self.begin(batch)
+                status, document, lost = self.send(batch.state, batch.sequence, batch.body, batch.options, deadline)
             if status == 200:
-                self._state, self._unresolved, self._is_open = {**state, "last_sequence": sequence}, None, True
-                if "topic" in options:
-                    self._topic_ids.remember(options["topic"], document["topic_id"])
-                for topic in document.get("topics", ()):
-                    self._topic_ids.remember(topic["name"], topic["id"])
-                return _committed(document)
+                return self.commit(batch, document)
 
             refusal = refusal_from(document)
             # If the topic was recreated after a lost attempt, a retry by name counts as a different batch.
-            if lost and (refusal.code != "sequence_reused" or is_by_name):
-                unknown = self._unresolved = Unknown(str(refusal), **batch)
+            if lost and (refusal.code != "sequence_reused" or batch.is_by_name()):
+                unknown = batch.unknown = Unknown(str(refusal), batch.state["id"], batch.sequence,
+                                                  epoch=batch.state["epoch"] if self._name else None)
                 if is_temporary(status):
                     raise unknown
                 with contextlib.suppress(Refused):  # The lost attempts failed too, so the refusal stands.
                     return self.resolve(unknown, deadline)
             else:
                 self._unresolved = None
-                self._is_open = status != 409  # A conflict means that `_state` is out of date.
+                self.is_open = status != 409  # A conflict means that `_state` is out of date.
 
             # Reopening ends a named producer in these cases, and lets an anonymous one continue.
-            if refusal.code not in ("fenced", "expired"):
+            if refusal.code in ("fenced", "expired"):
+                self.is_open = False
+            elif not batch.unpin(refusal):
                 raise refusal
-            self._is_open = False
+
+    def _continue_item(self, batch, deadline):
+        """Like send(), for a batch whose first attempt was an item of a shared request."""
+        first, batch.response = batch.response, None
+        status, document, lost = first
+        if status != NOT_EXECUTED:
+            pause = max(PAUSE_MIN_S, document.get("retry_after_s", 0))
+            if not is_temporary(status) or deadline.get_left() <= pause:
+                return first
+            self.gateways.sleep(pause)
+            if self.gateways.is_closed:
+                return first
+
+        try:
+            status, document, lost_again = self.send(batch.state, batch.sequence, batch.body, batch.options, deadline)
+        except Refused:  # This refusal, such as that of an untrusted gateway, says nothing about a lost attempt.
+            if lost:
+                return first
+            raise
+        return status, document, lost + lost_again
 
     def resolve(self, unknown, deadline):
         reason = None
@@ -265,7 +289,7 @@ class Producer:
     def take_over(self, deadline):
         """Opens the producer, even if another Log has its name, and returns its state."""
         self._reopen(deadline)
-        if not self._is_open:
+        if not self.is_open:
             self._register(deadline)
 
         if self._state["uncertain"]:
@@ -275,19 +299,19 @@ class Producer:
 
     def close(self, deadline):
         """Frees an anonymous producer's slot in the cluster, if a gateway responds before `deadline`."""
-        state, self._is_open = self._state, False
+        state, self.is_open = self._state, False
         if state and not self._name and not self._unresolved and deadline.get_left() > 0:
             self._state = None
             with contextlib.suppress(Refused):
                 self.gateways.call("DELETE", f"/v1/producers/{state['id']}",
                                    {"epoch": state["epoch"], "key": state["key"]}, deadline)
 
-    def _open(self, deadline):
+    def open(self, deadline):
         """Makes the next sequence number known. Raises Refused if a named producer is fenced or has expired."""
         self._reopen(deadline)
         if self._ended:
             raise self._ended
-        if not self._is_open:
+        if not self.is_open:
             self._register(deadline)
 
     def _register(self, deadline):
@@ -301,20 +325,20 @@ class Producer:
             raise refusal_from(document)
 
         self.gateways.identity.check_value(document["key"])
-        self._state, self._ended, self._is_open = document, None, True
+        self._state, self._ended, self.is_open = document, None, True
 
     def _reopen(self, deadline):
         """Ends the current epoch, if there is one, and thereby settles the unresolved batch. Afterward the producer is
         open, unless a named one has ended or an anonymous one must be replaced."""
-        self._is_open, state, unresolved = False, self._state, self._unresolved
+        self.is_open, state, unresolved = False, self._state, self._unresolved
         if self._ended or not state:
             self._unresolved = None
             return
 
         current, refusal = self._request_next_epoch(state, deadline)
-        outcome = unresolved and decide_outcome(state["epoch"], unresolved.details["sequence"], current)
-        if outcome in ("committed", "aborted"):
-            unresolved.is_committed = outcome == "committed"
+        outcome = unresolved and decide_outcome(state["epoch"], unresolved.sequence, current)
+        if outcome in ("committed", "aborted") and unresolved.unknown:
+            unresolved.unknown.is_committed = outcome == "committed"
 
         if self._name and refusal:
             self._ended, self._unresolved = refusal, None
@@ -322,7 +346,7 @@ class Producer:
             # The lookup of an anonymous batch states no epoch, so no other batch may get its number.
             self._state = self._unresolved = None
         else:
-            self._state, self._unresolved, self._is_open = current, None, True
+            self._state, self._unresolved, self.is_open = current, None, True
 
     def _request_next_epoch(self, state, deadline):
         """Returns the cluster's statement for decide_outcome(), and the refusal if the producer cannot continue."""

@@ -7,15 +7,18 @@ import asyncio
 import base64
 import concurrent.futures
 import json
+import math
+import os
 import threading
 import unittest
 import unittest.mock
+import urllib.parse
 
 from client.python import raftd
 from tests.harness.cluster import TIMEOUT, main, until
 
 URL, CALL_S = "http://127.0.0.1:1", 1000  # the client's timeout on the fake clock
-LANES = 16
+LANES = 32
 UNAVAILABLE = {"error": {"code": "unavailable", "message": "injected"}}
 
 
@@ -26,6 +29,7 @@ class FakeCluster:
         self.now, self.lock = 0.0, threading.Lock()
         self.producers = {}  # by ID
         self.requests = []  # the texts of appends, and the method and path of other requests, in order of arrival
+        self.lists = []  # the number of items in each shared request
         self.records = []
         self.gates = {}  # A request that has an Event here waits for it.
         self.lost = set()  # the appends that get no response and are not committed
@@ -48,6 +52,9 @@ class FakeCluster:
         return 503, UNAVAILABLE, 0
 
     def call(self, method, path, query, deadline, body=None, **_):
+        if path == "/v1/appends":
+            return 200, {"results": self.call_items(body, deadline)}, 0
+
         texts = []
         if query and query.get("format") == "jsonl":
             lines = [json.loads(line) for line in body.splitlines() if b"data_base64" in line]
@@ -66,6 +73,18 @@ class FakeCluster:
             return response
         with self.lock:
             return 200, self.execute(method, path, query, texts), 0
+
+    def call_items(self, body, deadline):
+        results = []
+        while body:
+            line, body = body.split(b"\n", 1)
+            length, text = line.decode().split()
+            query = {name: int(value) if value.isdecimal() else value for name, value in urllib.parse.parse_qsl(text)}
+            status, document, lost = self.call("POST", "/v1/records", query, deadline, body[:int(length)])
+            results.append({"schema": 1, "item": len(results) + 1, "status": 504 if lost else status, **document})
+            body = body[int(length):]
+        self.lists.append(len(results))
+        return results
 
     def execute(self, method, path, query, texts):
         if texts:
@@ -99,11 +118,13 @@ class Lanes(unittest.IsolatedAsyncioTestCase):
         return asyncio.ensure_future(self.log.append(text, topic=text.split()[0], **options))
 
     async def start_held(self, *texts):
-        """Starts appends, and returns their tasks when they are all in flight."""
+        """Starts appends, and returns their tasks when each is in flight in a request of its own."""
         self.cluster.hold(*map(str.strip, texts))
-        tasks = [self.start(text) for text in texts]
-        await asyncio.sleep(0)
-        until(lambda: all(text.strip() in self.cluster.requests for text in texts), "the appends are in flight")
+        tasks = []
+        for text in texts:
+            tasks.append(self.start(text))
+            await asyncio.sleep(0)
+            until(lambda: text.strip() in self.cluster.requests, "the append is in flight")
         return tasks
 
     async def assert_waiting(self, *tasks):
@@ -276,6 +297,62 @@ class Order(Lanes):
         self.assertEqual(self.cluster.requests, ["DELETE /v1/producers/" + self.cluster.requests[0][-1]])
 
 
+class SharedRequests(Lanes):
+    async def open_lanes(self, count):
+        await self.gather(await self.start_held(*(f"open{lane}" for lane in range(count))))
+        self.wait_for_jobs(0)
+        self.cluster.records.clear()
+
+    async def test_appends_accumulate_while_two_requests_are_in_flight(self):
+        await self.open_lanes(6)
+        self.enterContext(unittest.mock.patch.object(raftd._lanes, "_REQUEST_COUNTS_S", TIMEOUT))
+        tasks = await self.start_held("a", "b")
+        queue, = self.log._log._queues.values()
+        for topic in "cdef":
+            tasks.append(self.start(topic, expect_position=1))
+            await asyncio.sleep(0)
+            until(lambda: queue._is_waiting, "a worker waits for the end of a request")
+
+        self.cluster.release("a")
+        await asyncio.wait_for(asyncio.gather(*tasks[2:]), TIMEOUT / 2)
+        self.assertEqual((await self.gather(tasks), self.cluster.lists), ([None] * 6, [4]))
+
+        # The worker that still waits must not delay an append that could start at once.
+        await asyncio.wait_for(self.start("g"), TIMEOUT / 2)
+
+    async def test_a_lane_that_cannot_open_leaves_its_append_to_another(self):
+        tasks = await self.start_held("a")
+        self.cluster.on_request = lambda name, _: name == "POST /v1/producers" and (503, UNAVAILABLE, 0)
+        tasks.append(self.start("b"))
+        await asyncio.sleep(0)
+        until(lambda: self.cluster.requests.count("POST /v1/producers") > 1, "the second lane has tried to open")
+        self.assertEqual((await self.gather(tasks), len(self.cluster.producers)), ([None] * 2, 1))
+
+    async def test_a_canceled_append_is_not_overtaken_between_its_attempts(self):
+        def run_later(job, wake):
+            handed.append(job)
+            assert may_continue.wait(TIMEOUT)
+            run(job, wake)
+
+        await self.open_lanes(2)
+        handed, may_continue, run = [], threading.Event(), raftd._lanes._AppendJob.run
+        self.addCleanup(may_continue.set)
+        self.enterContext(unittest.mock.patch.object(raftd._lanes._AppendJob, "run", run_later))
+        self.cluster.lost = {"a"}
+        with self.log._log._queues[os.getpid()]._lock:
+            canceled, other = self.start("a"), self.start("b")
+            await asyncio.sleep(0)
+        await other  # does not wait for the retry of the first append
+        until(lambda: handed, "the first append has left the shared request")
+
+        canceled.cancel()
+        later = self.start("c")
+        await self.assert_waiting(later)
+        self.cluster.lost = set()
+        may_continue.set()
+        self.assertEqual((await self.gather([later]), self.cluster.records), ([None], ["b", "a", "c"]))
+
+
 class Timeouts(Lanes):
     def start_all(self, call, count=100):
         """Starts call(number) `count` times. No request proceeds before gather()."""
@@ -292,10 +369,12 @@ class Timeouts(Lanes):
 
     async def test_an_outage_ends_all_waiting_calls_after_one_timeout(self):
         self.cluster.on_request = lambda _, deadline: self.cluster.time_out(deadline)
+        self.enterContext(unittest.mock.patch.object(raftd._lanes, "PAUSE_MAX_S", math.inf))  # is on the real clock
         for kind, (call, in_flight_max) in self.list_calls().items():
             with self.subTest(kind):
                 self.cluster.requests.clear()
                 self.assertEqual(set(await self.gather(self.start_all(call))), {"unavailable"})
+                self.wait_for_jobs(0)
                 self.assertLessEqual(len(self.cluster.requests), in_flight_max)
 
     async def test_a_call_gets_only_the_time_that_is_left(self):
