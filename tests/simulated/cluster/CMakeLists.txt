@@ -34,7 +34,8 @@ if(RAFTD_SANITIZE MATCHES thread)
     set_target_properties(test_cluster PROPERTIES EXCLUDE_FROM_ALL ON)
 endif()
 raftd_add_unit_tests(kafka ci
-    SOURCES gateway_shares_test.cpp kafka_admin_test.cpp kafka_coordinator_test.cpp kafka_fairness_test.cpp
+    SOURCES gateway_disconnect_test.cpp gateway_shares_test.cpp
+        kafka_admin_test.cpp kafka_coordinator_test.cpp kafka_fairness_test.cpp
         kafka_fetch_test.cpp kafka_group_test.cpp kafka_offsets_test.cpp kafka_producer_test.cpp
         kafka_settings_test.cpp kafka_test.cpp revocation_test.cpp tokens_test.cpp
     LINK raftd_sim raftd_gateway)

@@ -36,7 +36,8 @@ TEST(GatewayMemory, TheBudgetFitsEveryPermittedLimit) {
             const MemoryBudget budget(settings);
             const uint64_t sum = settings.connections_max * conf::kGatewayConnectionBytes + budget.fixed_bytes +
                                  budget.upload_bytes + budget.overdraft_bytes + budget.download_bytes +
-                                 budget.append_bytes + budget.broadcast_bytes + budget.topic_cache_bytes;
+                                 budget.append_bytes + budget.broadcast_bytes + budget.topic_cache_bytes +
+                                 budget.stack_bytes;
             EXPECT_LE(sum, (mib << 20) / 16 * 15) << text;
         }
     }
