@@ -83,10 +83,10 @@ class _AppendJob(BatchSender, _Job):
 
     run = BatchSender.send_all
 
-    def __init__(self, backlogs, calls, producers):
+    def __init__(self, backlogs, calls, producers, is_resolving=False):
         super().__init__(producers, calls)
         self.backlogs, self.calls, self.producers = backlogs, calls, producers
-        self._is_resolving = producers[0].is_unresolved
+        self._is_resolving = is_resolving
         for call in calls:
             self.size += len(call.body)
 
@@ -265,12 +265,12 @@ class CallQueue:
         if not isinstance(self._ready[0][-1].calls[0], Append):
             return [self._add_job(_ActionJob(*self._pop_calls()))], None
 
-        producers = self._choose_producers()
-        if producers and producers[0].is_open:
-            return self._start_appends(producers)
-        if (producers and producers[0].is_unresolved) or not any(job.calls for job in self._jobs):
-            return [self._add_job(_AppendJob(*self._pop_calls(), producers))], None
-        return self._start_opening(producers)
+        unresolved, opened, idle = self._list_idle_producers()
+        if opened and not unresolved:
+            return self._start_appends(opened)
+        if unresolved or not any(job.calls for job in self._jobs):
+            return [self._add_job(_AppendJob(*self._pop_calls(), unresolved or idle[:1], bool(unresolved)))], None
+        return self._start_opening(idle)
 
     def _start_appends(self, open_producers):
         if (delay_s := self._get_request_delay()) > 0:
@@ -325,18 +325,17 @@ class CallQueue:
                 call.deadline.end = backlog.end_min
         return backlogs, calls
 
-    def _choose_producers(self):
-        """Returns the idle producers that have an unresolved batch, or else the open ones, or else at most one other.
-        While only openings are in progress, the result is not empty."""
+    def _list_idle_producers(self):
+        """Returns the idle producers that have an unresolved batch, those that are open, and all of them. There is at
+        least one unless an append is in progress, because a lane is opened only while an append uses another."""
         idle = self.producers
         if self._jobs:
             busy = {producer for job in self._jobs for producer in job.producers}
             idle = [producer for producer in idle if producer not in busy]
 
         opened = [producer for producer in idle if producer.is_open]
-        if len(opened) == len(idle):
-            return opened
-        return [producer for producer in idle if producer.is_unresolved] or opened or idle[:1]
+        unresolved = [producer for producer in idle if producer.is_unresolved] if opened != idle else []
+        return unresolved, opened, idle
 
     def _end_jobs(self, jobs):
         """Ends the `jobs` of one request, and leaves each unfinished one to the next worker."""
@@ -413,8 +412,8 @@ class BlockingCallQueue(CallQueue):
         with self._lock:
             is_idle = not self._arrived and not self._backlogs  # An interrupted append must not be overtaken.
             if is_idle:
-                producers = self._choose_producers()
-                sender = BatchSender(producers[:1] if producers[0].is_open else producers, [append])
+                unresolved, opened, idle = self._list_idle_producers()
+                sender = BatchSender(unresolved or opened[:1] or idle[:1], [append])
                 sender.send_all(self._wake)
                 if sender.has_progress:
                     self._progress.restart()
