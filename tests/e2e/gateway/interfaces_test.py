@@ -23,6 +23,7 @@ Arguments = dict[str, str]
 Interface = Callable[[str, Arguments], str]
 
 TABLE = pathlib.Path(__file__).with_name("interfaces.txt")
+LIMITS = "age", "bytes", "records"  # of the default policy
 FOREVER_MS = 2**63 - 1
 # raftctl has one exit code for several errors of the HTTP API.
 EXIT_CODES = {"bad_input": 2, "not_found": 6, "no_topic": 6, "trimmed": 6, "beyond_end": 6, "conflict": 7, "held": 7,
@@ -59,8 +60,8 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         "cursor": ["cursor", "get", name, *topic],
         "delete_cursor": ["cursor", "delete", name, *topic, "--yes"],
         "set_rule": ["retention", "set", *flags(pattern="topic"), *limits, "--yes"],
-        "delete_rule": ["retention", "clear", *flags(pattern="topic"), "--yes"],
-        "set_policy": ["retention", "set" if limits else "clear", *limits, "--yes"],
+        "delete_rule": ["retention", "set", *flags(pattern="topic"), "--remove", "--yes"],
+        "set_policy": ["retention", "set", *(f"--{limit}={arguments.get(limit, 'off')}" for limit in LIMITS), "--yes"],
         "create_topic": ["topic", "create", arguments.get("topic")],
         "delete_topic": ["topic", "delete", arguments.get("topic"), "--yes"],
         "topic": ["topic", "describe", arguments.get("topic"), "-o", "json"],
@@ -147,7 +148,7 @@ def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
         "delete_cursor": lambda: log.delete_cursor(name, **topic),
         "set_rule": lambda: log.set_retention_rule(**options("pattern", "age", "bytes", "compact", "tombstone_age")),
         "delete_rule": lambda: log.delete_retention_rule(values["pattern"]),
-        "set_policy": lambda: log.set_retention(**options("age", "bytes", "records")),
+        "set_policy": lambda: log.set_retention(**options(*LIMITS)),
         "create_topic": lambda: log.create_topic(values["topic"]),
         "delete_topic": lambda: log.delete_topic(values["topic"]),
         "topic": lambda: log.describe_topic(values["topic"]).next_position,
