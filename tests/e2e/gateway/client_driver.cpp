@@ -93,7 +93,8 @@ Operation find_operation(const std::string& name) {
     const std::map<std::string, Operation> operations{
         {"trim", [](Client& client, const Request& request,
                     std::ostream&) { client.trim(request.location("at").value(), request.scope()).value(); }},
-        {"erase", [](Client& client, const Request&, std::ostream&) { client.erase({.wait = true}).value(); }},
+        {"erase", [](Client& client, const Request& request,
+                     std::ostream&) { client.erase({.wait = true, .timeout = request.age("timeout")}).value(); }},
         {"set_cursor", set_cursor},
         {"cursor",
          [](Client& client, const Request& request, std::ostream& out) {

@@ -24,7 +24,7 @@ Interface = Callable[[str, Arguments], str]
 
 TABLE = pathlib.Path(__file__).with_name("interfaces.txt")
 LIMITS = "age", "bytes", "records"  # of the default policy
-FOREVER_MS = 2**63 - 1
+FOREVER_MS = 2**53 - 1
 # raftctl has one exit code for several errors of the HTTP API.
 EXIT_CODES = {"bad_input": 2, "not_found": 6, "no_topic": 6, "trimmed": 6, "beyond_end": 6, "conflict": 7, "held": 7,
               "condition_failed": 7}
@@ -54,7 +54,7 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
     start = flags(at="from", last="lines") or ["--from=1"]
     command = {
         "trim": ["trim", *flags(at="before"), *topic, "--yes"],
-        "erase": ["trim", "--erase", "--yes", f"--timeout={TIMEOUT}s"],
+        "erase": ["trim", "--erase", "--yes", f"--timeout={arguments.get('timeout', TIMEOUT)}s"],
         "set_cursor": ["cursor", "set", name, arguments.get("at"), *topic, *hold,
                        *flags(expect="expect-" + unit_of(arguments)), "--yes"],
         "cursor": ["cursor", "get", name, *topic],
@@ -142,7 +142,7 @@ def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
     expect = {"expect_" + unit_of(arguments): values.get("expect")}
     call = {
         "trim": lambda: log.trim(values["at"], **topic),
-        "erase": lambda: log.erase(wait=True),
+        "erase": lambda: log.erase(wait=True, **options("timeout")),
         "set_cursor": lambda: log.set_cursor(name, values["at"], **options("topic", "hold"), **expect),
         "cursor": lambda: log.cursor(name, **topic),
         "delete_cursor": lambda: log.delete_cursor(name, **topic),
@@ -212,8 +212,6 @@ def parse_pairs(words: list[str]) -> dict[str, str]:
 
 @long_tier
 class Interfaces(unittest.TestCase):
-    maxDiff = None
-
     def setUp(self) -> None:
         self.cluster = self.enterContext(Cluster(1))
 
@@ -236,7 +234,8 @@ class Interfaces(unittest.TestCase):
             changes = {name: state.get(name, "-") for name in before | state if before.get(name) != state.get(name)}
             if (actual.split(), changes) != (outcome, parse_pairs(effect)):
                 differences.append(f"{' '.join(line.split())}, but got: {actual} {changes}")
-        self.assertFalse(differences, "\n" + "\n".join(differences))
+        if differences:
+            self.fail("\n" + "\n".join(differences))
 
     def test_raftctl(self) -> None:
         self.check_table(lambda *row: call_raftctl(self.cluster, *row), has_exit_codes=True)
