@@ -1,13 +1,17 @@
 #include "client/partitions.h"
 
 #include <algorithm>
+#include <map>
 #include <set>
 
 #include "base/bare_name.h"
 #include "base/kafka_numbers.h"
 #include "client/batch.h"
+#include "client/client_impl.h"
+#include "client/decode.h"
 #include "client/lookups.h"
 #include "proto/control.pb.h"
+#include "proto/serialize.h"
 
 namespace raftd::client {
 namespace {
@@ -22,6 +26,29 @@ Error with_separate_topics(Client& client, const std::string& name, Error failur
     failure.hint = "without partition 0, each topic must be deleted by its own name: " + others->front().name;
     if (others->size() > 1) failure.hint += " and " + std::to_string(others->size() - 1) + " more";
     return failure;
+}
+
+/// Returns the partitions of as many of the `NAME@*` in `texts` as one request finds, by NAME. The caller looks up the
+/// others one by one, which also yields the error for each.
+Result<std::map<std::string, std::vector<TopicInfo>>> find_many_partitions(Client& client,
+                                                                           const std::vector<std::string>& texts) {
+    std::set<std::string> names;
+    for (const std::string& text : texts)
+        if (const auto name = name_of_all_partitions(text); name && can_have_partitions(*name)) names.insert(*name);
+    std::map<std::string, std::vector<TopicInfo>> found;
+    if (names.size() < 2 || names.size() > kTopicsPerCommandMax) return found;
+
+    pb::Request request;
+    request.mutable_get_topics()->mutable_names()->Add(names.begin(), names.end());
+    request.mutable_get_topics()->set_with_partitions(true);
+    const auto response = Internals::of(client)->call(proto::serialize(request), Authority::caller);
+    if (!response && response.error().code != Errc::denied && response.error().code != Errc::bad_input)
+        return response.error();
+    if (!response) return found;
+
+    for (TopicInfo& topic : decode_topics(response->message->topics()))
+        found[partition_of(topic.name).first].push_back(std::move(topic));
+    return found;
 }
 
 }  // namespace
@@ -57,13 +84,15 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
     TRY(topics, find_topics_by_name(client, singles));
     for (size_t i = 0; i < singles.size(); ++i) TRY_VOID(check_bare_name(singles[i], topics[i].has_partitions));
 
+    TRY(known, find_many_partitions(client, names));
     for (const std::string& text : names) {
         const std::optional<std::string> name = name_of_all_partitions(text);
         if (!name) continue;
         TRY_VOID(check_partitioned_name(*name));
 
         // A topic behind a missing partition, such as `user:42`, is a topic of its own, even if `user` is missing too.
-        const Result<std::vector<TopicInfo>> partitions = find_partitions(client, *name);
+        const Result<std::vector<TopicInfo>> partitions =
+            known.contains(*name) ? known.at(*name) : find_partitions(client, *name);
         if (!partitions) return with_separate_topics(client, *name, partitions.error());
         topics.insert(topics.end(), partitions->begin(), partitions->end());
     }
