@@ -236,6 +236,7 @@ struct TailRequest {
     /// consistency must have their defaults.
     std::vector<TopicProgress> topics = {};
     bool prefers_first_endpoint = false;  // read from the session's first endpoint while its member is suitable
+    bool prefers_leader = false;          // read from the leader if it is connected and suitable
     /// If true, a tail of the entire log skips the LSNs that have no record. Otherwise it fails there with Reason::gap.
     /// A tail with `commands_from` or `with_deletions` needs every entry, and fails with Reason::trimmed in any case.
     bool allow_gaps = false;

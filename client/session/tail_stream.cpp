@@ -140,10 +140,10 @@ ConnectionPool::Link* TailStream::select_any_link() {
     const auto is_other = [this](const Link& link) { return !link.pinged && link.conn != failover_.avoid_conn; };
     const auto is_current = [&](const Link& link) { return is_other(link) && has_kept_up(link); };
 
-    // In order of preference: the leader if the tail needs it, the preferred member, a member that has kept up, and any
-    // other member. The connection that failed last is used only after the others have had time to connect.
-    if (Link* leader = pool_.ready_leader(); failover_.needs_leader && leader != nullptr && is_current(*leader))
-        return leader;
+    // In order of preference: the leader if the tail needs or prefers it, the preferred member, a member that has kept
+    // up, and any other member. The connection that failed last is used only after the others have had time to connect.
+    const bool tries_leader = failover_.needs_leader || tail_options_.prefers_leader;
+    if (Link* leader = pool_.ready_leader(); tries_leader && leader != nullptr && is_current(*leader)) return leader;
     if (Link* link = find_preferred(pool_, tail_options_); link != nullptr && is_current(*link)) return link;
     if (Link* link = pool_.next_ready(is_current)) return link;
     if (Link* link = pool_.next_ready(is_other)) return link;

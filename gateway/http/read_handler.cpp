@@ -40,6 +40,7 @@ using FormatKind = RecordFormat::Kind;
 constexpr Resource kDownload = Resource::download_bytes;
 constexpr uint64_t kTailWindowBytes = 512u << 10, kSmallTailWindowBytes = 64u << 10;
 constexpr size_t kRecordsPerRead = 256, kSendChunkBytes = 128u << 10;
+constexpr size_t kFewRequests = 8;
 constexpr Duration kHeartbeatInterval = seconds(15);
 /// A reader keeps its buffers for kTimeSlice while other readers wait, and for kStallTimeout while its client
 /// does not read.
@@ -416,6 +417,9 @@ private:
         options.with_topic_names = !query_.is_bare_record && query_.record_format.kind != FormatKind::framed;
 
         const bool is_short = query_.count == 1 || is_finding_end();
+        // A follower would first ask the leader, which adds a round trip. A busy gateway spreads its reads instead.
+        options.prefers_leader =
+            is_short && options.linearizable && !options.follow && context_.open_requests <= kFewRequests;
         options.window_bytes = is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
         // A member may exceed the window by one entry.
         const client::Limits& limits = context_.session.pool().limits();
