@@ -1,5 +1,5 @@
-// What an operation needs from the program that runs it (design.md#fibers). Client implements this interface by running
-// its own event loop, and the gateway by suspending a fiber. Single-threaded. Read next: client/operations.h.
+// What an operation needs from the program that runs it (design.md#coroutines). Client implements this interface by
+// running its own event loop, and the gateway by suspending a fiber. Single-threaded. Read next: client/operations.h.
 #pragma once
 
 #include <functional>

@@ -1,7 +1,7 @@
 # Finds the third-party libraries. On Debian 12 and 13, scripts/setup installs all of them.
 find_package(Threads REQUIRED)
 find_package(PkgConfig REQUIRED)
-set(Boost_USE_STATIC_LIBS ON)  # Only the gateway links Boost.Context, and it must run without Boost.
+option(Boost_USE_STATIC_LIBS "Link Boost.Context statically, so that raftgate runs without Boost" ON)
 find_package(Boost 1.81 CONFIG REQUIRED COMPONENTS context)
 find_package(CLI11 CONFIG REQUIRED)
 find_package(fmt 9.1 CONFIG REQUIRED)

@@ -1,5 +1,5 @@
 // A function with its own stack, which can wait in the middle of its work and let the event loop continue. The gateway
-// uses fibers to call the blocking operations of client/ (design.md#fibers). A fiber runs on the loop's thread, and
+// uses fibers to call the blocking operations of client/ (design.md#coroutines). A fiber runs on the loop's thread, and
 // only within resume(), so it needs no locks and leaves a simulated run deterministic.
 //
 // This file uses Boost.Context's functions for switching stacks instead of its class `fiber`. That class also switches

@@ -1,5 +1,5 @@
 // The handler of the routes that call an operation of client/operations.h. Such a route is a plain function, which
-// runs on a fiber and waits for the leader as Client does (design.md#fibers). The handler charges the function's
+// runs on a fiber and waits for the leader as Client does (design.md#coroutines). The handler charges the function's
 // requests, reads and stack to the caller, and names the caller to the leader. Single-threaded.
 // Read next: control_handler.cpp and checkpoint_handler.cpp, which have most of these routes.
 #pragma once

@@ -1,5 +1,5 @@
 // Runs the handler of an administrative request on a fiber, so that it can wait for the leader in the middle of a
-// function, and can call client/operations.h (design.md#fibers). Single-threaded.
+// function, and can call client/operations.h (design.md#coroutines). Single-threaded.
 //
 // Each wait is a step of the Exchange, and that step owns the task. An exchange that is dropped therefore unwinds the
 // handler, and sends no further request. Read next: admin_requests.cpp.

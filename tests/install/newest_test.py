@@ -21,6 +21,7 @@ def build(directory, prefix):
     libraries = prefix / "lib"
     subprocess.run(["cmake", "-S", ROOT, "-B", directory, "-G", "Ninja", f"-DCMAKE_PREFIX_PATH={prefix}",
                     f"-DCMAKE_EXE_LINKER_FLAGS=-L{libraries} -Wl,-rpath,{libraries}", "-DRAFTD_INSTALL=OFF",
+                    "-DBoost_USE_STATIC_LIBS=OFF",  # conda-forge has no static libraries
                     "-DCMAKE_CXX_FLAGS_RELWITHDEBINFO=-O0", "-DRAFTD_DEBUG_INFO=0"], check=True)
 
     # CMake would silently take Debian's version of a library that the prefix lacks.

@@ -86,7 +86,7 @@ class Consumer:
         elif info and is_pattern(info.topic):
             raise Refused("conflict", f"cursor {self._name} belongs to the pattern {info.topic}", "pass it as topic=")
         self._stored = position_of(info, self._topic) if info else 0
-        self._next = self._stored or self._find_new_start()
+        self._next = self._stored or (self._find_first() if self._topic is None else 1)
 
         # The first commit creates a missing cursor. Each further pass follows a trim that the consumer may skip.
         while True:
@@ -111,17 +111,6 @@ class Consumer:
         """Reads the cursor that was just created, because a deletion may already have overtaken it."""
         if info := self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic.name)):
             self._topic = dataclasses.replace(self._topic, as_of=info.as_of)
-
-    def _find_new_start(self):
-        """Returns where the consumer starts if its cursor does not exist."""
-        if self._topic is not None:
-            return 1
-        for cursor in self._retry(lambda: self._log._list_cursors({})):
-            if cursor["name"] == self._name and cursor.get("topic"):
-                raise Refused("conflict", f"cannot create cursor {self._name} for the entire log: topic "
-                              f"{cursor['topic']} has a cursor with that name",
-                              "pass topic=; to consume the entire log, first call set_cursor() with expect_lsn=0")
-        return self._find_first()
 
     def _find_first(self):
         return self._retry(lambda: self._log._create_locator().find_first(self._topic))

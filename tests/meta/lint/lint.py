@@ -75,6 +75,7 @@ PUBLIC_HEADERS_MAX = 12  # client.h, raft.h and ten supporting headers
 HEAVY = {
     "boost/beast": ["lib/io/asio/http_parser.cpp"],
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
+    "boost/context": ["gateway/backend/fiber.h"],  # the only file that tells the sanitizers about its switches
     "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "view/record_json.cpp", "daemon/*", "backup/*", "cli/*", "examples/kv/*"],
@@ -220,6 +221,12 @@ word_rule("callers", "a handler charges its caller for what it asks of a member 
           {"gateway/http/a.cpp": "// A.\nvoid f() { session.open_leader_call(); }\n"},
           r"(\.|->)(open_leader_call|leader_call|open_member_call|open_tail)\(",
           inside=["gateway/http/*", "gateway/kafka/*"])
+
+word_rule("operations", "a route calls client/operations.h, so that each operation is written once for all interfaces",
+          {"gateway/http/a.cpp": "// A.\nvoid f() { pb::Request request; }\n"},
+          r"\bpb::Request\b", inside=["gateway/http/*"],
+          # The first adds the caller and the precondition to a request. A read does not run on a fiber.
+          outside=["gateway/http/fiber_handler.cpp", "gateway/http/read_handler.cpp"])
 
 word_rule("attempts", "only LeaderCall decides what a lost attempt means (docs/internals/design.md#lost-attempts)",
           {"gateway/http/a.cpp": "// A.\nbool f() { return call.take_lost_attempts() != 0; }\n"},
