@@ -746,6 +746,25 @@ TEST_F(SimGatewayCompaction, AReadThatCompactionOvertakesIsAborted) {
     EXPECT_TRUE(gate.wait(reader).aborted);
 }
 
+// A client that is told that the range is complete does not look for the records that replaced those in the range.
+TEST_F(SimGatewayCompaction, APackedReadReportsWhetherCompactionHasOvertakenIt) {
+    other.call("PUT", "/v1/retention/rules?pattern=t&compact");
+    other.append("topic=t&record_key=l", std::string(300'000, 'l'));
+    put("ab");
+    FakeResponse& reader = gate.send("GET", "/v1/records?topic=t&format=packed");
+    reader.window = 1000;
+    run_for(seconds(3));
+    put("a");
+    compact();
+    reader.window = UINT64_MAX;
+    gate.wake();
+
+    EXPECT_TRUE(gate.wait(reader).ended);
+    EXPECT_EQ(reader.value("last") + " " + reader.value("complete"), "3 false");
+    const FakeResponse& later = gate.get("/v1/records?topic=t&format=packed");
+    EXPECT_EQ(later.value("last") + " " + later.value("complete"), "4 true");
+}
+
 // The compacted topic is not among the first topics that match, and the reader has seen none of its records.
 TEST_F(SimGatewayCompaction, AReadOfAPatternIsAbortedOnlyIfCompactionOvertakesIt) {
     other.call("PUT", "/v1/retention/rules?pattern=t&compact");
