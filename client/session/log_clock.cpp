@@ -10,7 +10,7 @@ namespace {
 constexpr uint64_t kCommitMarginMs = 1000;  // A record is committed somewhat later than its timestamp.
 constexpr uint64_t kWaitMsMin = 100;        // The log's clock can stand still,
 constexpr uint64_t kWaitMsMax = 60'000;     // and it can jump.
-constexpr Duration kRetryPause = seconds(1);
+constexpr Duration kClockRetryPause = seconds(1);
 
 }  // namespace
 
@@ -34,7 +34,7 @@ bool LogClock::on_frame(const io::Frame& frame, Instant now) {
 
     query_at_ = kNever;  // The readers that still wait will ask again.
     if (!response->retention) {
-        retry_at_ = now + kRetryPause;
+        retry_at_ = now + kClockRetryPause;
         return true;
     }
 
