@@ -1,6 +1,7 @@
 #include "cli/cluster/retention_rules.h"
 
 #include <algorithm>
+#include <map>
 
 #include "base/format.h"
 #include "base/pattern.h"
@@ -49,8 +50,10 @@ std::string format_stored_age(uint64_t age_ms) {
     return age_ms >= INT64_MAX ? "forever" : format_kept_age(std::chrono::milliseconds(age_ms));
 }
 
-/// Rules with their parsed patterns, the most specific one first.
-using RankedRules = std::vector<std::pair<Pattern, RetentionRule>>;
+/// Rules of one specificity with their parsed patterns, by Pattern::literal(). All literals have the same length.
+using RulesByLiteral = std::map<std::string, std::pair<Pattern, RetentionRule>, std::less<>>;
+/// Rules by their specificity, the most specific ones first.
+using RankedRules = std::map<uint32_t, RulesByLiteral, std::greater<>>;
 
 /// Returns the rules that would exist after `change`.
 Result<RankedRules> rank_changed_rules(std::vector<RetentionRule> rules, const ProposedRule& change) {
@@ -63,16 +66,22 @@ Result<RankedRules> rank_changed_rules(std::vector<RetentionRule> rules, const P
     RankedRules ranked;
     for (const RetentionRule& rule : rules) {
         TRY(pattern, Pattern::parse(rule.pattern));
-        ranked.emplace_back(pattern, rule);
+        ranked[pattern.specificity()].try_emplace(std::string(pattern.literal()), pattern, rule);
     }
-    std::ranges::sort(ranked, std::greater(), [](const auto& item) { return item.first.specificity(); });
     return ranked;
 }
 
 /// Returns the rule among `rules` that applies to `topic`, or nullptr if there is none.
 const RetentionRule* find_rule(const RankedRules& rules, const TopicInfo& topic) {
-    const auto best = std::ranges::find_if(rules, [&](const auto& item) { return item.first.covers(topic.name); });
-    return best == rules.end() ? nullptr : &best->second;
+    for (const auto& [specificity, by_literal] : rules) {
+        const size_t length = by_literal.begin()->first.size();
+        const auto found = by_literal.find(std::string_view(topic.name).substr(0, length));
+        if (found == by_literal.end()) continue;
+
+        const auto& [pattern, rule] = found->second;
+        if (pattern.covers(topic.name)) return &rule;
+    }
+    return nullptr;
 }
 
 /// Returns true if a topic can lose a record sooner with the age `to_ms` than with `from_ms`. An age of 0 stands for
