@@ -584,11 +584,7 @@ const std::vector<OperationSchema> kOperationSchemas{
 data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
 
 )"},
-      {200, "application/x-raftd-packed",
-       "With `format=packed`, each item starts with little-endian integers: u16 flags (1 notice, 2 key, 4 tombstone), "
-       "the sizes of topic (u16), key, headers and data (u32), and LSN, position and time (u64). Those four parts "
-       "follow. Header names and values have zigzag varint lengths, with -1 for null. A read of one topic omits its "
-       "name. A notice's data is JSON, with the `next` and `last` numbers to read, or with `end`."},
+      {200, "application/x-raftd-packed", "With `format=packed`, see `gateway/backend/packed_records.h`."},
       {200, kBytesType, "With any other `format`, the body contains only the records' data.", {}, "hello\n"},
       {204, {}, "`Last-Event-ID` belongs to a stream that has already ended."}},
      {404, 409, 410, 416}},

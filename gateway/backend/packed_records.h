@@ -1,8 +1,16 @@
 // Encodes the items of `format=packed`, in which a client gets all attributes of records without parsing text.
 //
 // An item is a record, or a notice with a JSON object about the state of the read. Each item is encoded on its own, so
-// readers can share items and can fetch a partly sent one again. docs/reference/http.md specifies the format, and
-// client/python/raftd/_packed.py decodes it. All functions are pure.
+// readers can share items and can fetch a partly sent one again. client/python/raftd/_packed.py decodes the items.
+// All functions are pure.
+//
+// A response starts with a notice. A notice has those of these fields that apply and are known, and is empty as a
+// heartbeat. Numbers are positions in the read of one topic, and otherwise LSNs.
+// - `cluster`, `topic_id`, `accepted_loss`, `as_of` and `to_ms` are what a request must state to resume the read.
+// - `next`: All requested records before this number have been sent or do not exist.
+// - `last` ends the range, and `has_gaps` and `trimmed_before` report numbers that have no record.
+// - `end` is in the last notice of a response. `complete` is then true if the range extended to the end of its scope,
+//   and compaction has replaced none of its records with a later one.
 #pragma once
 
 #include <bit>
@@ -17,7 +25,9 @@ namespace raftd::gateway {
 
 inline constexpr std::string_view kPackedType = "application/x-raftd-packed";
 
-/// Starts each item. The topic's name, the key, the headers and the data follow in this order.
+/// Starts each item. The topic's name, the key, the headers and the data follow in this order. Integers are
+/// little-endian, and the headers are encoded by put_header(). The read of one topic omits the name. A record without a
+/// topic has the position 0.
 struct PackedHeader {
     /// Clients ignore unknown flags. The value 8 is reserved for a record that the next one may continue.
     static constexpr uint16_t kNotice = 1, kHasKey = 2, kTombstone = 4;

@@ -1,4 +1,4 @@
-"""Encodes the items of `format=packed` (docs/reference/http.md), for the tests that imitate a gateway."""
+"""Encodes the items of `format=packed` (gateway/backend/packed_records.h), for the tests that imitate a gateway."""
 
 import json
 import struct

@@ -1,7 +1,7 @@
 """Decodes `format=packed`, in which a gateway sends records and notices about the state of a read.
 
-docs/reference/http.md specifies the format. The loop over the records determines the speed of a replay, so it avoids
-calls of Python functions. _stream.py makes the requests."""
+gateway/backend/packed_records.h specifies the format. The loop over the records determines the speed of a replay,
+so it avoids calls of Python functions. _stream.py makes the requests."""
 
 import collections
 import itertools

@@ -109,7 +109,7 @@ resume at the same position through any gateway, send the last `id` unchanged as
   finally opens.
 
 After every 15 seconds without a record, the gateway sends a heartbeat: a comment in an event stream, or a space before
-the next line for `follow` with `jsonl`. The other formats have no heartbeat. The gateway aborts a stream if it is
+the next line for `follow` with `jsonl`. Formats with only data have none. The gateway aborts a stream if it is
 shutting down, if it has been unable to reach the leader for 10 to 25 seconds, if its topic is deleted, or if the client
 has accepted no data for a minute.
 
@@ -272,8 +272,8 @@ later. `NAME@*` instead selects NAME and its partitions. The records are in log 
 default start is LSN 1. `last` is not supported.
 
 **Pages.** If a response has `count` records, continue after the LSN of its last record. Otherwise no further record
-matches, so continue after `Raftd-Last-Lsn`. **That holds only if the body arrived complete,** which curl reports with
-exit code 0. An aborted response also has status 200 and that header; continue after its last complete record.
+matches, so continue after `Raftd-Last-Lsn`. **That holds only if the body arrived complete.** An aborted response
+also has status 200 and that header; continue after its last complete record.
 Behind a proxy that hides aborts, always continue after the last record until a response has `Raftd-Count: 0`. That
 header is absent if there are records, or if the search takes longer than the gateway's timeout.
 
