@@ -204,7 +204,10 @@ class ReadMethods:
             yield None
 
         if not located and options.follow and is_name(topic):
-            options = options._replace(topic=self._wait_for_topic(str(topic), options.timeout))
+            to_time = options.to if isinstance(options.to, str) else None
+            if not (created := self._wait_for_topic(str(topic), options.timeout, to_time)):
+                return topic, 1, 0
+            options = options._replace(topic=created)
         topic, number, newest = located or self._locate_start(options)
 
         stop = options.to if isinstance(options.to, int) else math.inf
@@ -236,8 +239,9 @@ class ReadMethods:
             with contextlib.closing(reader.read({"from": stop + 1}, later)) as items:
                 yield from (item for item in items if isinstance(item, list))
 
-    def _wait_for_topic(self, name: str, timeout: float = math.inf) -> Topic:
-        """Returns the Topic `name` as soon as it exists. Raises TimeoutError after `timeout`."""
+    def _wait_for_topic(self, name: str, timeout: float = math.inf, to_time: str | None = None) -> Topic | None:
+        """Returns the Topic `name` as soon as it exists, or None once the log has passed `to_time` without it. Raises
+        TimeoutError after `timeout`."""
         def find(locator: Locator) -> Topic | None:
             return locator.find_topic(name)
 
@@ -248,10 +252,13 @@ class ReadMethods:
                 raise TimeoutError(f"topic {name} was not created in time")
 
             # A notice in the stream reports the creation. If the stream is refused, poll instead.
-            items = stream(gateways, {"topic": name, "from": "end", "follow": "true"}, deadline)
+            query = {"topic": name, "from": "end", "follow": "true"} | ({"to": to_time} if to_time else {})
+            items = stream(gateways, query, deadline)
             with contextlib.suppress(Refused, _NoResponse), contextlib.closing(items):
                 if any("topic_id" in item for item in items):
                     continue
+                if to_time:  # The gateway has ended the stream.
+                    return None
             gateways.sleep(pause.get_left())
         return topic
 
