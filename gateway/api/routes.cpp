@@ -224,9 +224,7 @@ const std::vector<Route> kRoutes{
        "change the cursor only if it is at this LSN; 0 means that the cursor must not exist"},
       {"advance", ParamType::flag,
        "only move the cursor forward and leave its hold unchanged; use this to commit a consumer's progress"},
-      {"hold", ParamType::flag,
-       "keep every record from the cursor on in the log; `first` then means `gapless_lsn`. A hold stays until you pass "
-       "`false`"},
+      {"hold", ParamType::flag, "keep every record from the cursor on in the log. A hold stays until you pass `false`"},
       {"hold_max", ParamType::size,
        "set a hold that stops applying once it retains more than this much data, such as `10GiB`"},
       {kCursorTopic.name, kCursorTopic.type,

@@ -28,6 +28,7 @@ constexpr long kCertificateBytesMax = 16 << 10;
 constexpr size_t kCertificatesMax = 10;  // parsing takes about 0.4 ms for each, however small it is
 // SSL_OP_NO_RX_CERTIFICATE_COMPRESSION, which the library can have (from 3.2 on) although the headers do not.
 constexpr uint64_t kNoCompressedCertificates = uint64_t{1} << 33;
+constexpr const char* kNotPem = "not a PEM file of the expected type";
 constexpr const char* kTlsInitHint = "raftctl tls init creates the missing files";
 constexpr const char* kExternalFilesHint =
     "provide the certificate and its intermediates in tls.crt, its unencrypted key in tls.key, and the CAs in ca.crt";
@@ -42,15 +43,21 @@ std::string last_ssl_error() {
     const unsigned long last = peek_ssl_error();
     if (ERR_SYSTEM_ERROR(last)) return std::strerror(ERR_GET_REASON(last));
     const char* text = ERR_reason_error_string(last);
-    return text == nullptr ? "not a PEM file of the expected type" : text;
+    return text == nullptr ? kNotPem : text;
 }
 
-/// Returns why OpenSSL has just failed to load the file `path`. Its own message for UTF-16 does not name the cause.
+/// Returns why OpenSSL has just failed to load the file `path`. Its own messages for UTF-16, for old Mac line ends
+/// and for a file without a key do not name the cause.
 std::string load_problem(const std::string& path) {
-    std::string start(2, '\0');
+    constexpr std::streamsize kStartBytes = 128;  // more than a line of PEM
+    std::string start(kStartBytes, '\0');
     if (std::error_code ignored; std::filesystem::is_regular_file(path, ignored))
-        std::ifstream(path).read(start.data(), 2);
-    return is_utf16(start) ? std::string("the file ") + kUtf16Problem : last_ssl_error();
+        std::ifstream(path).read(start.data(), kStartBytes);
+
+    if (is_utf16(start)) return std::string("the file ") + kUtf16Problem;
+    if (start.find("-----\r") != start.npos && start.find('\n') == start.npos)
+        return "the lines of the file end with a carriage return, but need a newline";
+    return ERR_GET_REASON(peek_ssl_error()) == ERR_R_PEM_LIB ? kNotPem : last_ssl_error();
 }
 
 Error bad_file_error(const std::string& path, const std::string& problem) {

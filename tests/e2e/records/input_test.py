@@ -321,6 +321,11 @@ class Files(unittest.TestCase):
             cluster.run("start")
             for name in ("client.pem", "client.key", "members-ca.pem"):
                 check_file("tls/" + name, "topic", "list")
+                file = cluster.dir / "tls" / name
+                content = file.read_bytes()
+                file.write_bytes(content.replace(b"\n", b""))
+                self.assertIn("carriage return", cluster.run("topic", "list", check=2).stderr)
+                file.write_bytes(content)
             for user, suffix in (("ann", "pem"), ("bob", "key")):
                 check_file("tls/authority/clients-ca." + suffix, "tls", "client", user, "--permissions", "read")
 
