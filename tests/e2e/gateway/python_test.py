@@ -5,6 +5,7 @@ import concurrent.futures
 import json
 import os
 import pickle
+import re
 import signal
 import socket
 import subprocess
@@ -188,6 +189,18 @@ class Failover(unittest.TestCase):
             gateways._check_alive(0, None, TIMEOUT, is_stream=False, change=None)
             with self.assertRaisesRegex(raftd._transfer.LinkError, "cut off"):
                 gateways._check_alive(0, None, TIMEOUT, is_stream=True, change=None)
+
+    @long_tier
+    def test_single_records_are_read_from_the_leader(self):
+        """A follower would first ask the leader. The gateway still avoids a leader whose ping is unanswered."""
+        with Cluster(3) as cluster:
+            cluster.run("append", "one")
+            for _ in range(30):
+                with urllib.request.urlopen(cluster.url() + "/v1/records/1", timeout=TIMEOUT) as response:
+                    self.assertEqual(response.read(), b"one")
+            frames = {name: int(re.search(r"\btail_frames=(\d+)", cluster.run("debug", "dump", name).stdout)[1])
+                      for name in cluster.names}
+            self.assertGreater(frames.pop(cluster.wait_leader()), 2 * sum(frames.values()))
 
     @long_tier
     def test_a_new_reader_starts_at_the_gateway_that_responded_last(self):
