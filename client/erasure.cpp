@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "client/client_impl.h"
+#include "client/operations.h"
 #include "proto/erasure.h"
 
 namespace raftd {
@@ -33,9 +34,7 @@ Result<pb::RetentionInfo> client::await_erasure(Client& client, pb::EraseRequest
     std::optional<uint64_t> progress;
     Instant deadline{};
     while (true) {
-        pb::Request message;
-        *message.mutable_erase() = request;
-        TRY(response, impl.call_retention(message));
+        TRY(response, request_erasure(impl, request));
         const pb::Erasure& erasure = response->erasure();
 
         // The timeout starts again whenever the erasure makes progress.
@@ -79,15 +78,15 @@ Result<EraseResult> Client::erase(const EraseOptions& options) {
     if (!options.wait && (!options.superseded || options.timeout))
         return error(Errc::bad_input, "the options `superseded` and `timeout` of an erasure require `wait`");
 
-    pb::Request request;
-    request.mutable_erase()->set_omits_superseded(!options.superseded);
+    pb::EraseRequest request;
+    request.set_omits_superseded(!options.superseded);
     if (!options.wait) {
-        TRY_VOID(impl_->call_retention(request));
+        TRY_VOID(client::request_erasure(*impl_, request));
         return EraseResult{};
     }
 
     const Duration timeout = options.timeout ? client::to_bounded_duration(*options.timeout) : impl_->timeout();
-    TRY(info, client::await_erasure(*this, request.erase(), timeout));
+    TRY(info, client::await_erasure(*this, request, timeout));
     if (info.erasure().state() != pb::Erasure::DONE) return client::unfinished_erasure_error(info.erasure());
 
     EraseResult result;

@@ -1,12 +1,12 @@
 #include "client/operations.h"
 
 #include <algorithm>
+#include <cstring>
 #include <map>
 
 #include "base/bare_name.h"
 #include "base/pattern.h"
 #include "base/sha256.h"
-#include "client/checkpoint_parts.h"
 #include "client/decode.h"
 #include "client/partitions.h"
 #include "client/retention.h"
@@ -64,6 +64,44 @@ uint64_t encode_age(std::optional<std::chrono::milliseconds> age) {
     return age ? static_cast<uint64_t>(age->count()) : 0;
 }
 
+/// Returns the number of data bytes that one upload request may carry in a cluster with `limits`.
+uint64_t checkpoint_part_bytes_max(const Limits& limits) {
+    constexpr uint64_t kPartBytesMax = 256u << 10;
+    constexpr uint64_t kPartOverheadBytes = 192;  // upper bound on the encoding overhead of a part, with its name
+    return std::min<uint64_t>(kPartBytesMax, limits.batch_bytes_max - kPartOverheadBytes);
+}
+
+/// Converts a checkpoint's metadata from its wire format.
+Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
+    Checkpoint checkpoint;
+    checkpoint.upto = Lsn{info.upto()};
+    checkpoint.size = info.size();
+    if (info.sha256().size() == checkpoint.sha256.size())
+        std::memcpy(checkpoint.sha256.data(), info.sha256().data(), checkpoint.sha256.size());
+    checkpoint.id = info.id();
+    checkpoint.received_bytes = info.received();
+    checkpoint.is_complete = info.committed_index() != 0;
+    checkpoint.time_ms = info.time_ms();
+    checkpoint.name = info.name();
+    return checkpoint;
+}
+
+/// Returns the bytes of `checkpoint` from `offset` on that the log entry `command_bytes` stores. Returns an empty
+/// string if the entry is an unrelated command, or a part that the members ignored.
+std::string extract_checkpoint_part(const Checkpoint& checkpoint, uint64_t offset, ByteView command_bytes) {
+    pb::Command command;
+    if (!command.ParseFromArray(command_bytes.data(), static_cast<int>(command_bytes.size()))) return {};
+
+    const pb::CheckpointChunk& part = command.request().put_checkpoint();
+    const uint64_t end = part.offset() + part.data().size();
+    const bool is_of_checkpoint = part.upto() == raw(checkpoint.upto) && part.size() == checkpoint.size &&
+                                  part.sha256() == as_text(ByteView(checkpoint.sha256));
+    const bool contains_offset = part.offset() <= offset && offset < end;
+    if (!is_of_checkpoint || !contains_offset || end > checkpoint.size) return {};
+
+    return part.data().substr(offset - part.offset());
+}
+
 }  // namespace
 
 Result<LogState> call_retention(Leader& leader, const pb::Request& request, Authority authority) {
@@ -80,7 +118,7 @@ Result<LeaderResponse> request_topics(Leader& leader, std::span<const std::strin
     auto& requested =
         may_create ? *request.mutable_create_topics()->mutable_names() : *request.mutable_get_topics()->mutable_names();
     for (const std::string& text : names) {
-        TRY_VOID(check_topic_text(text));
+        TRY_VOID(may_create ? check_topic_name(text) : check_topic_text(text));
         *requested.Add() = Scope(text).name();
     }
 

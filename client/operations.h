@@ -21,8 +21,8 @@ Result<LogState> call_retention(Leader& leader, const pb::Request& request, Auth
 
 // Topics
 
-/// Returns the response that describes the topics `names` in the same order, and caches their IDs. A name may end with
-/// `@0`. Unless `may_create` is true, a missing topic fails with Reason::no_topic.
+/// Returns the response that describes the topics `names` in the same order, and caches their IDs. Unless `may_create`
+/// is true, a name may end with `@0`, and a missing topic fails with Reason::no_topic.
 Result<LeaderResponse> request_topics(Leader& leader, std::span<const std::string> names, bool may_create,
                                       Authority authority = Authority::caller);
 /// Like request_topics(), but returns the topics.

@@ -349,32 +349,13 @@ HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, con
         case Operation::append_list: return make_append_list_handler(context_, http_, id, parsed, request, caller);
         case Operation::read_records:
         case Operation::get_record: return make_read_handler(context_, id, parsed, request, caller);
-        case Operation::list_topics:
-        case Operation::get_topic:
-        case Operation::create_topic:
-        case Operation::delete_topic:
-        case Operation::open_producer:
-        case Operation::get_producer:
-        case Operation::close_producer:
-        case Operation::list_cursors:
-        case Operation::get_cursor:
-        case Operation::set_cursor:
-        case Operation::delete_cursor:
-        case Operation::list_groups:
-        case Operation::delete_checkpoint:
-        case Operation::get_retention:
-        case Operation::set_retention:
-        case Operation::list_rules:
-        case Operation::set_rule:
-        case Operation::delete_rule:
-        case Operation::resume_rules:
-        case Operation::trim:
-        case Operation::erase: return make_control_handler(context_, id, parsed, caller);
         case Operation::list_checkpoints:
         case Operation::put_checkpoint:
         case Operation::get_checkpoint: return make_checkpoint_handler(context_, id, parsed, request, caller);
-        default: return make_status_handler(context_, id, parsed, caller);
+        default: break;
     }
+    HandlerPtr control = make_control_handler(context_, id, parsed, caller);
+    return control ? std::move(control) : make_status_handler(context_, id, parsed, caller);
 }
 
 /// Handles a request of `unsized_` as if it had declared the size of `chunk`.

@@ -163,8 +163,10 @@ Result<TopicId> TopicIds::create(std::string_view name) {
     if (contains(name)) return find(name);
 
     // A creation is atomic, and a later name must not keep the records before it from being appended.
-    std::vector<std::string> group = next_group(name);
-    Result<std::vector<TopicInfo>> topics = connection_.client.create_topics(group);
+    const std::vector<std::string> group = next_group(name);
+    std::vector<std::string> names = group;
+    for (std::string& text : names) text = Scope(text).name();  // without any `@0`
+    Result<std::vector<TopicInfo>> topics = connection_.client.create_topics(names);
     if (!topics && group.size() > 1 && may_concern_one_topic(topics.error())) {
         expected_.clear();
         return create(name);

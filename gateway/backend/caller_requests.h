@@ -34,7 +34,7 @@ public:
         return call_ != nullptr ? call_->take_response() : std::nullopt;
     }
 
-    // These functions work as in client::LeaderCall. A request that waits for the quota is not active.
+    // These functions work as in client::LeaderCall.
     void cancel() {
         unsent_.reset();
         if (call_ != nullptr) call_->cancel();
@@ -49,8 +49,6 @@ public:
         if (call_ != nullptr) call_->stop_retrying();
     }
     bool is_in_flight() const { return call_ != nullptr && call_->is_in_flight(); }
-    bool is_active() const { return call_ != nullptr && call_->is_active(); }
-    bool has_response() const { return call_ != nullptr && call_->has_response(); }
     std::shared_ptr<const Error> last_error() const { return call_ != nullptr ? call_->last_error() : nullptr; }
 
 private:

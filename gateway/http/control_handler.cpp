@@ -401,13 +401,17 @@ std::function<Served(FiberHandler&)> select_route(const ParsedRequest& parsed, i
         case Operation::delete_checkpoint: return serve_checkpoint_deletion;
         case Operation::get_retention:
         case Operation::set_retention: return serve_retention;
+        case Operation::list_rules:
+        case Operation::set_rule:
+        case Operation::delete_rule:
+        case Operation::resume_rules: return serve_rules;
         case Operation::erase: return serve_erase;
         case Operation::trim: {
             const auto given =
                 *view::parse_location(parsed.text(parsed.has("located_from") ? "located_from" : "before"), now_ms);
             return [given](FiberHandler& handler) { return serve_trim(handler, given); };
         }
-        default: return serve_rules;
+        default: return nullptr;
     }
 }
 
@@ -415,8 +419,8 @@ std::function<Served(FiberHandler&)> select_route(const ParsedRequest& parsed, i
 
 HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                 const std::string& caller) {
-    return std::make_unique<FiberHandler>(context, id, parsed, caller,
-                                          select_route(parsed, unix_ms(context.clock.wall())));
+    auto serve = select_route(parsed, unix_ms(context.clock.wall()));
+    return serve ? std::make_unique<FiberHandler>(context, id, parsed, caller, std::move(serve)) : nullptr;
 }
 
 }  // namespace raftd::gateway

@@ -107,7 +107,7 @@ HandlerPtr make_append_handler(Context& context, io::HttpId id, const ParsedRequ
 /// Creates the handler for GET /v1/records and GET /v1/records/LSN.
 HandlerPtr make_read_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                              const io::HttpRequest& request, const std::string& caller);
-/// Creates the handler for a cursor, topic, producer or retention request, which is forwarded to the leader.
+/// Creates the handler for a cursor, topic, producer or retention request. Returns null for any other route.
 HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                 const std::string& caller);
 /// Creates the handler for a checkpoint request.
