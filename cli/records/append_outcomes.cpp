@@ -215,12 +215,15 @@ ExitCode AppendOutcomes::fail_unknown() {
     // else reading the log.
     std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_number() + 1));
     failure.hint = fmt::format("raftctl tail{} {}", topic_flag(scope_), from);
-    if (const std::optional<std::string> command = named_producer_.resume_command())
+    if (const std::optional<std::string> command = named_producer_.resume_command()) {
         failure.hint = *command;  // resumes after the committed records
-    else if (first != 0)  // The last epoch also resolves the batches of earlier ones, because those are committed.
-        failure.hint =
-            fmt::format("raftctl append --resolve {}:{}{}{}", producer, first,
-                        first == last ? "" : fmt::format("-{}", last), session_suffix(admin_, last_unknown_.epoch));
+    } else if (first != 0) {
+        // The last epoch also resolves the batches of earlier ones, because those are committed.
+        const std::string batches =
+            fmt::format("{}:{}{}{}", producer, first, first == last ? "" : fmt::format("-{}", last),
+                        session_suffix(admin_, last_unknown_.epoch));
+        failure.hint = shell_join({"raftctl", "append", "--resolve", batches});
+    }
     return fail(context_, explain_failure(failure));
 }
 

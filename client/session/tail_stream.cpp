@@ -186,9 +186,10 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
 
     // Only the first stream asks for the omission. Otherwise a series of deletions could keep the tail from ending.
     const bool omits_deleted = tail_options_.omits_deleted && scope().is_log() && !received_.log_point;
+    const bool follows = tail_options_.follow && !is_time_over_;
     proto::TailOpen params{};
-    if (awaits_records()) params.flags = proto::kTailFollow;
-    if (tail_options_.linearizable && (!awaits_records() || omits_deleted)) params.flags |= proto::kTailLinearizable;
+    if (follows) params.flags = proto::kTailFollow;
+    if (tail_options_.linearizable && (!follows || omits_deleted)) params.flags |= proto::kTailLinearizable;
     if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
     if (scope().is_pattern()) params.flags |= proto::kTailPattern;
     if (reads_set()) params.flags |= proto::kTailTopicSet;
@@ -200,7 +201,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
         params.to_lsn = raw(last_sparse_lsn());
     }
 
-    params.max_lag_ms = awaits_records() || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
+    params.max_lag_ms = follows || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
     // The frames that are still buffered from an earlier stream count toward the window.
     params.credit = tail_options_.window_bytes - std::min(buffer_.bytes, tail_options_.window_bytes);
     if (is_finding_first()) {
@@ -370,18 +371,6 @@ void TailStream::await_topic(Instant now) {
     if (next_ == Position{}) next_ = tail_options_.from.number().value_or(Position{});
 }
 
-/// Once the log has all records up to the tail's time, replaces the following stream with one that reads to the end.
-void TailStream::check_time_bound(Instant now) {
-    // A lookup that began before that moment cannot show that the topic has no such records.
-    if (!awaits_records() || tail_options_.to_ms == UINT64_MAX || topic_.lookup) return;
-    if (!started_at_) started_at_ = now;
-    if (!log_clock_.has_passed(tail_options_.to_ms, *started_at_)) return;
-
-    is_time_over_ = true;
-    tail_options_.linearizable = true;
-    close();
-}
-
 /// Ends the tail, unless the ID came from the cache and the name may belong to a newer topic.
 void TailStream::on_no_topic() {
     topics_.forget(scope().name(), topic_.id);
@@ -417,7 +406,8 @@ void TailStream::on_end(ByteView payload, Instant now) {
             // If no entries were sent, this is the only report of the commit position.
             last_ = std::max(last_, Position{tail_end.lsn});
             if (is_sparse()) return on_sparse_end(now);
-            if (awaits_records() && !tail_options_.to) return retry(now, Errc::unavailable, name + " ended the tail");
+            if (tail_options_.follow && !is_time_over_ && !tail_options_.to)
+                return retry(now, Errc::unavailable, name + " ended the tail");
             return finish({});
         case TailCode::trimmed: return on_trimmed(Position{tail_end.lsn}, now);
         case TailCode::has_gaps: return on_has_gaps(Lsn{tail_end.lsn}, now);
@@ -577,7 +567,16 @@ void TailStream::run(Instant now) {
     progress_.at = std::max(progress_.at, progress_.transfer_at);
 
     if (check_timeout(now)) return;
-    check_time_bound(now);
+
+    // Once the log has all records up to the tail's time, a stream that reads to the end replaces the following one. A
+    // lookup that began before that moment cannot show that the topic has no such records.
+    const bool awaits_time = tail_options_.follow && tail_options_.to_ms != UINT64_MAX && !is_time_over_;
+    if (awaits_time && !started_at_) started_at_ = now;
+    if (awaits_time && !topic_.lookup && log_clock_.has_passed(tail_options_.to_ms, *started_at_)) {
+        is_time_over_ = true;
+        tail_options_.linearizable = true;
+        close();
+    }
 
     if (now >= failover_.retry_at) failover_.retry_at = kDistantPast;
     if (now >= failover_.avoid_until) failover_.avoid_until = kDistantPast;

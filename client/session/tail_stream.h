@@ -210,7 +210,6 @@ private:
 
     bool is_streaming() const { return state_ == State::streaming; }
     bool is_finished() const { return state_ == State::finished; }
-    bool awaits_records() const { return tail_options_.follow && !is_time_over_; }
     bool reads_commands() const { return tail_options_.commands_from != Index{}; }
     bool reads_set() const { return !tail_options_.topics.empty(); }
     std::pair<proto::TailFrom, uint64_t> next_start() const;
@@ -229,7 +228,6 @@ private:
     void enqueue(QueuedFrame frame, Position last, uint32_t flags, Instant now);
     void resolve_topic(Instant now);
     void await_topic(Instant now);
-    void check_time_bound(Instant now);
     bool is_finding_first() const;
     void check_start(Position start, Position last);
     void on_no_topic();
