@@ -12,7 +12,7 @@ constexpr uint64_t kBudgetPerQuery = 64;   // in bytes, for each topic in a sear
 /// topics has up to a third of the size of their entries.
 constexpr uint64_t kScanRatioMax = 4;
 /// Limits the memory of a tail and the work of a search. A tail with unread batches in more topics scans the log.
-constexpr size_t kListedTopicsMax = 4096;
+constexpr size_t kPatternTopicsMax = 4096;
 
 }  // namespace
 
@@ -220,7 +220,7 @@ void PatternTail::list_topics(uint64_t& budget) {
     });
     budget -= std::min(budget, work * kBudgetPerWork);
 
-    if (topics.size() > kListedTopicsMax) {
+    if (topics.size() > kPatternTopicsMax) {
         scan_upto_ = state_.applied();
         return;
     }
