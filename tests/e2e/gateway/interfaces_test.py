@@ -196,8 +196,8 @@ def read_state(cluster: Cluster) -> dict[str, str]:
     for rule in get("retention/rules")["rules"]:
         state["rule:" + rule["pattern"]] = describe_limits(rule)
     for topic in get("topics")["topics"]:
-        is_empty = topic["next_position"] == 1
-        state["topic:" + topic["name"]] = 1 if is_empty else get("topics/" + topic["name"], first="true")["first_position"]
+        name, is_empty = topic["name"], topic["next_position"] == 1
+        state["topic:" + name] = 1 if is_empty else get("topics/" + name, first="true")["first_position"]
     for cursor in get("cursors")["cursors"]:
         name = ":".join(filter(None, ("cursor", cursor["name"], cursor.get("topic"))))
         state[name] = str(cursor.get("position") or cursor["lsn"]) + (",hold" if cursor.get("hold") else "")
@@ -215,7 +215,7 @@ class Interfaces(unittest.TestCase):
     def setUp(self) -> None:
         self.cluster = self.enterContext(Cluster(1))
 
-    def check_table(self, call: Interface, has_exit_codes: bool = False) -> None:
+    def check_table(self, interface: str, call: Interface) -> None:
         """Runs all rows, and then fails with each row whose outcome or effect was not the expected one."""
         differences, state = [], read_state(self.cluster)
         for line in TABLE.read_text().splitlines():
@@ -225,8 +225,11 @@ class Interfaces(unittest.TestCase):
             if not line or line[0] in "$#":
                 continue
 
-            (operation, *arguments), outcome, effect = (column.split() for column in line.split("|"))
-            if has_exit_codes and outcome[0] != "ok":
+            (operation, *arguments), outcome, effect, *exceptions = (column.split() for column in line.split("|"))
+            for label, *other_outcome in exceptions:
+                if label == interface + ":":
+                    outcome, effect = other_outcome, []
+            if interface == "raftctl" and outcome[0] != "ok":
                 outcome = ["exit", str(EXIT_CODES[outcome[0]])]
             actual = call(operation, parse_pairs(arguments))
 
@@ -238,15 +241,15 @@ class Interfaces(unittest.TestCase):
             self.fail("\n" + "\n".join(differences))
 
     def test_raftctl(self) -> None:
-        self.check_table(lambda *row: call_raftctl(self.cluster, *row), has_exit_codes=True)
+        self.check_table("raftctl", lambda *row: call_raftctl(self.cluster, *row))
 
     def test_http(self) -> None:
-        self.check_table(lambda *row: call_http(self.cluster, *row))
+        self.check_table("http", lambda *row: call_http(self.cluster, *row))
 
     def test_python(self) -> None:
         log = self.enterContext(raftd.Log(self.cluster.url(), timeout=TIMEOUT))
         with warnings.catch_warnings(action="ignore", category=RuntimeWarning):
-            self.check_table(lambda *row: call_python(log, *row))
+            self.check_table("python", lambda *row: call_python(log, *row))
 
     def test_cpp(self) -> None:
         endpoint = self.cluster.status()["members"][0]["client"]
@@ -257,7 +260,7 @@ class Interfaces(unittest.TestCase):
             print(operation, *map("=".join, arguments.items()), file=driver.stdin, flush=True)
             return driver.stdout.readline().strip()
 
-        self.check_table(call)
+        self.check_table("cpp", call)
 
 
 if __name__ == "__main__":
