@@ -22,6 +22,7 @@ import unittest.mock
 import urllib.parse
 
 from client.python import raftd
+from tests.e2e.gateway.python_append_list_test import open_lanes
 from tests.harness.cluster import ROOT, TIMEOUT, Cluster, main, until
 from tests.harness.tiers import long_tier
 
@@ -141,6 +142,12 @@ class Blocking:
     def run(self, action):
         return action()
 
+    def start(self, action):
+        """Starts a call next to those of run(). Returns a function that waits for its outcome."""
+        outcome = concurrent.futures.Future()
+        threading.Thread(target=lambda: outcome.set_result(attempt(action)), daemon=True).start()
+        return outcome.result
+
     def read(self, tail):
         return next(tail, None)
 
@@ -153,6 +160,9 @@ class Blocking:
     def start_closing(self):
         self.closer = threading.Thread(target=self.log.close, daemon=True)
         self.closer.start()
+
+    def has_closed(self):
+        return not self.closer.is_alive()
 
     def finish_closing(self):
         self.closer.join()
@@ -180,6 +190,10 @@ class Asynchronous(Blocking):
         self._task = self._loop.create_task(call())
         return self._loop.run_until_complete(self._task)
 
+    def start(self, action):
+        task = self._loop.create_task(action())
+        return lambda: attempt(lambda: self._loop.run_until_complete(task))
+
     def read(self, tail):
         return anext(tail, None)
 
@@ -191,6 +205,9 @@ class Asynchronous(Blocking):
 
     def start_closing(self):
         self.closer = asyncio.run_coroutine_threadsafe(self.log.close(), self._loop)
+
+    def has_closed(self):
+        return self.closer.done()
 
     def finish_closing(self):
         self.run(lambda: asyncio.wrap_future(self.closer))
@@ -384,6 +401,69 @@ class Interrupts(unittest.TestCase):
         for driver_type, interrupt in itertools.product((Blocking, Asynchronous), interrupts):
             with self.subTest(driver_type.kind.__name__, by=interrupt.__name__):
                 self.check(driver_type, "erase", interrupt, 1, raftd.Erased)
+
+    @contextlib.contextmanager
+    def hand_over(self, it):
+        """Makes the next two appends share a request, whose response is lost. The append to the topic `it.name` is then
+        held like a request, at the moment when it has left one worker and the next has yet to lock its producer."""
+        def wait_for_both():
+            until(lambda: has_shared or len(queue._arrived) == 2, "both appends are queued")
+
+        def lose_response(gateways, items, deadline):
+            has_shared.append(len(items))
+            exchange(gateways, items, deadline)
+            return [(504, raftd._responses.error_document("unavailable", "lost"), 1)] * len(items)
+
+        def run_later(job, wake):
+            if job.calls[0].key == it.name:
+                decision = concurrent.futures.Future()
+                it.relay.held.append(types.SimpleNamespace(method="POST", decision=decision))
+                decision.result()
+            run(job, wake)
+
+        queue, = getattr(it.driver.log, "_log", it.driver.log)._queues.values()
+        until(lambda: not queue._jobs and not queue._is_scheduled, "the workers are idle")
+        open_lanes(queue, 2)
+        has_shared, exchange, run = [], raftd._append_list._exchange, raftd._lanes._AppendJob.run
+        with (unittest.mock.patch.object(queue, "_await_callers", wait_for_both),
+              unittest.mock.patch.object(queue, "_send_directly", lambda _: False, create=True),
+              unittest.mock.patch.object(raftd._append_list, "_exchange", lose_response),
+              unittest.mock.patch.object(raftd._lanes._AppendJob, "run", run_later)):
+            yield
+        self.assertEqual(has_shared, [2])
+
+    @long_tier
+    def test_an_append_can_be_interrupted_while_it_changes_threads(self):
+        def time_out(it):
+            self.time_out(it)
+            it.relay.release(True)
+
+        def close(it):
+            it.driver.start_closing()
+            until(it.driver.has_closed, "close() has returned")
+            it.relay.holds = it.late_requests.append
+            it.relay.release(True)
+
+        for driver_type in (Blocking, Asynchronous):
+            for interrupt, expected in ((self.cancel, driver_type.cancellation), (self.press_ctrl_c, KeyboardInterrupt),
+                                        (time_out, raftd.Unknown), (close, raftd.Unknown),
+                                        (self.fork, raftd.Committed)):
+                with (self.subTest(driver_type.kind.__name__, by=interrupt.__name__),
+                      self.prepare(driver_type, "append") as it):
+                    it.late_requests = []
+                    with self.hand_over(it):
+                        wait_for_other = it.driver.start(lambda: it.driver.log.append("y", topic=it.name + "-other"))
+                        self.assertIsInstance(self.run_call(it, interrupt), expected)
+                        it.relay.release(True)
+
+                    # The Log's timeout and close() concern the other append too.
+                    is_affected = interrupt in (time_out, close)
+                    self.assertIsInstance(wait_for_other(), (raftd.Committed, expected) if is_affected else
+                                          raftd.Committed)
+                    self.use_again(it)
+                    self.assertEqual(it.late_requests, [])
+                    for topic, texts in ((it.name, [b"first", b"x"]), (it.name + "-other", [b"y"])):
+                        self.assertEqual([record.data for record in self.admin.tail(topic=topic)], texts)
 
     def test_the_table_has_every_public_method(self):
         for kind in (raftd.Log, raftd.AsyncLog):
