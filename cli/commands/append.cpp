@@ -224,8 +224,8 @@ private:
 
         // No delimiter shows whether a raw record or an atomic append is complete, and neither can be continued.
         const bool is_one_unit = options_.atomic || options_.format().framing == Framing::raw;
-        const bool is_named_file = !options_.producer.empty() && is_regular_input(path);
-        if (is_one_unit && is_named_file && !is_only_compared && file.is_being_written())
+        const bool is_new_file = !options_.producer.empty() && !is_only_compared && is_regular_input(path);
+        if (is_one_unit && is_new_file && file.is_being_written())
             return outcomes_.on_input_error(error(Errc::bad_input,
                                                   path + " is still being written, so it was not appended",
                                                   "repeat the command once the writer has closed the file"));
