@@ -107,7 +107,13 @@ public:
             topic_.require_id(query_.tail.scope.id());
         }
 
-        check_time_bound();
+        // A tail ends at the time in `to` by itself, so the reader stops waiting without a tail once that time is over.
+        // A lookup that began before that moment cannot show that the topic has no such records.
+        const bool awaits_time = query_.tail.follow && query_.to_ms != kUnbounded && !is_time_over_;
+        if (awaits_time && topic_.deadline() == kNever)
+            is_time_over_ = context_.session.log_clock().has_passed(query_.to_ms, started_at_);
+        if (is_time_over_) channel_.reset();
+
         if (is_awaiting_topic_ || (!has_begun_ && !tail_)) {
             if (const auto http_error = topic_.resolve(now)) return handle_lookup_error(*http_error, now);
             if (!topic_.is_resolved()) return false;
@@ -178,20 +184,11 @@ private:
     bool is_event_stream() const { return query_.record_format.kind == FormatKind::event_stream; }
     bool is_resumable() const { return is_event_stream() || query_.is_packed(); }
     bool is_bounded() const { return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded; }
-    bool follows_to_time() const { return query_.tail.follow && query_.to_ms != kUnbounded; }
     bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
     /// Returns true if text other than records can be sent, because no record is partly sent and the client keeps up.
     bool can_send_notice() const { return unsent_bytes_ == 0 && !is_blocked(); }
     Position awaited() const { return next_ != Position{} ? next_ : scope_end_; }
     const Scope& scope() const { return query_.tail.scope; }
-
-    /// A tail ends at the time in `to` by itself, so the reader stops waiting without a tail once that time is over.
-    void check_time_bound() {
-        // A lookup that began before that moment cannot show that the topic has no such records.
-        if (!follows_to_time() || is_time_over_ || topic_.deadline() != kNever) return;
-        is_time_over_ = context_.session.log_clock().has_passed(query_.to_ms, started_at_);
-        if (is_time_over_) channel_.reset();
-    }
 
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
@@ -411,7 +408,7 @@ private:
             if (!has_gaps_ && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
 
-        if (follows_to_time()) options.to_ms = query_.to_ms;
+        if (query_.tail.follow) options.to_ms = query_.to_ms;
         options.allow_gaps = query_.tail.allow_gaps || is_finding_end();
         options.with_trim_check = !has_begun_ && !is_finding_end();
         options.with_topic_names = !query_.is_bare_record && query_.record_format.kind != FormatKind::framed;
@@ -727,7 +724,7 @@ private:
 
         if (next_ != Position{}) notice.add("next", next_);
         if (last_ != kNoLast) notice.add("last", last_);
-        if (follows_to_time()) notice.add("to_ms", query_.to_ms);
+        if (query_.tail.follow && query_.to_ms != kUnbounded) notice.add("to_ms", query_.to_ms);
         if (has_gaps_) notice.add("has_gaps", true);
         const Position first = tail_ ? context_.session.tail(*tail_).trimmed_before() : Position{};
         if (first != Position{}) notice.add("trimmed_before", first);
@@ -779,7 +776,7 @@ private:
         }
         if (is_deleted) return respond_error(topic_.deleted_error());
 
-        if (has_begun_ && follows_to_time()) return finish(now);
+        if (has_begun_ && query_.tail.follow && query_.to_ms != kUnbounded) return finish(now);
         if (has_begun_ && next_ == Position{}) return finish(now);  // `to` was reached before the start time
         if (has_begun_) {  // The member lacks records that the response still needs.
             close_tail();

@@ -18,7 +18,7 @@ CLASS_FUNCTIONS_MAX = 40
 
 # The classes that are still above the limit, with their numbers of functions. Add no entry, and raise no number.
 LARGE_CLASSES = {
-    ("client/session/appender.h", "Appender"): 57,
+    ("client/session/appender.h", "Appender"): 55,
     ("client/session/connection_pool.h", "ConnectionPool"): 58,
     ("client/session/tail_stream.h", "TailStream"): 83,
     ("daemon/peers/peers.h", "Peers"): 65,
