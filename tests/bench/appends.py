@@ -23,7 +23,7 @@ from tests.harness.system_calls import CannotTrace, count_system_calls
 
 PROGRAMS = ["raftd", "raftctl", "bench_baseline", "bench_load", "bench_archive"]
 STAND_INS = ["tails and reads of the log use bench_load's own implementation of the native protocol",
-             "the baseline, etcd and NATS get their load from bench_load's own implementations of their protocols"]
+             "the baseline gets its load from bench_load's own implementation of its protocol"]
 CLOSED = [(1, 1), (64, 4), (1000, 4), (64, 4, 0, 64 << 10)]  # requests in flight, connections, rate, record size
 SINGLE, MANY = CLOSED[0], CLOSED[2]
 LABELS = {"floor": "baseline", "keeps": "baseline retaining data", "ours": "raftd", "unbatched": "raftd, batching off",
@@ -34,15 +34,12 @@ SMALL = 256
 
 def add_arguments(add):
     add("--what", choices=["appends", "snapshots"], default="appends", help="the suite to run (default: %(default)s)")
-    add("--peers", dest="what", action="store_const", const="peers", help="compare with etcd and NATS JetStream")
     add("--scaling", dest="what", action="store_const", const="scaling",
         help="measure larger clusters, learners and network delays")
-    add("--publish", action="store_true", help="peers, scaling: write the results to docs/ and README.md")
+    add("--publish", action="store_true", help="scaling: write the results to docs/")
     add("--previous", type=Path, metavar="DIR",
-        help="appends, peers: also measure the raftd, raftctl and bench_load of an older commit in this directory")
-    add("--etcd", type=Path, metavar="PATH", help="peers: use this etcd instead of downloading Debian's")
-    add("--nats", type=Path, metavar="PATH", help="peers: use this nats-server instead of downloading Debian's")
-    add("--seconds", type=float, help="duration of each measurement after a warm-up (default: 5; peers, scaling: 1)")
+        help="appends: also measure the raftd, raftctl and bench_load of an older commit in this directory")
+    add("--seconds", type=float, help="duration of each measurement after a warm-up (default: 5; scaling: 1)")
     add("--rounds", type=int, help="number of alternating runs of each system (default: 5; scaling: 3)")
     add("--strict", action="store_true", help="exit with code 1 if a target is missed")
     add("--part", action="append", choices=["archiving", "beside", "away", "take", "backup"],
@@ -491,7 +488,7 @@ def check_previous(directory, names):
 
 
 def measure(options, programs, work):
-    is_publishable = options.what in ("peers", "scaling")
+    is_publishable = options.what == "scaling"
     if options.publish and not is_publishable:
         fail("--publish requires --peers or --scaling")
     if options.seconds is None:
@@ -503,7 +500,7 @@ def measure(options, programs, work):
     check_previous(options.previous, ["raftd", "raftctl", "bench_load"])
     if not is_publishable:
         return (measure_snapshots if options.what == "snapshots" else measure_appends)(options, programs, work)
-    suite = importlib.import_module(f"tests.bench.{options.what}")  # These modules import this one.
+    suite = importlib.import_module(f"tests.bench.{options.what}")  # That module imports this one.
     found = {"suite": options.what, **suite.measure(options, programs, work)}
     del found["facts"]["host"]
     if options.publish:
@@ -514,10 +511,7 @@ def measure(options, programs, work):
 def report(found):
     if "suite" not in found:
         return (report_snapshots if "rows" in found else report_appends)(found)
-    for (path, _), lines in importlib.import_module(f"tests.bench.{found['suite']}").sections(found).items():
-        if path != "README.md":
-            print(*lines, "", sep="\n")
-    if found["suite"] == "peers":
-        print(*target_rows(found["single"], found["many"], found["calls"]), "", sep="\n")
+    for lines in importlib.import_module(f"tests.bench.{found['suite']}").sections(found).values():
+        print(*lines, "", sep="\n")
     for missed in found["missed"]:
         print(f"- missed: {missed}")
