@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "client/client_impl.h"
 #include "client/decode.h"
+#include "client/operations.h"
 #include "proto/control.pb.h"
 #include "proto/serialize.h"
 
@@ -141,7 +142,7 @@ Result<std::vector<BatchInfo>> Admin::last_batches() {
         const auto scope = impl_->use_check.enter();
         return impl_->session.appender().producer().info();
     }();
-    return impl_->query_batches(info.id, info.last_sequence, proto::kProducerInFlightMax);
+    return query_batches(*impl_, info.id, info.last_sequence, proto::kProducerInFlightMax);
 }
 
 Result<std::vector<SequenceStatus>> Admin::resolve(const BatchRange& batches) { return impl_->resolve(batches, false); }
@@ -181,7 +182,7 @@ Result<void> Admin::check_time(uint64_t time_ms) {
     pb::Request request;
     request.mutable_retention();
     request.set_located_time_ms(time_ms);
-    TRY_VOID(impl_->call_retention(request));
+    TRY_VOID(call_retention(*impl_, request));
     return {};
 }
 
@@ -189,7 +190,7 @@ Result<TrimEstimate> Admin::estimate_trim(Lsn before, uint64_t keep_bytes) {
     pb::Request request;
     request.mutable_retention()->set_before(raw(before));
     request.mutable_retention()->set_keep_bytes(keep_bytes);
-    TRY(state, impl_->call_retention(request));
+    TRY(state, call_retention(*impl_, request));
     return TrimEstimate{decode_retention(*state), state->below_bytes(), Lsn{state->keep_lsn()}, state->time_ms()};
 }
 
@@ -197,18 +198,8 @@ Result<Lsn> Admin::estimate_hold_start(uint64_t hold_bytes_max) {
     pb::Request request;
     request.mutable_retention()->set_keep_bytes(hold_bytes_max);
     request.mutable_retention()->set_counts_all(true);
-    TRY(state, impl_->call_retention(request));
+    TRY(state, call_retention(*impl_, request));
     return Lsn{state->keep_lsn()};
-}
-
-Result<RetentionInfo> Admin::change_retention(const RetentionChange& change) {
-    pb::Request request;
-    pb::RetentionChange& update = *request.mutable_change_retention();
-    if (change.bytes) update.set_bytes(*change.bytes);
-    if (change.age_ms) update.set_age_ms(*change.age_ms);
-    if (change.records) update.set_records(*change.records);
-    TRY(state, impl_->call_retention(request));
-    return decode_retention(*state);
 }
 
 }  // namespace raftd::client

@@ -171,8 +171,6 @@ public:
     /// Fails with `conflict` if the timestamps around the Unix time `time_ms` are too unreliable to delete records by
     /// them, because the members' clocks have jumped or disagreed.
     Result<void> check_time(uint64_t time_ms);
-    /// Atomically changes only the limits that are set in `change`, and returns the resulting state.
-    Result<RetentionInfo> change_retention(const RetentionChange& change);
 
 private:
     std::shared_ptr<Client::Impl> impl_;

@@ -67,16 +67,12 @@ const Checkpoint* newest_checkpoint(const std::vector<Checkpoint>& checkpoints) 
     return newest;
 }
 
-Result<void> download_verified(Client& client, const Checkpoint& checkpoint, const ByteSink& write) {
-    return download_verified(*Internals::of(client), checkpoint, write);
-}
-
 Result<std::optional<Checkpoint>> download_newest(Client& client, std::string_view name,
                                                   const std::function<Result<void>(const Checkpoint&)>& download) {
     constexpr int kAttemptsMax = 5;  // each repetition means that a checkpoint was dropped during its download
     for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
         // A replica stores a checkpoint before it trims. In this order, a trim is never seen without its checkpoint.
-        TRY(log, query_log(*Internals::of(client), LogDetail::none));
+        TRY(log, query_log(leader_of(client), LogDetail::none));
         TRY(checkpoints, client.checkpoints(name));
         const Checkpoint* newest = newest_checkpoint(checkpoints);
 
@@ -161,7 +157,8 @@ private:
 Result<Checkpoint> upload_verified(Client& client, std::string_view name, Lsn upto, uint64_t size, const Sha256& sha256,
                                    const std::function<Result<void>(MutableBytes)>& read) {
     TRY(stored, client.put_checkpoint(name, upto, size, sha256, read));
-    const auto verified = client::download_verified(client, stored, [](ByteView) { return Result<void>(); });
+    const auto verified =
+        client::download_verified(client::leader_of(client), stored, [](ByteView) { return Result<void>(); });
     if (verified) return stored;
 
     // These two codes would claim that the call had no effect.
@@ -195,7 +192,7 @@ Result<std::optional<CheckpointData>> Client::load_checkpoint(std::string_view n
     std::string data;
     const auto download = [&](const Checkpoint& checkpoint) {
         data.clear();  // an earlier attempt may have left a part of another checkpoint
-        return client::download_verified(*this, checkpoint, [&](ByteView bytes) {
+        return client::download_verified(*impl_, checkpoint, [&](ByteView bytes) {
             data += as_text(bytes);
             return Result<void>();
         });
@@ -210,7 +207,7 @@ Result<std::optional<Checkpoint>> Client::load_checkpoint_file(std::string_view 
     return client::download_newest(*this, name, [&](const Checkpoint& checkpoint) -> Result<void> {
         ReplacementFile file(path);
         TRY_VOID(file.create());
-        TRY_VOID(client::download_verified(*this, checkpoint, [&](ByteView bytes) { return file.append(bytes); }));
+        TRY_VOID(client::download_verified(*impl_, checkpoint, [&](ByteView bytes) { return file.append(bytes); }));
         return file.commit();
     });
 }

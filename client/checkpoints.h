@@ -49,11 +49,6 @@ private:
 /// Returns the complete checkpoint with the highest LSN, or null if there is none.
 const Checkpoint* newest_checkpoint(const std::vector<Checkpoint>& checkpoints);
 
-/// Passes the stored bytes of `checkpoint` to `write`, and then fails with `damaged` if they do not match its SHA-256.
-/// Also fails with the errors of Client::get_checkpoint().
-Result<void> download_verified(Client& client, const Checkpoint& checkpoint,
-                               const std::function<Result<void>(ByteView)>& write);
-
 /// Calls `download` with the newest checkpoint, and returns that checkpoint, or std::nullopt if there is none and the
 /// log is complete. Starts over if `download` fails with `not_found`. No error has Reason::trimmed, because a replica
 /// that reloads for that reason would never stop.

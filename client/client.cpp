@@ -6,6 +6,7 @@
 
 #include "base/record_metadata.h"
 #include "client/client_impl.h"
+#include "client/operations.h"
 #include "client/part_encoder.h"
 
 namespace raftd {
@@ -452,19 +453,13 @@ Result<std::vector<SequenceStatus>> Client::Impl::resolve(client::BatchRange bat
         static_cast<uint32_t>(std::ranges::count(resolutions, ResolutionStatus::committed, &Resolution::status));
     if (count == 0 || sender.producer.id == 0) return resolutions;
 
-    TRY(results, query_batches(sender.producer.id, batches.first + count - 1, count));
+    TRY(results, client::query_batches(*this, sender.producer.id, batches.first + count - 1, count));
     for (const client::BatchInfo& result : results | std::views::take(count)) {
         --count;
         sender.batch = result;
         resolutions[count] = status_of(batches.first + count);
     }
     return resolutions;
-}
-
-Result<std::vector<client::BatchInfo>> Client::Impl::query_batches(uint64_t producer, uint64_t last, uint32_t count) {
-    TRY(response, call_leader(client::query_producer_request({}, producer, last, count - 1)));
-    if (response.batch) response.earlier_batches.insert(response.earlier_batches.begin(), *response.batch);
-    return std::move(response.earlier_batches);
 }
 
 }  // namespace raftd

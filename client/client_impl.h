@@ -120,20 +120,12 @@ struct Client::Impl final : client::Leader {
     Result<void> connect(Duration wait);
     /// Implements client::Admin::resolve(). If `is_sender` is true, a named producer is not fenced.
     Result<std::vector<client::SequenceStatus>> resolve(client::BatchRange batches, bool is_sender);
-    /// Returns the remembered results among the `count` batches of `producer` that end with `last`, newest first.
-    Result<std::vector<client::BatchInfo>> query_batches(uint64_t producer, uint64_t last, uint32_t count);
     /// Sends a serialized request to the leader and waits for the response with wait_for_leader(). See
     /// LeaderCall::start() for `accept_any`.
     Result<client::LeaderResponse> call_leader(std::string request, bool accept_any = false);
-    /// Sends a retention or cursor request with call_leader(). Fails with `failed` if the response has another type.
-    Result<std::shared_ptr<const pb::RetentionInfo>> call_retention(const pb::Request& request);
     /// Returns the cursor `name` of `scope`, which must have an ID if it is a topic. Fails with `conflict` if the
     /// cursor belongs to another pattern or to the entire log.
     Result<Cursor> read_cursor(const Scope& scope, std::string_view name);
-    /// Creates that cursor or moves it forward to `next`. An `expected` value of 0 means that the cursor must not
-    /// exist.
-    Result<void> advance_cursor(const Scope& scope, std::string_view name, const client::Start& next,
-                                std::optional<Position> expected);
 
     client::UseCheck use_check;
     std::unique_ptr<client::Runner> runner;  // declared first because the session uses its network

@@ -10,6 +10,7 @@
 #include "base/pattern.h"
 #include "client/client_impl.h"
 #include "client/lookups.h"
+#include "client/operations.h"
 
 namespace raftd {
 namespace {
@@ -151,7 +152,9 @@ private:
 
     Result<void> advance_cursor() {
         while (saved_ != next_ || saved_loss_ != accepted_loss_) {
-            const Result<void> result = impl_.advance_cursor(scope_, name_, {next_, accepted_loss_, as_of_}, saved_);
+            const client::CursorMove move{
+                .is_advance = true, .expected = saved_, .accepted_loss = accepted_loss_, .as_of = as_of_};
+            const Result<void> result = client::store_cursor(impl_, scope_, name_, next_, move);
             if (result) {
                 saved_loss_ = accepted_loss_;
                 saved_ = next_;

@@ -14,14 +14,14 @@ Result<Position> Client::locate(Location location, const Scope& topic) {
 
 namespace raftd::client {
 
-Result<TopicInfo> find_topic(Client& client, const Scope& scope) { return find_topic(*Internals::of(client), scope); }
+Leader& leader_of(const Client& client) { return *Internals::of(client); }
+
+Result<TopicInfo> find_topic(Client& client, const Scope& scope) { return find_topic(leader_of(client), scope); }
 
 Result<Start> find_start(Client& client, const Location& location, const Scope& scope) {
     TRY_VOID(check_location(location, scope));
-    return find_start(*Internals::of(client), location, scope);
+    return find_start(leader_of(client), location, scope);
 }
-
-Result<Start> find_hold_start(Client& client) { return find_hold_start(*Internals::of(client)); }
 
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position) {
     const Location location = in_scope(position, scope);

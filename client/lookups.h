@@ -22,9 +22,6 @@ struct Start {
 
 /// Implements Client::locate().
 Result<Start> find_start(Client& client, const Location& location, const Scope& scope);
-/// Returns what Location::first() means for a hold, which needs the complete log: RetentionInfo::gapless_lsn. Fails
-/// with Reason::trimmed if an available record precedes that LSN.
-Result<Start> find_hold_start(Client& client);
 
 /// The result of find_record().
 struct FoundRecord {

@@ -60,10 +60,6 @@ pb::Request make_cursor_change(pb::CursorChange::Op op, const Scope& scope, std:
     return request;
 }
 
-uint64_t encode_age(std::optional<std::chrono::milliseconds> age) {
-    return age ? static_cast<uint64_t>(age->count()) : 0;
-}
-
 /// Returns the number of data bytes that one upload request may carry in a cluster with `limits`.
 uint64_t checkpoint_part_bytes_max(const Limits& limits) {
     constexpr uint64_t kPartBytesMax = 256u << 10;
@@ -216,6 +212,15 @@ Result<std::vector<TopicInfo>> find_partitions(Leader& leader, const std::string
     return find_partitions(leader, found[0].name);  // the topic was created between the two requests
 }
 
+Result<std::vector<TopicInfo>> create_partitioned_topics(Leader& leader, std::span<const std::string> names,
+                                                         int64_t count) {
+    pb::Request request;
+    for (const std::string& name : names) add_partition_names(request, name, static_cast<uint64_t>(count));
+    request.mutable_create_topics()->set_is_exclusive(true);
+    TRY(response, leader.call(proto::serialize(request), Authority::caller));
+    return decode_topics(response.message->topics());
+}
+
 // Deleting by ID makes the request safe to repeat: a delayed attempt cannot delete a newer topic of the same name.
 Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::vector<TopicInfo> topics) {
     if (topics.empty()) return topics;
@@ -232,6 +237,14 @@ Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::vector<TopicIn
         ends[TopicId{topic.id()}] = Lsn{topic.end_lsn()};
     for (TopicInfo& topic : topics) topic.end_lsn = ends.contains(topic.id) ? ends[topic.id] : Lsn{UINT64_MAX};
     return topics;
+}
+
+// Producers
+
+Result<std::vector<BatchInfo>> query_batches(Leader& leader, uint64_t producer, uint64_t last, uint32_t count) {
+    TRY(response, leader.call(query_producer_request({}, producer, last, count - 1), Authority::caller));
+    if (response.batch) response.earlier_batches.insert(response.earlier_batches.begin(), *response.batch);
+    return std::move(response.earlier_batches);
 }
 
 // Cursors
@@ -258,9 +271,9 @@ Result<void> move_cursor(Leader& leader, const Scope& scope, std::string_view na
     // If the topic is replaced after the lookup, the leader rejects the change.
     const bool is_first_hold = move.hold.value_or(false) && scope.is_log() && next == Location::first();
     TRY(start, is_first_hold ? find_hold_start(leader) : find_start(leader, next, scope));
-    if (scope.is_pattern()) move.accepted_loss = std::max(move.accepted_loss, start.accepted_loss);
+    move.accepted_loss = std::max(move.accepted_loss, start.accepted_loss);
     // The lookup has not read from the cursor, so it must not let an advance pass a deletion.
-    if (scope.is_pattern() && !move.is_advance) move.as_of = std::max(move.as_of, start.as_of);
+    if (!move.is_advance) move.as_of = std::max(move.as_of, start.as_of);
     return store_cursor(leader, scope, name, start.position, move);
 }
 
@@ -270,8 +283,8 @@ Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view n
         make_cursor_change(move.is_advance ? pb::CursorChange::ADVANCE : pb::CursorChange::SET, scope, name);
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_lsn(raw(next));
-    change.set_accepted_loss(raw(move.accepted_loss));
-    change.set_as_of(raw(move.as_of));
+    if (scope.is_pattern()) change.set_accepted_loss(raw(move.accepted_loss));
+    if (scope.is_pattern()) change.set_as_of(raw(move.as_of));
     change.set_keeps_hold(!move.is_advance && scope.is_log() && !move.hold.has_value());
     change.set_hold(move.hold.value_or(false));
     change.set_hold_bytes_max(move.hold_bytes_max);
@@ -307,11 +320,12 @@ Result<LogState> trim(Leader& leader, const Scope& scope, Position before, std::
     return call_retention(leader, request);
 }
 
-Result<LogState> change_policy(Leader& leader, const RetentionPolicy& policy) {
+Result<LogState> change_policy(Leader& leader, const RetentionChange& change) {
     pb::Request request;
-    request.mutable_change_retention()->set_bytes(policy.bytes.value_or(0));
-    request.mutable_change_retention()->set_age_ms(encode_age(policy.age));
-    request.mutable_change_retention()->set_records(policy.records.value_or(0));
+    pb::RetentionChange& update = *request.mutable_change_retention();
+    if (change.bytes) update.set_bytes(*change.bytes);
+    if (change.age_ms) update.set_age_ms(*change.age_ms);
+    if (change.records) update.set_records(*change.records);
     return call_retention(leader, request);
 }
 
@@ -322,7 +336,7 @@ Result<LogState> change_rule(Leader& leader, pb::RuleChange::Op op, const Retent
     pb::RuleChange& change = *request.mutable_change_rule();
     change.set_op(op);
     change.set_pattern(rule.pattern);
-    change.set_age_ms(encode_age(rule.age));
+    change.set_age_ms(rule.age ? static_cast<uint64_t>(rule.age->count()) : 0);
     change.set_bytes_max(rule.bytes.value_or(0));
     if (rule.compact) change.set_tombstone_ms(encode_tombstone_age(rule.tombstone_age));
     return call_retention(leader, request);
@@ -419,6 +433,15 @@ Result<void> delete_checkpoint(Leader& leader, const Checkpoint& checkpoint) {
     request.mutable_delete_checkpoint()->set_id(checkpoint.id);
     request.mutable_delete_checkpoint()->set_only_if_incomplete(!checkpoint.is_complete);
     TRY_VOID(call_retention(leader, request));
+    return {};
+}
+
+Result<void> delete_checkpoints(Leader& leader, std::span<const Checkpoint> checkpoints) {
+    for (const Checkpoint& checkpoint : checkpoints) {
+        const Result<void> deleted = delete_checkpoint(leader, checkpoint);
+        if (deleted || deleted.error().code == Errc::not_found) continue;
+        return &checkpoint == checkpoints.data() ? deleted.error() : proto::unknown_outcome(deleted.error());
+    }
     return {};
 }
 

@@ -7,6 +7,7 @@
 
 #include <span>
 
+#include "client/admin.h"
 #include "client/leader.h"
 #include "client/lookups.h"
 #include "proto/control.pb.h"
@@ -15,6 +16,9 @@ namespace raftd::client {
 
 /// The leader's response to a request about retention, cursors or checkpoints. It is never null.
 using LogState = std::shared_ptr<const pb::RetentionInfo>;
+
+/// Returns the Leader through which `client` runs these functions.
+Leader& leader_of(const Client& client);
 
 /// Sends `request`. Fails with `failed` if the response has another type.
 Result<LogState> call_retention(Leader& leader, const pb::Request& request, Authority authority = Authority::caller);
@@ -36,12 +40,28 @@ struct TopicPage {
 };
 Result<LeaderResponse> list_topics(Leader& leader, const TopicPage& page);
 
-// These functions implement those of the same names in lookups.h and partitions.h.
+// These two functions implement those of the same names in lookups.h.
 Result<TopicInfo> find_topic(Leader& leader, const Scope& scope);
 Result<Start> find_start(Leader& leader, const Location& location, const Scope& scope);
+/// Returns what Location::first() means for a hold, which needs the complete log: RetentionInfo::gapless_lsn. Fails
+/// with Reason::trimmed if an available record precedes that LSN.
 Result<Start> find_hold_start(Leader& leader);
+
+/// Returns the topic `name`, followed by its further partitions. Fails with the errors of Client::topic().
 Result<std::vector<TopicInfo>> find_partitions(Leader& leader, const std::string& name);
+/// Atomically creates the topics `names` with `count` partitions each, and returns the partitions. Fails with
+/// Reason::topic_exists if one of them or a next partition exists. The code is then `unknown` if a lost attempt of this
+/// call may have created them.
+Result<std::vector<TopicInfo>> create_partitioned_topics(Leader& leader, std::span<const std::string> names,
+                                                         int64_t count);
+/// Deletes `topics` by their IDs, and returns them with a TopicInfo::end_lsn that covers all records up to the
+/// deletion. That is the highest LSN if their end is unknown.
 Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::vector<TopicInfo> topics);
+
+// Producers
+
+/// Returns the remembered results among the `count` batches of `producer` that end with `last`, newest first.
+Result<std::vector<BatchInfo>> query_batches(Leader& leader, uint64_t producer, uint64_t last, uint32_t count);
 
 // Cursors
 
@@ -80,7 +100,8 @@ Result<LogState> query_log(Leader& leader, LogDetail detail, Authority authority
 /// Trims the log or the topic `scope` before `before`. If that position stands for the time `time_ms`, the leader also
 /// checks that its clock can be trusted for that time. The caller must check the result with check_trim().
 Result<LogState> trim(Leader& leader, const Scope& scope, Position before, std::optional<uint64_t> time_ms = {});
-Result<LogState> change_policy(Leader& leader, const RetentionPolicy& policy);
+/// Atomically changes only the limits that are set in `change`.
+Result<LogState> change_policy(Leader& leader, const RetentionChange& change);
 /// Only pb::RuleChange::SET needs more of `rule` than its pattern.
 Result<LogState> change_rule(Leader& leader, pb::RuleChange::Op op, const RetentionRule& rule);
 /// Starts an erasure, or asks about the one whose ticket `erasure` has.
@@ -114,5 +135,7 @@ Result<void> download_verified(Leader& leader, const Checkpoint& checkpoint, con
 /// Deletes by ID, so that a delayed request cannot remove a later upload. Spares an upload that has become a checkpoint
 /// since it was listed.
 Result<void> delete_checkpoint(Leader& leader, const Checkpoint& checkpoint);
+/// Deletes those of `checkpoints` that still exist. A failure after the first one has the code `unknown`.
+Result<void> delete_checkpoints(Leader& leader, std::span<const Checkpoint> checkpoints);
 
 }  // namespace raftd::client

@@ -7,9 +7,8 @@
 #include "base/bare_name.h"
 #include "base/kafka_numbers.h"
 #include "client/batch.h"
-#include "client/client_impl.h"
 #include "client/decode.h"
-#include "client/lookups.h"
+#include "client/operations.h"
 #include "proto/control.pb.h"
 #include "proto/serialize.h"
 
@@ -20,9 +19,11 @@ namespace {
 /// have been its partitions.
 Error with_separate_topics(Client& client, const std::string& name, Error failure) {
     if (failure.reason != Reason::no_topic) return failure;
-    const Result<std::vector<TopicInfo>> others = find_remaining_partitions(client, name);
-    if (!others) return failure;
+    Result<std::vector<TopicInfo>> others = client.topics(name + ":");
+    if (others) std::erase_if(*others, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
+    if (!others || others->empty()) return failure;
 
+    std::ranges::sort(*others, {}, [](const TopicInfo& topic) { return partition_of(topic.name).second; });
     failure.hint = "without partition 0, each topic must be deleted by its own name: " + others->front().name;
     if (others->size() > 1) failure.hint += " and " + std::to_string(others->size() - 1) + " more";
     return failure;
@@ -41,7 +42,7 @@ Result<std::map<std::string, std::vector<TopicInfo>>> find_many_partitions(Clien
     pb::Request request;
     request.mutable_get_topics()->mutable_names()->Add(names.begin(), names.end());
     request.mutable_get_topics()->set_with_partitions(true);
-    const auto response = Internals::of(client)->call(proto::serialize(request), Authority::caller);
+    const auto response = leader_of(client).call(proto::serialize(request), Authority::caller);
     if (!response && response.error().code != Errc::denied && response.error().code != Errc::bad_input)
         return response.error();
     if (!response) return found;
@@ -65,23 +66,10 @@ void add_partition_names(pb::Request& request, std::string_view topic, uint64_t 
         request.mutable_create_topics()->add_names(partition_name(topic, index));
 }
 
-Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name) {
-    const Result<TopicInfo> first = client.topic(name);
-    if (!first && first.error().reason != Reason::no_topic) return first.error();
-
-    TRY(partitions, client.topics(name + ":"));
-    std::erase_if(partitions, [&](const TopicInfo& topic) { return partition_of(topic.name).first != name; });
-    std::ranges::sort(partitions, {}, [](const TopicInfo& topic) { return partition_of(topic.name).second; });
-
-    if (first) partitions.insert(partitions.begin(), *first);
-    if (partitions.empty()) return first.error();
-    return partitions;
-}
-
 Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names) {
     std::vector<std::string> singles = names;
     std::erase_if(singles, [](const std::string& text) { return name_of_all_partitions(text).has_value(); });
-    TRY(topics, find_topics_by_name(client, singles));
+    TRY(topics, find_topics(leader_of(client), singles, false));
     for (size_t i = 0; i < singles.size(); ++i) TRY_VOID(check_bare_name(singles[i], topics[i].has_partitions));
 
     TRY(known, find_many_partitions(client, names));
@@ -92,7 +80,7 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
 
         // A topic behind a missing partition, such as `user:42`, is a topic of its own, even if `user` is missing too.
         const Result<std::vector<TopicInfo>> partitions =
-            known.contains(*name) ? known.at(*name) : find_partitions(client, *name);
+            known.contains(*name) ? known.at(*name) : find_partitions(leader_of(client), *name);
         if (!partitions) return with_separate_topics(client, *name, partitions.error());
         topics.insert(topics.end(), partitions->begin(), partitions->end());
     }

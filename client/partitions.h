@@ -1,6 +1,6 @@
 // Partitioned topics, as Kafka clients and raftctl see them. The partitions of `t` are the topics t, t:1, t:2 and so
 // on, up to the first name that does not exist (docs/guides/topics.md). The functions that take a Client block for at
-// most its timeout per request, and some are implemented in requests.cpp. The others are pure.
+// most its timeout per request. The others are pure.
 #pragma once
 
 #include <optional>
@@ -30,21 +30,6 @@ Result<void> check_partitioned_name(std::string_view name);
 /// Adds the first `count` partitions of `topic` to a request that creates topics.
 void add_partition_names(pb::Request& request, std::string_view topic, uint64_t count);
 
-/// Creates the topic `name` with `count` partitions, and returns them. Fails with Reason::topic_exists if one of them
-/// or the next partition exists. The code is then `unknown` if a lost attempt of this call may have created them.
-Result<std::vector<TopicInfo>> create_partitioned_topic(Client& client, std::string_view name, int64_t count);
-
-/// Deletes `topics` by their IDs, and returns them with a TopicInfo::end_lsn that covers all records up to the
-/// deletion. That is the highest LSN if their end is unknown.
-Result<std::vector<TopicInfo>> delete_topics(Client& client, std::vector<TopicInfo> topics);
-
-/// Returns the topics `names` in the same order, using one request. Fails with the errors of Client::topic().
-Result<std::vector<TopicInfo>> find_topics_by_name(Client& client, const std::vector<std::string>& names);
-
-/// Returns all partitions of `name` in order, even those that follow a deleted one. Fails with the errors of
-/// Client::topic(), but with Reason::no_topic only if no partition exists.
-Result<std::vector<TopicInfo>> find_remaining_partitions(Client& client, const std::string& name);
-
 /// Returns each topic that `names` select once. `NAME@*` selects the partitions up to the first missing one. Fails
 /// with the errors of Client::topic(), also if partition 0 is missing, and for the bare name of a partitioned topic.
 Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names);
@@ -52,9 +37,6 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
 /// Fails if `batch` has a key for the bare name of a partitioned topic. A session checks this by itself unless the
 /// batch already has the IDs of its topics.
 Result<void> check_keyed_topics(Client& client, const EncodedBatch& batch);
-
-/// Returns the topic `name`, followed by its further partitions. Fails with the errors of Client::topic().
-Result<std::vector<TopicInfo>> find_partitions(Client& client, const std::string& name);
 
 /// Returns the partitions of topics[index] that are in `topics`, starting with that topic itself. Requires that
 /// `topics` is sorted by name.

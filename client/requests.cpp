@@ -79,10 +79,6 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request, bool accep
     return cause;
 }
 
-Result<client::LogState> Client::Impl::call_retention(const pb::Request& request) {
-    return client::call_retention(*this, request);
-}
-
 Result<void> Client::Impl::wait_until(const std::function<bool()>& is_done) {
     const auto scope = use_check.enter();
     while (!is_done()) {
@@ -101,16 +97,6 @@ Result<Cursor> Client::Impl::read_cursor(const Scope& scope, std::string_view na
     const Cursor cursor = decode_cursor(state->cursors(0));
     if (!scope.is_topic() && cursor.topic != scope.name()) return proto::other_pattern_error(name, cursor.topic);
     return cursor;
-}
-
-Result<void> Client::Impl::advance_cursor(const Scope& scope, std::string_view name, const client::Start& next,
-                                          std::optional<Position> expected) {
-    client::CursorMove move{.is_advance = true, .expected = expected};
-    if (scope.is_pattern()) {
-        move.accepted_loss = next.accepted_loss;
-        move.as_of = next.as_of;
-    }
-    return client::store_cursor(*this, scope, name, next.position, move);
 }
 
 Result<Cursor> Client::cursor(std::string_view name, const Scope& topic) {
@@ -191,29 +177,9 @@ Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::stri
     return client::find_topics(*impl_, names, true);
 }
 
-Result<std::vector<TopicInfo>> client::find_topics_by_name(Client& client, const std::vector<std::string>& names) {
-    return find_topics(*Internals::of(client), names, false);
-}
-
-Result<std::vector<TopicInfo>> client::create_partitioned_topic(Client& client, std::string_view name, int64_t count) {
-    pb::Request request;
-    add_partition_names(request, name, static_cast<uint64_t>(count));
-    request.mutable_create_topics()->set_is_exclusive(true);
-    TRY(response, Internals::of(client)->call_leader(request.SerializeAsString()));
-    return decode_topics(response.message->topics());
-}
-
-Result<std::vector<TopicInfo>> client::find_partitions(Client& client, const std::string& name) {
-    return find_partitions(*Internals::of(client), name);
-}
-
-Result<std::vector<TopicInfo>> client::delete_topics(Client& client, std::vector<TopicInfo> topics) {
-    return delete_topics(*Internals::of(client), std::move(topics));
-}
-
 Result<void> Client::delete_topics(const std::vector<std::string>& names) {
     TRY(found, client::select_topics(*this, names));
-    TRY_VOID(client::delete_topics(*this, std::move(found)));
+    TRY_VOID(client::delete_topics(*impl_, std::move(found)));
     return {};
 }
 
@@ -240,7 +206,8 @@ Result<RetentionInfo> Client::set_retention(const RetentionPolicy& policy) {
     const bool has_invalid_age = policy.age && policy.age->count() <= 0;
     if (policy.bytes == 0u || policy.records == 0u || has_invalid_age)
         return error(Errc::bad_input, "a retention limit must be positive", "leave a limit unset to remove it");
-    return to_retention(client::change_policy(*impl_, policy));
+    const uint64_t age_ms = policy.age ? static_cast<uint64_t>(policy.age->count()) : 0;
+    return to_retention(client::change_policy(*impl_, {policy.bytes.value_or(0), age_ms, policy.records.value_or(0)}));
 }
 
 Result<RetentionInfo> Client::set_retention_rule(std::string_view pattern, std::optional<std::chrono::milliseconds> age,

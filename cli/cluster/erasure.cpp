@@ -5,9 +5,9 @@
 #include "base/format.h"
 #include "base/shell_quote.h"
 #include "client/erasure.h"
+#include "client/operations.h"
 #include "client/partitions.h"
 #include "proto/erasure.h"
-#include "proto/errors.h"
 #include "view/erasure.h"
 #include "view/location.h"
 #include "view/text.h"
@@ -21,9 +21,8 @@ constexpr int64_t kHoldWaitSecondsMin = 60;  // a saver holds the last record of
 Result<pb::RetentionInfo> query_leader(ClusterConnection& connection, uint64_t before) {
     pb::Request request;
     request.mutable_retention()->set_before(before);
-    TRY(response, connection.admin.call_leader(request));
-    if (response.has_error()) return raftd::decode_error(response.error());
-    return response.retained();
+    TRY(info, client::call_retention(client::leader_of(connection.client), request));
+    return *info;
 }
 
 /// Returns the hint for a hold of the cursor `name` that has outlasted `timeout`. Waiting comes first, because a saver

@@ -18,6 +18,7 @@
 #include "cli/records/location_argument.h"
 #include "cli/records/trim_preview.h"
 #include "client/checkpoints.h"
+#include "client/operations.h"
 #include "proto/requests.h"
 #include "snapshot/archive.h"
 
@@ -119,7 +120,7 @@ void report_transfer_progress(const Context& context, uint64_t& transferred, uin
 Result<void> download_verified(const Context& context, Client& client, const Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write) {
     uint64_t fetched = 0;
-    return client::download_verified(client, checkpoint, [&](ByteView bytes) -> Result<void> {
+    return client::download_verified(client::leader_of(client), checkpoint, [&](ByteView bytes) -> Result<void> {
         if (is_interrupted()) return interrupted_error();
         report_transfer_progress(context, fetched, bytes.size(), checkpoint.size);
         return write(bytes);
@@ -305,14 +306,7 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
         "the {} for LSN {}", newest_checkpoint(selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
     if (auto end = confirm(context, connection.cluster, options.confirm, "delete " + subject)) return *end;
 
-    for (const Checkpoint& checkpoint : selected) {
-        const auto deleted = connection.client.delete_checkpoint(checkpoint, options.name);
-        const bool is_gone = deleted || deleted.error().code == Errc::not_found;  // for example, during the prompt
-        if (is_gone) continue;
-        // A failure after the first deletion must not claim that nothing was changed.
-        const bool is_first = checkpoint.id == selected.front().id;
-        return is_first ? deleted.error() : proto::unknown_outcome(deleted.error());
-    }
+    TRY_VOID(client::delete_checkpoints(client::leader_of(connection.client), selected));
 
     // Only the checkpoints that the user has confirmed were deleted, and an application may have stored another.
     const auto remaining = find_checkpoints_for(connection.client, {}, upto);

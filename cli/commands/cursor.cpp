@@ -9,6 +9,7 @@
 #include "cli/records/trim_preview.h"
 #include "client/cursor_hint.h"
 #include "client/lookups.h"
+#include "client/operations.h"
 #include "conf/units.h"
 #include "view/resources.h"
 #include "view/top.h"
@@ -187,7 +188,7 @@ Result<Position> locate_first(Client& client, const Scope& scope, const Cursor& 
 Result<Position> resolve_cursor_location(const Context& context, Client& client, const Scope& scope,
                                          const Cursor& cursor, const Location& location, const std::string& text) {
     if (!cursor.hold || location != Location::first()) return resolve_location(context, client, scope, location, text);
-    TRY(start, client::find_hold_start(client));
+    TRY(start, client::find_hold_start(client::leader_of(client)));
     print_note(context, fmt::format("{} is LSN {}", text, start.position));
     return start.position;
 }

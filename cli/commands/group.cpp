@@ -8,8 +8,8 @@
 #include "cli/records/location_argument.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
+#include "client/operations.h"
 #include "client/pipeline.h"
-#include "proto/errors.h"
 #include "view/groups.h"
 
 namespace raftd::cli {
@@ -36,18 +36,12 @@ struct GroupDetails {
     GroupOffsets offsets;
 };
 
-Result<pb::Response> call_for_groups(Client& client, const pb::Request& request) {
-    TRY(response, client::Admin(client).call_leader(request));
-    if (response.has_error()) return decode_error(response.error());
-    return response;
-}
-
 /// Completes `listing`, and adds the offsets that it finds to `offsets` unless that is null.
 Result<void> collect_groups(Client& client, view::GroupListing& listing, GroupOffsets* offsets = nullptr) {
     while (!listing.is_complete()) {
-        TRY(response, call_for_groups(client, listing.request()));
-        listing.add_page(response.retained());
-        for (const pb::CursorInfo& cursor : response.retained().cursors()) {
+        TRY(page, client::call_retention(client::leader_of(client), listing.request()));
+        listing.add_page(*page);
+        for (const pb::CursorInfo& cursor : page->cursors()) {
             if (offsets == nullptr || !view::is_group_offset(cursor)) continue;
             // The cursor of the entire log appears as the Kafka topic `__all`.
             (*offsets)[partition_of(cursor.topic() == 0 ? kAllTopic : cursor.topic_name())] = {

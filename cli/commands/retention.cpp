@@ -6,6 +6,8 @@
 #include "cli/cluster/retention_rules.h"
 #include "cli/framework/flags.h"
 #include "cli/records/trim_preview.h"
+#include "client/decode.h"
+#include "client/operations.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -247,7 +249,8 @@ Result<Report> retention_set(const Context& context, const RetentionOptions& opt
     const auto effect = topics ? predict_retention_change(connection.client, change, *topics) : topics.error();
     if (auto end = confirm_trim(context, connection, options.confirm, effect)) return *end;
 
-    TRY(retention, connection.admin.change_retention(change));
+    TRY(changed, client::change_policy(client::leader_of(connection.client), change));
+    const RetentionInfo retention = client::decode_retention(*changed);
     const Json details = Json::object().add("overtaken_cursors", overtaken_cursors_json(effect));
     Report report(retention_to_json(retention, details));
     report.summary(format_retention(context, retention));

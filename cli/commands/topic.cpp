@@ -9,6 +9,7 @@
 #include "cli/cluster/retention_rules.h"
 #include "cli/records/topic_lookups.h"
 #include "cli/records/trim_preview.h"
+#include "client/operations.h"
 #include "client/partitions.h"
 #include "client/pipeline.h"
 #include "view/location.h"
@@ -263,7 +264,7 @@ Result<Report> topic_describe(const Context& context, const TopicOptions& option
     const Scope named(client::name_of_all_partitions(options.name).value_or(options.name));
     TRY_VOID(check_topic_text(named.text()));
     TRY(connection, connect(context));
-    TRY(partitions, client::find_partitions(connection.client, named.name()));
+    TRY(partitions, client::find_partitions(client::leader_of(connection.client), named.name()));
     if (named.is_partition()) partitions.resize(1);
     TRY(extents, find_extents(connection.client, partitions));
 
@@ -283,11 +284,11 @@ Result<Report> topic_describe(const Context& context, const TopicOptions& option
 /// Creates `name` with `count` partitions, unless it already has that many, and returns all partitions. Never adds
 /// partitions to an existing topic, because Kafka producers would then send a key to another partition.
 Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std::string& name, int64_t count) {
-    auto partitions = client::create_partitioned_topic(client, name, count);
+    auto partitions = client::create_partitioned_topics(client::leader_of(client), {&name, 1}, count);
     if (!partitions && partitions.error().reason == Reason::topic_exists) {
         // Some of the partitions exist. If the code is `unknown`, a lost attempt of this call may have created them.
         const Error exists = partitions.error();
-        partitions = client::find_partitions(client, name);
+        partitions = client::find_partitions(client::leader_of(client), name);
         const bool has_count = partitions && std::ssize(*partitions) == count;
         if (!has_count && exists.code == Errc::unknown) return exists;
         // If partition 0 is missing, the existing partitions are left over from an earlier topic.
@@ -314,7 +315,7 @@ Result<std::vector<TopicInfo>> create_each(Client& client, std::span<const std::
     bool may_be_new = false;  // a lost attempt for a group may have created the remaining names
     while (!names.empty()) {
         const auto group = names.first(std::min(group_size, names.size()));
-        auto partitions = group.size() > 1 ? create_partitioned_topics(client, group, count)
+        auto partitions = group.size() > 1 ? client::create_partitioned_topics(client::leader_of(client), group, count)
                                            : create_with_partitions(client, group.front(), count);
         // A group fails as a whole, even if one of its topics merely exists.
         if (!partitions && group.size() > 1 && may_concern_one_topic(partitions.error())) {
@@ -442,14 +443,14 @@ Error with_erasure_hint(Error failure) {
 Result<std::vector<TopicInfo>> delete_confirmed(Client& client, const std::vector<TopicInfo>& confirmed) {
     std::vector<std::string> names;
     for (const TopicInfo& topic : confirmed) names.push_back(topic.name);
-    TRY(topics, client::find_topics_by_name(client, names));
+    TRY(topics, client::find_topics(client::leader_of(client), names, false));
 
     for (size_t i = 0; i < topics.size(); ++i)
         if (topics[i].id != confirmed[i].id)
             return error(Errc::conflict,
                          fmt::format("topic {} was deleted and created again; nothing was done", names[i]),
                          "raftctl topic describe " + names[i]);
-    return client::delete_topics(client, std::move(topics));
+    return client::delete_topics(client::leader_of(client), std::move(topics));
 }
 
 /// Warns if one of the deleted topics `names` exists again, which a single append can cause.

@@ -5,10 +5,9 @@
 
 #include "base/kafka_numbers.h"
 #include "client/decode.h"
+#include "client/operations.h"
 #include "client/partitions.h"
-#include "client/pipeline.h"
 #include "proto/control.pb.h"
-#include "proto/errors.h"
 
 namespace raftd::cli {
 namespace {
@@ -16,16 +15,11 @@ namespace {
 /// Members accept a request of 4 KiB from any client and with any settings.
 constexpr size_t kGroupBytesMax = 4000, kNameOverheadBytes = 4;
 
-Result<pb::Topics> call_for_topics(Client& client, const pb::Request& request) {
-    TRY(response, client::Admin(client).call_leader(request));
-    if (response.has_error()) return raftd::decode_error(response.error());
-    return std::move(*response.mutable_topics());
-}
-
 Result<pb::Topics> query_topics(Client& client, const pb::GetTopics& query) {
     pb::Request request;
     *request.mutable_get_topics() = query;
-    return call_for_topics(client, request);
+    TRY(response, client::leader_of(client).call(request.SerializeAsString(), client::Authority::caller));
+    return response.message->topics();
 }
 
 /// Returns a text that sorts after the names of all partitions of `name`, because `;` follows `:`.
@@ -96,21 +90,6 @@ Result<void> visit_topics(Client& client, const std::string& prefix,
 
     if (!piece.empty()) visit(piece);
     return {};
-}
-
-Result<std::vector<TopicInfo>> create_partitioned_topics(Client& client, std::span<const std::string> names,
-                                                         int64_t count) {
-    pb::Request request;
-    for (const std::string& name : names) client::add_partition_names(request, name, static_cast<uint64_t>(count));
-    request.mutable_create_topics()->set_is_exclusive(true);
-
-    std::vector<TopicInfo> partitions;
-    const auto decode = [&](size_t, const pb::Response& response) {
-        partitions = client::decode_topics(response.topics());
-    };
-    // Unlike Admin::call_leader(), this function reports that a lost attempt may have caused the failure.
-    TRY_VOID(client::call_leader_for_each(client, {&request, 1}, decode));
-    return partitions;
 }
 
 bool may_concern_one_topic(const Error& failure) {

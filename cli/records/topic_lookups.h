@@ -30,10 +30,6 @@ Result<std::vector<std::string>> find_with_partitions(Client& client, const std:
 Result<void> visit_topics(Client& client, const std::string& prefix,
                           const std::function<void(const std::vector<TopicInfo>&)>& visit);
 
-/// Creates each of `names` with `count` partitions in one request, and returns all partitions. Fails without any effect
-/// if one of the partitions exists. Requires at most kTopicsPerCommandMax partitions in total.
-Result<std::vector<TopicInfo>> create_partitioned_topics(Client& client, std::span<const std::string> names,
-                                                         int64_t count);
 /// Returns true if one of the names in a request may have caused `failure`, so that the others can succeed without it.
 bool may_concern_one_topic(const Error& failure);
 

@@ -223,9 +223,9 @@ Served respond_to_cursor_change(FiberHandler& handler, const Result<void>& chang
                                     "read with the cursor's `as_of`, and pass `as_of` when advancing; or accept the "
                                     "loss by omitting `advance`")};
     const Result<client::LogState> log = client::query_log(handler, client::LogDetail::none);
-    if (!log) return cursor_range_error(cause, {});
-    HttpError http_error = cursor_range_error(cause, Position{(*log)->first_lsn()});
-    if (sets_hold) http_error.number_fields.emplace_back("gapless_lsn", (*log)->gapless_lsn());
+    HttpError http_error{410, cause};
+    if (log) http_error.number_fields.emplace_back("first_lsn", (*log)->first_lsn());
+    if (log && sets_hold) http_error.number_fields.emplace_back("gapless_lsn", (*log)->gapless_lsn());
     return http_error;
 }
 
@@ -273,28 +273,24 @@ Served serve_checkpoint_deletion(FiberHandler& handler) {
     if (upto == Lsn{}) return invalid_checkpoint_error(request);
     TRY(list, client::list_checkpoints(handler, request.text("name")));
 
-    bool has_deleted = false;
+    std::erase_if(list.checkpoints, [&](const Checkpoint& entry) {
+        return entry.upto != upto || (request.has("id") && entry.id != request.number("id"));
+    });
+    if (list.checkpoints.empty())
+        return error(Errc::not_found, "there is no such checkpoint for LSN " + request.path_param,
+                     "GET /v1/checkpoints lists all checkpoints");
+
     std::ranges::reverse(list.checkpoints);
-    for (Checkpoint& entry : list.checkpoints) {
-        if (entry.upto != upto || (request.has("id") && entry.id != request.number("id"))) continue;
-        if (request.flag("incomplete")) entry.is_complete = false;
-
-        // Another client may have deleted this ID. The others still have to be deleted.
-        const Result<void> deleted = client::delete_checkpoint(handler, entry);
-        if (!deleted && deleted.error().code != Errc::not_found)
-            return has_deleted ? proto::unknown_outcome(deleted.error()) : deleted.error();
-        has_deleted = true;
-    }
-
-    if (has_deleted) return handler.respond_no_content();
-    return error(Errc::not_found, "there is no such checkpoint for LSN " + request.path_param,
-                 "GET /v1/checkpoints lists all checkpoints");
+    for (Checkpoint& entry : list.checkpoints) entry.is_complete &= !request.flag("incomplete");
+    TRY_VOID(client::delete_checkpoints(handler, list.checkpoints));
+    return handler.respond_no_content();
 }
 
 /// Shows or changes the retention policy.
 Served serve_retention(FiberHandler& handler) {
     const ParsedRequest& request = handler.request;
-    const RetentionPolicy policy{get_bytes(request, "bytes"), get_age(request, "age"), request.number("records")};
+    const auto age_ms = static_cast<uint64_t>(get_age(request, "age").value_or(std::chrono::milliseconds(0)).count());
+    const client::RetentionChange policy{get_bytes(request, "bytes"), age_ms, request.number("records")};
     TRY(state, request.route->operation == Operation::set_retention
                    ? client::change_policy(handler, policy)
                    : client::query_log(handler, client::LogDetail::erasure));

@@ -25,11 +25,6 @@ uint32_t parse_epoch(const ParsedRequest& parsed, std::string_view name = "epoch
     return static_cast<uint32_t>(std::min<uint64_t>(parsed.number(name), UINT32_MAX));
 }
 
-Error no_producer_error(const ParsedRequest& request) {
-    return error(Errc::not_found, fmt::format("producer {} does not exist", escape_invalid_utf8(request.path_param)),
-                 "POST /v1/producers?name=NAME opens a producer");
-}
-
 HttpError producer_fenced_error(const client::LeaderResponse& response) {
     const ProducerInfo& info = response.producer;
     HttpError http_error =
@@ -112,27 +107,21 @@ Served resolve_receipt(FiberHandler& handler, uint64_t id) {
                                .add("last_lsn", view::null_if_empty(last_lsn)));
 }
 
-/// Lists the latest batches of the producer in `response`.
-Served list_batches(FiberHandler& handler, client::LeaderResponse response) {
-    const uint64_t last = response.producer.last_sequence;
-    if (last != 0) {
-        const auto count =
-            static_cast<uint32_t>(std::min<uint64_t>(handler.request.number("batches"), proto::kProducerInFlightMax));
-        TRY(latest, handler.call(client::query_producer_request({}, response.producer.id, last, count - 1)));
-        response = std::move(latest);
-    }
-    if (response.producer.id == 0) return no_producer_error(handler.request);
+/// Responds with `producer` and its latest batches.
+Served list_batches(FiberHandler& handler, const ProducerInfo& producer) {
+    const uint64_t last = producer.last_sequence;
+    const auto count =
+        static_cast<uint32_t>(std::min<uint64_t>(handler.request.number("batches"), proto::kProducerInFlightMax));
+    TRY(batches,
+        last != 0 ? client::query_batches(handler, producer.id, last, count) : std::vector<client::BatchInfo>());
 
-    std::vector<client::BatchInfo> batches(response.earlier_batches.rbegin(), response.earlier_batches.rend());
-    if (response.batch) batches.push_back(*response.batch);
     view::Json list = view::Json::array();
-    uint64_t sequence = last - batches.size();
-    for (const client::BatchInfo& batch : batches)
+    for (size_t age = batches.size(); age > 0; --age)
         list.add(view::Json::object()
-                     .add("sequence", ++sequence)
-                     .add("first_lsn", raw(batch.first_lsn))
-                     .add("count", batch.count));
-    return handler.respond(to_json(response.producer).add("batches", list));
+                     .add("sequence", last - age + 1)
+                     .add("first_lsn", raw(batches[age - 1].first_lsn))
+                     .add("count", batches[age - 1].count));
+    return handler.respond(to_json(producer).add("batches", list));
 }
 
 /// Responds with the producer, or with the outcome of the batch that `sequence` names. `id` is 0 for a name.
@@ -156,8 +145,11 @@ Served describe_producer(FiberHandler& handler, uint64_t id) {
                 fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence));
     }
 
-    if (info.id == 0 && (sequence == 0 || id == 0)) return no_producer_error(request);
-    if (sequence == 0) return request.has("batches") ? list_batches(handler, response) : handler.respond(to_json(info));
+    if (info.id == 0 && (sequence == 0 || id == 0))
+        return error(Errc::not_found,
+                     fmt::format("producer {} does not exist", escape_invalid_utf8(request.path_param)),
+                     "POST /v1/producers?name=NAME opens a producer");
+    if (sequence == 0) return request.has("batches") ? list_batches(handler, info) : handler.respond(to_json(info));
 
     const client::SequenceStatus resolution = client::resolve_sequence(response, sequence, parse_epoch(request));
     view::Json json = view::Json::object()

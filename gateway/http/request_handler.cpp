@@ -59,13 +59,6 @@ HttpError quota_error(std::string message, const std::string& settings) {
     return http_error;
 }
 
-HttpError cursor_range_error(Error cause, std::optional<Position> first) {
-    if (cause.reason == Reason::beyond_end) return {416, std::move(cause)};
-    HttpError http_error{410, std::move(cause)};
-    if (first) http_error.number_fields.emplace_back("first_lsn", raw(*first));
-    return http_error;
-}
-
 bool RequestHandler::respond_error(const HttpError& http_error) {
     send_error(context_.http, id_, http_error);
     return true;

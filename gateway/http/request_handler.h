@@ -94,9 +94,6 @@ HttpError to_http_error(const Error& error);
 HttpError body_error(io::HttpParseError fault);
 /// Returns a 429 error for an exhausted quota. `settings` names the settings that raise the quota.
 HttpError quota_error(std::string message, const std::string& settings);
-/// Returns the error for a cursor that the leader refused to set because its position is outside its scope: 410 if the
-/// position was trimmed, and 416 if it is beyond the end. `first` is the start of the log, if that is known.
-HttpError cursor_range_error(Error cause, std::optional<Position> first);
 /// Returns an error if a request has a body, or a request other than GET has a header, that the gateway would otherwise
 /// silently ignore, such as Idempotency-Key. Returns std::nullopt if the request is acceptable.
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed);

@@ -145,15 +145,6 @@ void Exchange::await(Step step) {
     step_ = std::move(step);
 }
 
-void Exchange::for_each(size_t count, std::function<void(size_t, Continuation)> handle, Continuation then,
-                        size_t first) {
-    if (first == count) return then();
-    await([=, this](Instant) {
-        handle(first, [=, this] { for_each(count, handle, then, first + 1); });
-        return true;
-    });
-}
-
 void Exchange::run(Instant now) {
     while (state_ == State::running && poll_step(now))
         if (!is_finished() && !has_time()) break;
@@ -275,15 +266,6 @@ void Exchange::continue_look_up(std::set<std::string> names, TopicListing listin
         // The response covers the names up to `last`, whether or not their topics exist.
         names.erase(names.begin(), names.upper_bound(last));
         continue_look_up(std::move(names), std::move(listing), std::move(then));
-    });
-}
-
-void Exchange::wait_to_list(std::function<void()> then) {
-    await([this, then = std::move(then)](Instant) {
-        mark_long_poll();
-        if (!usage_.acquire(Resource::lists, 1)) return false;
-        then();
-        return true;
     });
 }
 

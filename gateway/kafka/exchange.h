@@ -173,7 +173,6 @@ public:
     enum class State : uint8_t { receiving, received, running, finished };
     /// Polled in each turn until it returns true. May call await() again before it returns true.
     using Step = std::function<bool(Instant now)>;
-    using Continuation = std::function<void()>;
 
     Exchange(Services& services_in, Client& client_in, const std::string& peer_in, const Origin& origin_in)
         : services(services_in),
@@ -202,10 +201,6 @@ public:
     bool is_finished() const { return state_ == State::finished; }
     /// Makes `step` the next step. Requires that the exchange is running and has no next step yet.
     void await(Step step);
-    /// Calls `handle` for each index from `first` up to but excluding `count`, and then calls `then`. Each call is a
-    /// step of its own, and follows once `handle` has called its continuation, which keeps a copy of `handle` alive.
-    void for_each(size_t count, std::function<void(size_t index, Continuation)> handle, Continuation then,
-                  size_t first = 0);
     /// Makes sure that the current step is polled again by `when`.
     void wake_at(Instant when) { wait_.deadline = std::min(wait_.deadline, when); }
     /// Declares that the current step may wait for a long time, and has no effect if the client is gone. Like
@@ -231,8 +226,8 @@ public:
     bool charge_listing(uint64_t bytes) { return usage_.try_add(Resource::kafka_state_bytes, bytes); }
     /// Releases the charge for the results of look_up(), which the handler must not keep.
     void release_listings() { usage_.set(Resource::kafka_state_bytes, 0); }
-    /// Calls `then` once no other request in the gateway is listing all topics or cursors.
-    void wait_to_list(std::function<void()> then);
+    /// Returns true if this request may list all topics or cursors. Otherwise, the step has to wait for another list.
+    bool acquire_list() { return usage_.acquire(Resource::lists, 1); }
     /// Finishes the request with `message` as its response. `bytes_expected` is the memory to reserve for encoding it.
     template <class Response>
     void respond(Response message, size_t bytes_expected = 0) {

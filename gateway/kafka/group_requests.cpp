@@ -1,8 +1,11 @@
 // The requests of consumer groups. Group holds the membership. The committed offset of a partition is the cursor
 // kafka/GROUP of that partition's topic, so a group without members exists for as long as it has a cursor.
+//
+// The requests of administrative tools and OffsetFetch run as tasks (task.h). The others wait without a stack, because
+// thousands of members can wait for a long time.
 #include "base/format.h"
 #include "gateway/kafka/brokers.h"
-#include "gateway/kafka/exchange.h"
+#include "gateway/kafka/task.h"
 #include "io/http.h"
 
 namespace raftd::gateway::kafka {
@@ -233,27 +236,24 @@ pb::Request cursors_request(const std::string& group, const std::string& page = 
     return request;
 }
 
-/// Passes each cursor of cursors_request() to `visit`, which returns the memory that it has used. Then calls `then`
-/// with true, or with false if a query fails or the memory is exhausted.
-void visit_cursors(Exchange& exchange, const std::string& group, std::function<uint64_t(const pb::CursorInfo&)> visit,
-                   std::function<void(bool)> then, const std::string& page = {}, uint64_t total_bytes = 0) {
-    exchange.query(cursors_request(group, page),
-                   [=, &exchange, then = std::move(then)](const QueryResult& result) mutable {
-                       if (!result) return then(false);
-                       const pb::RetentionInfo& found = (*result)->retained();
+/// Passes each cursor of cursors_request() to `visit`, which returns the memory that it has used. Returns false if a
+/// query fails or the memory is exhausted.
+bool visit_cursors(Task& task, const std::string& group, const std::function<uint64_t(const pb::CursorInfo&)>& visit) {
+    std::string page;
+    for (uint64_t total_bytes = 0;;) {
+        const auto found = client::call_retention(task, cursors_request(group, page), client::Authority::program);
+        if (!found) return false;
 
-                       uint64_t bytes = 0;
-                       for (const pb::CursorInfo& cursor : found.cursors()) bytes += visit(cursor);
-                       if (total_bytes + bytes > kFreeListingBytes && !exchange.charge_listing(bytes)) {
-                           exchange.log_rejection(
-                               "kafka_memory",
-                               "a list of offsets or groups needs more memory; raise memory_bytes_max in gateway.toml");
-                           return then(false);
-                       }
-
-                       if (found.next_page().empty()) return then(true);
-                       visit_cursors(exchange, group, visit, std::move(then), found.next_page(), total_bytes + bytes);
-                   });
+        uint64_t bytes = 0;
+        for (const pb::CursorInfo& cursor : (*found)->cursors()) bytes += visit(cursor);
+        total_bytes += bytes;
+        if (total_bytes > kFreeListingBytes && !task.exchange.charge_listing(bytes)) break;
+        page = (*found)->next_page();
+        if (page.empty()) return true;
+    }
+    task.exchange.log_rejection(
+        "kafka_memory", "a list of offsets or groups needs more memory; raise memory_bytes_max in gateway.toml");
+    return false;
 }
 
 /// Responds to `request` with `error` for every partition.
@@ -360,105 +360,87 @@ void respond_with_offsets(Exchange& exchange, const OffsetFetchRequest& request,
     exchange.respond(std::move(response));
 }
 
-/// Adds the members of the groups, and responds. Their subscriptions and assignments can take megabytes, so a request
-/// must not hold copies of them while it waits.
-void respond_with_members(Exchange& exchange, DescribeGroupsResponse response) {
-    for (DescribeGroupsResponse::Item& item : response.groups)
-        if (const Group* group = exchange.services.coordinator.find(item.name); group && item.error == ErrorCode::none)
-            group->describe(item);
-    exchange.respond(std::move(response));
-}
-
-/// Describes the first group of `names`, and continues with the other groups.
-void describe_next_group(Exchange& exchange, bool wants_operations, std::set<std::string> names,
-                         DescribeGroupsResponse response) {
-    if (names.empty()) return respond_with_members(exchange, std::move(response));
-
-    const std::string name = std::move(names.extract(names.begin()).value());
-    const ErrorCode error = check_coordinator(exchange, name);
-    response.groups.push_back({error, name, error == ErrorCode::none ? "Empty" : ""});
-    if (wants_operations && error == ErrorCode::none)  // access to a group allows these operations
-        response.groups.back().operations = kMayRead | kMayDescribe | kMayDelete;
-
-    // A group with members needs no query. Its members are added last, by respond_with_members().
-    if (error != ErrorCode::none || exchange.services.coordinator.find(name) != nullptr)
-        return exchange.await(
-            [&exchange, wants_operations, names = std::move(names), response = std::move(response)](Instant) mutable {
-                describe_next_group(exchange, wants_operations, std::move(names), std::move(response));
-                return true;
-            });
+/// Describes the group `name`, except for its members.
+DescribeGroupsResponse::Item describe_group(Task& task, const std::string& name, bool wants_operations) {
+    const ErrorCode error = check_coordinator(task.exchange, name);
+    DescribeGroupsResponse::Item item{error, name, error == ErrorCode::none ? "Empty" : ""};
+    if (error != ErrorCode::none) return item;
+    if (wants_operations) item.operations = kMayRead | kMayDescribe | kMayDelete;  // access to a group allows these
+    if (task.exchange.services.coordinator.find(name) != nullptr) return item;
 
     // A group without members exists only if it has a cursor.
-    const auto exists = std::make_shared<bool>(false);
-    const auto note = [exists](const pb::CursorInfo&) {
-        *exists = true;
+    item.state = "Dead";
+    const bool is_complete = visit_cursors(task, name, [&](const pb::CursorInfo&) {
+        item.state = "Empty";
+        item.protocol_type = "consumer";
         return uint64_t{0};
-    };
-    visit_cursors(exchange, name, note,
-                  [&exchange, wants_operations, exists, names = std::move(names),
-                   response = std::move(response)](bool is_complete) mutable {
-                      DescribeGroupsResponse::Item& item = response.groups.back();
-                      item.error = is_complete ? ErrorCode::none : ErrorCode::coordinator_not_available;
-                      item.state = *exists ? "Empty" : "Dead";
-                      item.protocol_type = *exists ? "consumer" : "";
-                      describe_next_group(exchange, wants_operations, std::move(names), std::move(response));
-                  });
+    });
+    if (!is_complete) item.error = ErrorCode::coordinator_not_available;
+    return item;
 }
 
-/// Removes the group's cursors from `page` on. `result` is the outcome if there are none.
-void remove_cursors(Exchange& exchange, const std::string& name, const Coordinator::CommitTicket& ticket,
-                    const std::string& page, ErrorCode result, const std::function<void(ErrorCode)>& then) {
-    exchange.query(cursors_request(name, page), [=, &exchange](const QueryResult& found) {
-        if (!found) return then(ErrorCode::coordinator_not_available);
-
-        CursorChanges removals;
-        for (const pb::CursorInfo& cursor : (*found)->retained().cursors()) {
-            if (!exchange.may(Permission::read, cursor.topic_name()))
-                return then(ErrorCode::group_authorization_failed);
-            removals[TopicId{cursor.topic()}] = {};
-        }
-
-        const ErrorCode so_far = removals.empty() ? result : ErrorCode::none;
-        commit_cursors(exchange, name, ticket, std::move(removals),
-                       [=, &exchange, next = (*found)->retained().next_page()](ErrorCode error, TopicId) {
-                           if (error != ErrorCode::none) return then(error);
-                           if (next.empty()) return then(so_far);
-                           remove_cursors(exchange, name, ticket, next, so_far, then);
-                       });
+/// Returns the first error of commit_cursors().
+ErrorCode remove_cursors(Task& task, const std::string& group, const Coordinator::CommitTicket& ticket,
+                         CursorChanges removals) {
+    return task.wait_for<ErrorCode>([&](auto then) {
+        commit_cursors(task.exchange, group, ticket, std::move(removals),
+                       [then](ErrorCode error, TopicId) { then(error); });
     });
 }
 
-void delete_group(Exchange& exchange, const std::string& name, const std::function<void(ErrorCode)>& then) {
+ErrorCode delete_group(Task& task, const std::string& name) {
+    Exchange& exchange = task.exchange;
     Coordinator& coordinator = exchange.services.coordinator;
-    if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return then(error);
+    if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return error;
 
     // Static members never leave, so a tool may wait exactly for their session timeout. The periodic expiry could
     // come later than that.
     if (Group* group = coordinator.find(name)) group->expire(exchange.backend.clock.now());
-    if (coordinator.find(name) != nullptr) return then(ErrorCode::non_empty_group);
+    if (coordinator.find(name) != nullptr) return ErrorCode::non_empty_group;
 
-    const Coordinator::CommitTicket ticket = coordinator.queue_commit(name);
     // Only one request per group holds a list of its cursors.
-    await_turn(exchange, name, ticket, then,
-               [=, &exchange] { remove_cursors(exchange, name, ticket, {}, ErrorCode::group_id_not_found, then); });
+    const Coordinator::CommitTicket ticket = coordinator.queue_commit(name);
+    ErrorCode error = task.wait_for<ErrorCode>(
+        [&](auto then) { await_turn(exchange, name, ticket, then, [then] { then(ErrorCode::none); }); });
+
+    bool exists = false;
+    for (std::string page; error == ErrorCode::none;) {
+        const auto found = client::call_retention(task, cursors_request(name, page), client::Authority::program);
+        if (!found) return ErrorCode::coordinator_not_available;
+
+        CursorChanges removals;
+        for (const pb::CursorInfo& cursor : (*found)->cursors()) {
+            if (!exchange.may(Permission::read, cursor.topic_name())) return ErrorCode::group_authorization_failed;
+            removals[TopicId{cursor.topic()}] = {};
+            exists = true;
+        }
+        error = remove_cursors(task, name, ticket, std::move(removals));
+        page = (*found)->next_page();
+        if (page.empty()) return exists ? error : ErrorCode::group_id_not_found;
+    }
+    return error;
 }
 
-/// Removes the offsets of the partitions in `request` that no member of the group is subscribed to, and responds.
-void delete_offsets(Exchange& exchange, const OffsetDeleteRequest& request, const Coordinator::CommitTicket& ticket,
-                    const Result<TopicListing>& listing) {
-    if (!listing) return exchange.respond(OffsetDeleteResponse{ErrorCode::coordinator_not_available});
+/// Removes the offsets of the partitions in `request` that no member of the group is subscribed to.
+OffsetDeleteResponse delete_offsets(Task& task, const OffsetDeleteRequest& request,
+                                    const Coordinator::CommitTicket& ticket) {
+    Exchange& exchange = task.exchange;
+    const QueryResult cursors = task.query(cursors_request(request.group));
+    if (!cursors) return {ErrorCode::coordinator_not_available};
+    if ((*cursors)->retained().cursors().empty() && exchange.services.coordinator.find(request.group) == nullptr)
+        return {ErrorCode::group_id_not_found};
+    const Result<TopicListing> listing = task.look_up(topic_names(request.topics));
+    if (!listing) return {ErrorCode::coordinator_not_available};
 
     const Group* group = exchange.services.coordinator.find(request.group);
     if (group != nullptr && !group->protocol_type().empty() && group->protocol_type() != "consumer")
-        return exchange.respond(OffsetDeleteResponse{ErrorCode::non_empty_group});
+        return {ErrorCode::non_empty_group};
     const auto subscribed =
         group != nullptr ? group->find_subscribed(topic_names(request.topics)) : std::set<std::string>();
 
-    const auto response = std::make_shared<OffsetDeleteResponse>();
-    response->topics = mirror_topics<OffsetDeleteResponse>(request.topics);
-
+    OffsetDeleteResponse response{.topics = mirror_topics<OffsetDeleteResponse>(request.topics)};
     CursorChanges removals;
-    for (auto& [name, partitions] : response->topics)
+    for (auto& [name, partitions] : response.topics)
         for (auto& [index, error] : partitions) {
             const TopicListing::Partition* found = listing->find(name, index);
             if (!exchange.may(Permission::read, name))
@@ -471,10 +453,8 @@ void delete_offsets(Exchange& exchange, const OffsetDeleteRequest& request, cons
                 removals[found->id] = {kNoOffset};
         }
 
-    commit_cursors(exchange, request.group, ticket, std::move(removals),
-                   [&exchange, response](ErrorCode error, TopicId) {
-                       exchange.respond(error == ErrorCode::none ? std::move(*response) : OffsetDeleteResponse{error});
-                   });
+    const ErrorCode error = remove_cursors(task, request.group, ticket, std::move(removals));
+    return error == ErrorCode::none ? std::move(response) : OffsetDeleteResponse{error};
 }
 
 /// Returns true if `states` is empty or contains `state`, in any case.
@@ -485,35 +465,31 @@ bool matches_state(const std::vector<std::string>& states, std::string_view stat
            });
 }
 
-/// Responds with the groups that have members or committed offsets, that match `states`, and that the caller may see.
-void list_groups(Exchange& exchange, const std::vector<std::string>& states) {
-    const auto found = std::make_shared<std::map<std::string, std::string>>();  // the protocol type by group
-    const auto add = [&exchange, found](const pb::CursorInfo& cursor) -> uint64_t {
+/// Returns the groups that have members or committed offsets, that match `states`, and that the caller may see.
+ListGroupsResponse list_groups(Task& task, const std::vector<std::string>& states) {
+    const Exchange& exchange = task.exchange;
+    std::map<std::string, std::string> types;  // the protocol type by group
+    const auto add = [&](const pb::CursorInfo& cursor) -> uint64_t {
         const std::string& name = cursor.name();
         if (!name.starts_with(kGroupCursorPrefix) || !exchange.may(Permission::cursor, name)) return 0;
-        const bool is_new = found->try_emplace(name.substr(kGroupCursorPrefix.size()), "consumer").second;
+        const bool is_new = types.try_emplace(name.substr(kGroupCursorPrefix.size()), "consumer").second;
         return is_new ? kListedItemBytes + name.size() : 0;
     };
+    if (!visit_cursors(task, {}, add)) return {ErrorCode::coordinator_not_available};
 
-    visit_cursors(exchange, {}, add, [&exchange, states, found](bool is_complete) {
-        if (!is_complete) return exchange.respond(ListGroupsResponse{ErrorCode::coordinator_not_available});
+    for (const auto& [name, group] : exchange.services.coordinator.groups())
+        if (group.member_count() != 0) types[name] = group.protocol_type().empty() ? "consumer" : group.protocol_type();
 
-        std::map<std::string, std::string> types = std::move(*found);
-        for (const auto& [name, group] : exchange.services.coordinator.groups())
-            if (group.member_count() != 0)
-                types[name] = group.protocol_type().empty() ? "consumer" : group.protocol_type();
-
-        ListGroupsResponse response;
-        std::map<std::string_view, bool> is_wanted;  // by state, because `states` can be long
-        for (const auto& [name, type] : types) {
-            const Group* group = exchange.services.coordinator.find(name);
-            const std::string_view state = group != nullptr ? group->state_name() : "Empty";
-            if (!is_wanted.contains(state)) is_wanted[state] = matches_state(states, state);
-            if (is_wanted[state] && exchange.may(Permission::cursor, cursor_name(name)))
-                response.groups.push_back({name, type, std::string(state)});
-        }
-        exchange.respond(std::move(response));
-    });
+    ListGroupsResponse response;
+    std::map<std::string_view, bool> is_wanted;  // by state, because `states` can be long
+    for (const auto& [name, type] : types) {
+        const Group* group = exchange.services.coordinator.find(name);
+        const std::string_view state = group != nullptr ? group->state_name() : "Empty";
+        if (!is_wanted.contains(state)) is_wanted[state] = matches_state(states, state);
+        if (is_wanted[state] && exchange.may(Permission::cursor, cursor_name(name)))
+            response.groups.push_back({name, type, std::string(state)});
+    }
+    return response;
 }
 
 }  // namespace
@@ -710,18 +686,18 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
     if (const ErrorCode error = check_group(exchange, request.group); error != ErrorCode::none)
         return respond_with_offsets(exchange, request, {}, error);
 
-    const auto commits = std::make_shared<Commits>();
-    if (request.topics)
-        for (const PerTopic<int32_t>& topic : *request.topics) {
-            std::map<int32_t, Commit>& partitions = (*commits)[topic.name];
+    Task::start(exchange, [&exchange, request = std::move(request)](Task& task) {
+        Commits commits;
+        for (const PerTopic<int32_t>& topic : request.topics.value_or(std::vector<PerTopic<int32_t>>())) {
+            std::map<int32_t, Commit>& partitions = commits[topic.name];
             for (const int32_t index : topic.partitions) partitions[index] = {};
         }
 
-    const auto add = [&exchange, commits, wants_all = !request.topics](const pb::CursorInfo& cursor) {
-        return add_commit(exchange, cursor, wants_all, *commits);
-    };
-    visit_cursors(exchange, request.group, add, [&exchange, request, commits](bool is_complete) {
-        if (is_complete) return respond_with_offsets(exchange, request, std::move(*commits), ErrorCode::none);
+        const auto add = [&](const pb::CursorInfo& cursor) {
+            return add_commit(exchange, cursor, !request.topics, commits);
+        };
+        if (visit_cursors(task, request.group, add))
+            return respond_with_offsets(exchange, request, std::move(commits), ErrorCode::none);
         respond_with_offsets(exchange, request, {}, ErrorCode::not_coordinator);
     });
 }
@@ -730,44 +706,47 @@ void handle_offset_delete(Exchange& exchange, OffsetDeleteRequest request) {
     if (const ErrorCode error = check_change(exchange, request.group); error != ErrorCode::none)
         return exchange.respond(OffsetDeleteResponse{error});
 
-    const pb::Request cursors = cursors_request(request.group);
     const Coordinator::CommitTicket ticket = exchange.services.coordinator.queue_commit(request.group);
-    exchange.query(cursors, [&exchange, request = std::move(request), ticket](const QueryResult& result) {
-        if (!result) return exchange.respond(OffsetDeleteResponse{ErrorCode::coordinator_not_available});
-        if ((*result)->retained().cursors().empty() && exchange.services.coordinator.find(request.group) == nullptr)
-            return exchange.respond(OffsetDeleteResponse{ErrorCode::group_id_not_found});
-
-        exchange.look_up(topic_names(request.topics),
-                         [&exchange, request, ticket](const Result<TopicListing>& listing) {
-                             delete_offsets(exchange, request, ticket, listing);
-                         });
+    Task::start(exchange, [request = std::move(request), ticket](Task& task) {
+        task.exchange.respond(delete_offsets(task, request, ticket));
     });
 }
 
 // Clients send this request to every broker and merge the responses, so only the coordinator lists any groups.
 void handle_list_groups(Exchange& exchange, ListGroupsRequest request) {
     if (!exchange.may(Permission::cursor, Subject::some())) return exchange.respond(ListGroupsResponse{});
-    if (exchange.services.coordinator.epoch() != 0)
-        return exchange.wait_to_list(
-            [&exchange, request = std::move(request)] { list_groups(exchange, request.states); });
+    auto serve = [states = std::move(request.states)](Task& task) { task.exchange.respond(list_groups(task, states)); };
+    if (exchange.services.coordinator.epoch() != 0) return Task::start(exchange, std::move(serve), true);
     const bool has_coordinator = exchange.backend.registration.table().coordinator() != 0;
     exchange.respond(ListGroupsResponse{has_coordinator ? ErrorCode::none : ErrorCode::coordinator_not_available});
 }
 
 void handle_describe_groups(Exchange& exchange, GroupsRequest request) {
-    describe_next_group(exchange, request.wants_operations, {request.groups.begin(), request.groups.end()}, {});
+    Task::start(exchange, [&exchange, request = std::move(request)](Task& task) {
+        DescribeGroupsResponse response;
+        for (const std::string& name : std::set(request.groups.begin(), request.groups.end())) {
+            task.yield();
+            response.groups.push_back(describe_group(task, name, request.wants_operations));
+        }
+
+        // Subscriptions and assignments can take megabytes, so a request must not hold copies of them while it waits.
+        for (DescribeGroupsResponse::Item& item : response.groups)
+            if (const Group* group = exchange.services.coordinator.find(item.name);
+                group && item.error == ErrorCode::none)
+                group->describe(item);
+        exchange.respond(std::move(response));
+    });
 }
 
 void handle_delete_groups(Exchange& exchange, GroupsRequest request) {
-    const auto response = std::make_shared<DeleteResponse>();
-    for (std::string& name : request.groups) response->results.push_back({std::move(name)});
-    const auto remove = [=, &exchange](size_t index, Exchange::Continuation next) {
-        delete_group(exchange, response->results[index].name, [=](ErrorCode error) {
-            response->results[index].error = error;
-            next();
-        });
-    };
-    exchange.for_each(response->results.size(), remove, [=, &exchange] { exchange.respond(std::move(*response)); });
+    Task::start(exchange, [request = std::move(request)](Task& task) {
+        DeleteResponse response;
+        for (const std::string& name : request.groups) {
+            task.yield();
+            response.results.push_back({name, delete_group(task, name)});
+        }
+        task.exchange.respond(std::move(response));
+    });
 }
 
 }  // namespace raftd::gateway::kafka

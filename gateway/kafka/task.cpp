@@ -5,22 +5,22 @@ namespace raftd::gateway::kafka {
 void Task::start(Exchange& exchange, Handler handler, bool is_list) {
     const auto task = std::make_shared<Task>(exchange);
     const client::LeaderTimeout timeout(exchange.backend.session.pool(), exchange.backend.clock.now());
-    Exchange::Step enter = [task, handler = std::move(handler), is_list, timeout](Instant now) mutable {
+    exchange.await([&exchange, task, handler = std::move(handler), is_list, timeout](Instant now) mutable {
         // Other callers wait for a list, so a list must not wait in its caller's queue.
-        if (is_list || task->usage_.acquire(Resource::stacks, 1)) {
+        if (is_list ? exchange.acquire_list() : task->usage_.acquire(Resource::stacks, 1)) {
             task->usage_.set(Resource::stacks, 1);
             task->fiber_.emplace(std::bind_front(std::move(handler), std::ref(*task))).resume();
             return true;
         }
 
-        task->exchange.wake_at(timeout.deadline());
-        if (!timeout.has_expired(now)) return false;
-        task->exchange.disconnect("kafka_unavailable", "the request timed out in the gateway's queue");
-        return true;
-    };
-
-    if (!is_list) return exchange.await(std::move(enter));
-    exchange.wait_to_list([&exchange, enter] { exchange.await(enter); });
+        if (is_list)
+            exchange.mark_long_poll();
+        else if (timeout.has_expired(now))
+            exchange.disconnect("kafka_unavailable", "the request timed out in the gateway's queue");
+        else
+            exchange.wake_at(timeout.deadline());
+        return exchange.is_finished();
+    });
 }
 
 /// Returns a step that continues the handler. The handler must not keep a copy, or the task would own itself.
@@ -31,26 +31,12 @@ Exchange::Step Task::resumption() {
     };
 }
 
-template <class Value>
-std::function<void(const Value&)> Task::store_and_resume(std::optional<Value>& into) {
-    return [this, &into, resume = resumption()](const Value& value) {
-        into = value;
-        exchange.await(resume);
-    };
-}
-
 QueryResult Task::query(const pb::Request& request) {
-    std::optional<QueryResult> result;
-    exchange.query(request, store_and_resume(result));
-    fiber_->suspend();
-    return std::move(*result);
+    return wait_for<QueryResult>([&](auto then) { exchange.query(request, then); });
 }
 
 Result<TopicListing> Task::look_up(std::set<std::string> names) {
-    std::optional<Result<TopicListing>> listing;
-    exchange.look_up(std::move(names), store_and_resume(listing));
-    fiber_->suspend();
-    return std::move(*listing);
+    return wait_for<Result<TopicListing>>([&](auto then) { exchange.look_up(std::move(names), then); });
 }
 
 void Task::yield() {

@@ -16,10 +16,21 @@ class Task final : public client::Leader, public std::enable_shared_from_this<Ta
 public:
     using Handler = std::function<void(Task&)>;
 
-    /// Calls `handler` once the caller has a stack. If `is_list` is true, first waits as Exchange::wait_to_list() does.
+    /// Calls `handler` once the caller has a stack. If `is_list` is true, waits for Exchange::acquire_list() instead.
     static void start(Exchange& exchange, Handler handler, bool is_list = false);
     explicit Task(Exchange& exchange_in) : exchange(exchange_in), usage_(exchange.backend.quotas, exchange.caller()) {}
 
+    /// Calls `begin` with a callback, and returns the value that the callback gets, possibly in a later step.
+    template <class Value, class Begin>
+    Value wait_for(Begin begin) {
+        std::optional<Value> result;
+        begin([this, &result, resume = resumption()](const Value& value) {
+            result = value;
+            exchange.await(resume);
+        });
+        fiber_->suspend();
+        return std::move(*result);
+    }
     /// Returns the result of Exchange::query().
     QueryResult query(const pb::Request& request);
     /// Returns the result of Exchange::look_up().
@@ -37,8 +48,6 @@ public:
 
 private:
     Exchange::Step resumption();
-    template <class Value>
-    std::function<void(const Value&)> store_and_resume(std::optional<Value>& into);
 
     Quotas::Usage usage_;         // holds the stack
     std::optional<Fiber> fiber_;  // declared last, because its frames refer to the other fields

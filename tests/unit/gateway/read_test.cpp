@@ -21,11 +21,6 @@ struct GatewayReads : GatewayTest {
     }
 };
 
-TEST(CursorRange, StatusFollowsFromTheReason) {
-    EXPECT_EQ(cursor_range_error(error(Errc::not_found, Reason::trimmed, "x"), {}).status, 410);
-    EXPECT_EQ(cursor_range_error(error(Errc::not_found, Reason::beyond_end, "x"), {}).status, 416);
-}
-
 TEST_F(GatewayReads, ReturnsRangeInEachFormat) {
     EXPECT_EQ(get("/v1/records?from=2&to=3&format=lines").body, "b\nc\n");
     EXPECT_EQ(get("/v1/records?from=first&count=2&format=nul").body, std::string("a\0b\0", 4));
