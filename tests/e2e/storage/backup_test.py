@@ -388,12 +388,12 @@ class Backup(unittest.TestCase):
                 self.assertEqual(short.records("n1"), [(n, f"record {n}") for n in range(1, 18)])
                 self.assertEqual(short.run("append", "another 18").stdout, "18\n")
                 self.assertEqual(short.run("get", "18").stdout, "another 18")
-                # The restore drops the producers, so their record counts are unknown.
+                # The restore has cut off records of the producer, so its count stays unknown, also after an append.
                 refused = short.run("append", "--producer", "job", "--resume", stdin="first\n", check=7)
                 self.assertIn("no longer knows how many records job", refused.stderr)
                 self.assertEqual(short.run("append", "--producer", "job", stdin="first\n").stdout, "19\n")
-                resumed = short.run("append", "--producer", "job", "--resume", stdin="first\nsecond\n")
-                self.assertEqual(resumed.stdout, "20\n")
+                short.run("append", "--producer", "job", "--resume", stdin="first\nsecond\n", check=7)
+                self.assertEqual(short.run("append", "--producer", "new", "--resume", stdin="first\n").stdout, "20\n")
                 short.run("snapshot", "take")
                 short.run("verify", "--deep")
             timed = cluster.work / "timed"
