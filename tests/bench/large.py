@@ -49,6 +49,8 @@ PATIENT = ("--timeout", "30m")
 def add_arguments(add):
     add("--log-gib", type=positive(float),
         help="size of each member's log in GiB (default: 8, or as much as half of the free disk space allows)")
+    add("--source", type=Path, default=ROOT, metavar="DIR",
+        help="use the Python client of this source tree, which an older --build needs")
 
 
 def make_block(topic, round_number):
@@ -83,9 +85,9 @@ def evict_from_cache(directory):
 class LargeLog(Cluster):
     """A cluster whose topics get the same number of bytes in each round of appends."""
 
-    def __init__(self, programs, work):
+    def __init__(self, programs, work, source):
         super().__init__(programs, work, "large", ("--nodes", MEMBERS, "--base-port", BASE_PORT))
-        self.client = import_client(ROOT)
+        self.client = import_client(source)
         self.rounds = 0
         self.secret_lsns = []
 
@@ -322,7 +324,7 @@ def measure(options, programs, work):
     with ThreadPoolExecutor(1) as pool:
         try:
             peak = pool.submit(watch_disk, work, stopping)
-            cluster = LargeLog(programs, work)
+            cluster = LargeLog(programs, work, options.source)
             columns = measure_both_sizes(cluster, tenth, work / "backup")
         finally:
             stopping.set()
