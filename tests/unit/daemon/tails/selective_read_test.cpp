@@ -122,8 +122,8 @@ TEST_P(SelectiveArchiveReads, CorruptFrameFailsOnlyTheReadsThatNeedIt) {
     add_scattered();
     const std::string path = "/data/snapshot/" + harness.node().snapshot()->archives.at(0).name();
     const std::string file(as_text(harness.storage.visible_bytes(path)));
-    // The last frame has the LSNs 39 and 40.
-    harness.storage.overwrite(path, snapshot::archive_header_of(file).frames_bytes - 100, as_bytes("corrupt"));
+    // This is in the last large frame, which has the LSNs 39 and 40.
+    harness.storage.overwrite(path, snapshot::archive_header_of(file).frames_bytes - 9000, as_bytes("corrupt"));
 
     EXPECT_EQ(read(a, {}), through(1, 10));
     EXPECT_EQ(read(b, {}), (TailResult{range(1, 9), Code::damaged, 0}));

@@ -225,7 +225,7 @@ TEST_F(TopicTails, IndexAvoidsScanningAlsoAfterRestart) {
     EXPECT_EQ(count_reads(3, 4), 2u);
     restart();
     add(orders);
-    EXPECT_EQ(count_reads(1, 5), 4u);
+    EXPECT_EQ(count_reads(1, 5), 3u);
 }
 
 TEST_F(TopicTails, CorruptIndexIsBypassedAndReported) {
