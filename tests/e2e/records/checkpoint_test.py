@@ -3,12 +3,13 @@
 import hashlib
 import json
 import os
+import signal
 import subprocess
 import unittest
 
 from tests.harness import wire
-from tests.harness.cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
-from tests.harness.tiers import fast_tier
+from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, suspend, until
+from tests.harness.tiers import fast_tier, long_tier
 
 
 class Checkpoints(unittest.TestCase):
@@ -180,6 +181,41 @@ class Checkpoints(unittest.TestCase):
             load.finish()
         self.assertEqual(self.fetched(), data)
         self.assertEqual([c["complete"] for c in self.listed() if c["received"] == c["size"]], [True])
+
+
+class DroppedCheckpoint(unittest.TestCase):
+    @long_tier
+    def test_a_download_starts_over_unless_it_has_printed_a_part(self):
+        cluster = self.enterContext(Cluster(1, gateways=0))
+        cluster.run("append", "a", "b")
+        cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin="x" * (64 << 20))
+        files = cluster.work / "files"
+        files.mkdir()
+
+        def start(target):
+            process = self.enterContext(subprocess.Popen(
+                ["raftctl", "checkpoint", "get", "--name", "app", target, "--timeout", f"{TIMEOUT}s"], cwd=cluster.dir,
+                env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE))
+            self.addCleanup(process.kill)
+            return process
+
+        # The full pipe stops one download. The other one is short, so this loop does not sleep as until() does.
+        to_pipe = start("-")
+        self.assertEqual(os.read(to_pipe.stdout.fileno(), 1), b"x")
+        to_file = start(files / "state")
+        while not any(file.stat().st_size for file in files.iterdir()):
+            self.assertIsNone(to_file.poll())
+        suspend(to_file.pid)
+
+        cluster.run("restart", "n1")  # ends both reads, which would otherwise survive the trim
+        cluster.run("snapshot", "take")  # closes the archive, so that the trim removes the first checkpoint
+        cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 2, "--trim", "--yes", stdin="newer")
+        to_file.send_signal(signal.SIGCONT)
+        self.assertIn(b"checkpoint for LSN 2", to_file.communicate(timeout=TIMEOUT)[1])
+        self.assertEqual((files / "state").read_text(), "newer")
+        output, errors = to_pipe.communicate(timeout=TIMEOUT)
+        self.assertIn(b"dropped while it was being read", errors)
+        self.assertEqual(set(output), set(b"x"))
 
 
 if __name__ == "__main__":
