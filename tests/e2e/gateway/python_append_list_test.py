@@ -104,16 +104,17 @@ class SharedRequests(OneMember):
         def change(edit: Callable) -> Callable:
             return lambda body: edit(post_list(self.url, body))
 
-        faults = {name: {"fault": name} for name in ("request", "answer", "duplicate", "timeout", "patience", 413, 502)}
-        faults["item"] = {"on_list": change(lambda results: [fail_item(results[0], 504), *results[1:]])}
-        faults["short"] = {"on_list": change(lambda results: results[1:])}
-        faults["reversed"] = {"on_list": change(lambda results: results[::-1])}
-        for name, fault in faults.items():
+        faults = {name: (name, None) for name in ("request", "answer", "duplicate", "timeout", "patience", 413, 502)}
+        faults["item"] = "", change(lambda results: [fail_item(results[0], 504), *results[1:]])
+        faults["short"] = "", change(lambda results: results[1:])
+        faults["reversed"] = "", change(lambda results: results[::-1])
+
+        # The fault ends with the first pause, because a shared request that has had no effect is repeated.
+        proxy = self.start_proxy()
+        self.enterContext(unittest.mock.patch.object(raftd._http.Gateways, "sleep",
+                                                     lambda *_: setattr(proxy, "list_fault", "")))
+        for name, (proxy.list_fault, proxy.on_list) in faults.items():
             with self.subTest(name):
-                proxy = self.start_proxy(**fault)
-                if name == "patience":  # The shared request has had no effect, so it is repeated.
-                    self.enterContext(unittest.mock.patch.object(
-                        raftd._http.Gateways, "sleep", lambda *_, proxy=proxy: setattr(proxy, "list_fault", "")))
                 results = self.append_together(
                     [proxy],
                     lambda log, name=name: log.append("a", topic=f"once/{name}/a"),
