@@ -250,6 +250,7 @@ private:
         }
 
         on_progress(lane.activity(), checker_.created_at(lane.value));
+        coverage_.hit(CoveragePoint::http_append_repeated, result.value("repeated") == "true");
         ++lane.sequence;
         lane.value.clear();
     }
