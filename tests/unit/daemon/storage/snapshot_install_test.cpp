@@ -96,7 +96,8 @@ TEST(SnapshotInstall, RequestsSmallFilesTogether) {
         };
 
         expect_installed(sources);
-        ASSERT_EQ(requested_at.size(), loses_file ? 6u : 4u);  // the state and three archives
+        // There are three archives and the state. A second attempt omits only the archive that has its final name.
+        ASSERT_EQ(requested_at.size(), loses_file ? 7u : 4u);
         EXPECT_EQ(requested_at[0], requested_at[3]);
     }
 }
