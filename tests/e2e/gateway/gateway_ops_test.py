@@ -299,7 +299,8 @@ class Security(unittest.TestCase):
 
             kill_gateway(cluster, "n2")
             self.assertRegex(cluster.run("start", check=False).stderr, "(?s)no signing secret.*tls gateway n2")
-            self.assertRaises(OSError, open_key, "n2")
+            health = f"https://{addresses(cluster.dir)['n2']}/healthz"
+            self.assertEqual(call(health, ca=cluster.dir / "tls/clients-ca.pem")[0], 0)
             cluster.run("tls", "gateway", "n2")
             cluster.run("start")
             self.assertEqual(open_key("n2"), key)
