@@ -18,7 +18,6 @@ from ._appends import COMBINED_BYTES_MAX, Append, BatchSender
 from ._calls import ALONE, attempt, is_progress
 from ._deadline import Clock, Deadline
 from ._http import PAUSE_MAX_S
-from ._threads import is_held
 
 LANES_MAX = 32
 # No batch starts while this much is in flight, so that a slow link is not divided into transfers that count as stopped.
@@ -26,7 +25,6 @@ _IN_FLIGHT_BYTES_MAX = COMBINED_BYTES_MAX
 # Appends accumulate while this many requests are in flight. Otherwise each request would carry only one. A request
 # counts only at first, so that neither a distant gateway nor a stalled topic delays other appends for longer.
 _REQUESTS_MAX, _REQUEST_COUNTS_S = 2, 0.01
-_IDLE_S = 0.1  # A Log's worker thread ends after this time without work.
 
 
 class _Backlog:
@@ -361,92 +359,3 @@ class CallQueue:
                 self._push_ready(backlog)
             else:
                 del self._backlogs[backlog.key]
-
-
-class _ThreadWaiter:
-    """The counterpart of a task's future."""
-
-    def __init__(self):
-        self.lock, self.is_canceled = threading.Lock(), False
-        self.lock.acquire()
-
-    def cancelled(self):
-        return self.is_canceled
-
-
-class BlockingCallQueue(CallQueue):
-    """The queue of a Log, whose callers are threads."""
-
-    def __init__(self, producer, timeout):
-        super().__init__(producer, timeout)
-        self._callers = set()  # the IDs of the threads that are in run()
-        self._idle = collections.deque()  # For each thread without work, a lock whose release gives it some.
-
-    def has_current_thread(self):
-        if (thread := threading.get_ident()) in self._callers:
-            return True
-        # Signal handlers run only in the main thread.
-        return thread == threading.main_thread().ident and any(is_held(each.lock) for each in self.producers)
-
-    def run(self, append):
-        """Returns the result of `append` or raises its error."""
-        append.waiter = _ThreadWaiter()
-
-        try:
-            self._callers.add(threading.get_ident())
-            if len(self._callers) > 1 or not self._send_directly(append):
-                self.add(append)
-            append.waiter.lock.acquire()
-            self._callers.discard(threading.get_ident())
-        except BaseException:
-            append.waiter.is_canceled = True
-            self._callers.discard(threading.get_ident())
-            raise
-
-        return append.get_result()
-
-    def _send_directly(self, append):
-        """Sends `append` in this thread and returns True, unless an earlier append is unfinished. The lock keeps the
-        workers from starting jobs, so the queue has no state that an interrupt could leave behind."""
-        append.deadline = Deadline(self._timeout, self._clock)
-        with self._lock:
-            is_idle = not self._arrived and not self._backlogs  # An interrupted append must not be overtaken.
-            if is_idle:
-                unresolved, opened, idle = self._list_idle_producers()
-                sender = BatchSender(unresolved or opened[:1] or idle[:1], [append])
-                sender.send_all(self._wake)
-                if sender.has_progress:
-                    self._progress.restart()
-        return is_idle
-
-    def _start_worker(self, is_required):
-        with contextlib.suppress(IndexError):
-            return self._idle.pop().release()
-
-        # The process may have too many threads, or may be exiting.
-        with contextlib.suppress(RuntimeError) if is_required else contextlib.nullcontext():
-            return threading.Thread(target=self._serve, name="raftd-append", daemon=True).start()
-        return self._work()
-
-    def _serve(self):
-        """Works until the thread has been idle for a while. Starting a thread for each request would be slow."""
-        while True:
-            self._work()
-
-            signal = threading.Lock()
-            signal.acquire()
-            self._idle.append(signal)
-            if not signal.acquire(timeout=_IDLE_S):
-                with contextlib.suppress(ValueError):  # Another thread has just chosen this one.
-                    return self._idle.remove(signal)
-
-    def _wake(self, calls):
-        for call in calls:
-            call.waiter.lock.release()
-
-    def _await_callers(self):
-        # The callers need the interpreter lock to append again. Yielding it for as long as they do so avoids a round
-        # trip with only the first of them.
-        count = 0
-        while count < (count := len(self._arrived)) < len(self._callers):
-            time.sleep(0)

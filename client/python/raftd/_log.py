@@ -11,6 +11,7 @@ from typing import Any, Self, TypeVar
 
 from ._appends import Append, encode_comparison
 from ._arguments import check_seconds, check_text, check_topic_name, choose_location, condition_query
+from ._blocking_queue import BlockingCallQueue
 from ._calls import make_timeout_error
 from ._checkpoints import CheckpointMethods
 from ._consumer import Consumer
@@ -18,7 +19,6 @@ from ._deadline import Deadline
 from ._dial import Path, TlsContext, parse_url
 from ._http import Gateways
 from ._identity import shorten_id
-from ._lanes import BlockingCallQueue
 from ._producer import Producer, close_producers, keep_unknown
 from ._reads import ReadMethods
 from ._responses import refusal_from, settle

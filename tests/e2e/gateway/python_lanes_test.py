@@ -202,6 +202,7 @@ class Order(Lanes):
             until(lambda: set("bcd") <= set(self.cluster.requests), "three appends are in flight")
             self.cluster.release()
             self.assertEqual([future.result().count for future in futures], [1] * 4)
+        until(lambda: all(each.name != "raftd-append" for each in threading.enumerate()), "the idle workers have ended")
 
     async def test_a_named_producer_keeps_the_order_of_all_topics(self):
         self.log = await self.enterAsyncContext(raftd.AsyncLog(URL, producer="job"))
