@@ -26,7 +26,7 @@ LARGE_CLASSES = {
     ("daemon/storage/snapshotter.h", "Snapshotter"): 63,
     ("daemon/tails/tail.h", "Tail"): 45,
     ("gateway/http/read_handler.cpp", "ReadHandler"): 57,
-    ("gateway/kafka/exchange.h", "Exchange"): 57,
+    ("gateway/kafka/exchange.h", "Exchange"): 56,
     ("gateway/kafka/group.h", "Group"): 42,
     ("lib/io/asio/network.h", "RealNetwork"): 89,
     ("lib/io/asio/stream_server.h", "StreamServer"): 49,
