@@ -174,7 +174,7 @@ Each line has the fields that a read returns, so the output of a read is valid i
 A line with a `topic` goes to that topic, which is created if missing. Other lines go to the request's `topic`, if any.
 
 - A line that contradicts the request's `topic` is refused. To copy records into another topic, add `ignore_topics`.
-- Each change of topic starts a new batch, so group the lines by topic. The response then has no positions.
+- With several topics, the response has no positions, and a failure can leave new topics empty.
 - Several topics with `expect_lsn` require `atomic`.
 
 ## Atomic appends
