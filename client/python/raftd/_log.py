@@ -144,8 +144,8 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         self.close()
 
     def _create_reader(self):
-        """Returns a Log for the same cluster that has no producer name and can be closed separately. It borrows the idle
-        connections of this Log."""
+        """Returns a Log for the same cluster that has no producer name and can be closed separately. It borrows the
+        idle connections of this Log."""
         reader = copy.copy(self)
         reader._lender = self._lender or self
         reader._name, reader._state, reader._producers, reader._queues = None, set(self._state), {}, {}

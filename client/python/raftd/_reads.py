@@ -4,12 +4,13 @@ They decide which range to read and when to determine it. _reader.py reads the r
 some starts need, and _tails.py hands out the records."""
 
 import contextlib
+import dataclasses
 import functools
 import math
 import urllib.parse
 from collections.abc import Callable, Generator
 from types import EllipsisType
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from ._arguments import check_location, check_number, check_seconds, choose_location, gap_query
 from ._deadline import Deadline
@@ -26,7 +27,8 @@ _T = TypeVar("_T")
 _Start = Generator[list[Record] | None, None, None]  # yields None once a tail has started, and then its batches
 
 
-class _TailOptions(NamedTuple):
+@dataclasses.dataclass
+class _TailOptions:
     """The checked arguments of tail(). `to` is None for the end, and `query` is from gap_query()."""
 
     start: int | str
@@ -202,14 +204,15 @@ class ReadMethods:
             except Refused as refusal:
                 if refusal.code != "no_topic" or not options.follow or not is_name(topic):
                     raise
-                options = options._replace(start=1, last=None)  # All records of the topic will be newer than this call.
+                # All records of the topic will be newer than this call.
+                options = dataclasses.replace(options, start=1, last=None)
             yield None
 
         if not located and options.follow and is_name(topic):
             to_time = options.to if isinstance(options.to, str) else None
             if not (created := self._wait_for_topic(str(topic), options.timeout, to_time)):
                 return topic, 1, 0
-            options = options._replace(topic=created)
+            options = dataclasses.replace(options, topic=created)
         topic, number, newest = located or self._locate_start(options)
 
         stop = options.to if isinstance(options.to, int) else math.inf

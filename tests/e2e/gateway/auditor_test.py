@@ -46,7 +46,8 @@ class Forger(Forwarder):
         self.end_headers()
         first, last = int(parameters["from"]), int(parameters.get("to", len(records)))
         items = [encode_record(to_record(record)) for record in records if first <= record["position"] <= last]
-        self.wfile.write(b"".join([encode_notice(next=first, last=last), *items, encode_notice(end=True, complete=True)]))
+        items = [encode_notice(next=first, last=last), *items, encode_notice(end=True, complete=True)]
+        self.wfile.write(b"".join(items))
 
 
 class Auditor(unittest.TestCase):

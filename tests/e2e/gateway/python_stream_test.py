@@ -3,6 +3,7 @@ lost, repeated or delayed if a read or a connection ends at an unusual byte. No 
 
 import asyncio
 import dataclasses
+import functools
 import http.client
 import io
 import types
@@ -90,7 +91,7 @@ class Streams(unittest.TestCase):
 
     def test_a_later_stream_keeps_what_the_first_one_has_selected(self):
         """Otherwise a tail could continue in a newer topic, miss a deletion, or move its end."""
-        def respond_partly(query):
+        def respond_partly(notice, query):
             queries.append(query)
             whole = encode_response({"from": 1, "to": 2}, **notice)
             return [whole[:whole.index(ITEMS[1])]]
@@ -103,7 +104,7 @@ class Streams(unittest.TestCase):
                 ({"start": 1, "to": "-1h", "follow": True}, {"to_ms": 1500},
                  {"allow_gaps": "false", "from": "1", "to": "@1970-01-01T00:00:01.500+00:00"})):
             queries = []
-            self.responses[:] = respond_partly, respond_partly
+            self.responses[:] = [functools.partial(respond_partly, notice)] * 2
             with self.assertRaises(IndexError):  # There is no third response.
                 list(self.log.tail(**options))
             self.assertEqual(queries[1], {"format": "packed", "follow": "true", **expected})
