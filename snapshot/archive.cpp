@@ -234,16 +234,22 @@ Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
             return error(Errc::damaged,
                          fmt::format("cannot archive entry {}: {}", header->index, text_of(entry_error)));
 
+        // A frame that is large enough ends before another topic, whose reader would have to decode all of it.
+        const uint64_t earlier_bytes = cursor.offset() - cursor.entry().size() - framed_bytes;
+        const bool changes_topic = header->kind == EntryKind::batch && frame_topic_ && *frame_topic_ != header->topic;
+        if (changes_topic && frame_.size() + earlier_bytes >= kMixedFrameContentBytes) {
+            TRY_VOID(write_frame(file, entries.subspan(framed_bytes, earlier_bytes)));
+            framed_bytes += earlier_bytes;
+        } else if (changes_topic) {
+            frame_target_bytes_ = kMixedFrameContentBytes;
+        }
+        if (header->kind == EntryKind::batch) frame_topic_ = header->topic;
+
         // A frame consists of the entries left over from earlier calls, in frame_, and the entries of this call that no
         // frame has yet. It is written as soon as it reaches the target size.
         const uint64_t unframed_bytes = cursor.offset() - framed_bytes;
         if (frame_.empty() && unframed_bytes == cursor.entry().size()) frame_before_ = end_;
         end_ = point_after(*header);
-        if (header->kind == EntryKind::batch) {
-            if (frame_topic_ && *frame_topic_ != header->topic) frame_target_bytes_ = kMixedFrameContentBytes;
-            frame_topic_ = header->topic;
-        }
-
         if (frame_.size() + unframed_bytes < frame_target_bytes_) continue;
         TRY_VOID(write_frame(file, entries.subspan(framed_bytes, unframed_bytes)));
         framed_bytes = cursor.offset();

@@ -215,8 +215,12 @@ void PatternTail::find_ranges(uint64_t& budget) {
 /// dead, because add_batch() has to see those. A topic that is created later has no batch among these entries.
 void PatternTail::list_topics(uint64_t& budget) {
     std::vector<TopicId> topics;
+    Index last{};
     const uint64_t work = state_.topics().visit(pattern_.literal(), [&](const state::NamedTopic& topic) {
-        if (topic.record.last_index >= next_ && pattern_.covers(topic.name)) topics.push_back(topic.record.id);
+        if (topic.record.last_index >= next_ && pattern_.covers(topic.name)) {
+            topics.push_back(topic.record.id);
+            last = std::max(last, topic.record.last_index);
+        }
     });
     budget -= std::min(budget, work * kBudgetPerWork);
 
@@ -224,9 +228,11 @@ void PatternTail::list_topics(uint64_t& budget) {
         scan_upto_ = state_.applied();
         return;
     }
+
+    // The files after the last batch are not searched, because the next list is empty.
     std::ranges::sort(topics);
     topics_ = std::move(topics);
-    listed_upto_ = state_.applied();
+    listed_upto_ = topics_.empty() ? state_.applied() : std::min(last, state_.applied());
 }
 
 void PatternTail::search(std::function<void()> on_done) {

@@ -135,6 +135,18 @@ TEST_F(TopicArchive, OnlyFramesWithSeveralTopicsAreSmall) {
     }
 }
 
+TEST_F(TopicArchive, LargeFrameEndsBeforeAnotherTopic) {
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, LogTime{1000}});
+    for (const uint64_t topic : {1, 1, 2, 1}) {
+        log.topic = TopicId{topic};
+        log.add_batch({std::string(topic == 1 ? kMixedFrameContentBytes : 1, 'x')}, Term{2}, 1001);
+    }
+    ArchiveReader reader = ArchiveReader::open(files, path(write(log))).value();
+    EXPECT_TRUE(reader.verify());
+    ASSERT_EQ(reader.frames().size(), 2u);
+    EXPECT_EQ(reader.frames()[1].before.index, Index{1002});
+}
+
 TEST_F(TopicArchive, DetectsEveryBitFlipInRowsAndIndex) {
     const std::string name = write(golden_log()).name(), original = files.content("/s/" + name);
     for (size_t bit = archive_header_of(original).frames_bytes * 8; bit < original.size() * 8; ++bit) {
