@@ -270,8 +270,8 @@ Instant FileFetcher::deadline() const {
 }
 
 void FileFetcher::tick(Instant now) {
-    if (const std::optional<io::Frame> response = std::exchange(early_response_, std::nullopt))
-        return on_frame(conn_, *response);
+    const std::optional<io::Frame> response = std::exchange(early_response_, std::nullopt);
+    if (response) return on_frame(conn_, *response);
 
     const bool is_waiting = conn_ != io::kNoConn && (!connected_ || !requests_.empty());
     if (is_waiting && now >= last_progress_at_ + context_.progress_timeout())
