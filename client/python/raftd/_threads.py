@@ -7,6 +7,7 @@ import asyncio
 import collections
 import concurrent.futures
 import contextlib
+import functools
 import itertools
 import os
 import queue
@@ -17,12 +18,16 @@ from typing import Any, Generic, TypeVar
 
 _T = TypeVar("_T")
 _Job = tuple[concurrent.futures.Future[Any], Callable[..., Any], tuple[Any, ...]]
+_get_condition = functools.lru_cache(256)(threading.Condition)  # Creating one for each append would be slow.
 
 
 def is_held(lock: "threading.RLock") -> bool:
     """Returns True if this thread holds `lock`. An interrupt could leave a separate record of the owner wrong."""
-    # threading.Condition relies on the same method, but creating one would slow down each append.
-    return bool(lock._is_owned())  # type: ignore[attr-defined]
+    try:
+        _get_condition(lock).notify(0)
+    except RuntimeError:
+        return False
+    return True
 
 
 def wake_tasks(waiters: Iterable[asyncio.Future[None]]) -> None:
