@@ -273,7 +273,8 @@ bool PatternTail::filter(const LogPoint& before, const std::vector<Slice>& entri
     for (const Slice& slice : entries)
         for (EntryCursor cursor(slice.view()); const EntryHeader* header = cursor.next();) {
             if (!add_batch(*header, previous_chain, cursor.entry(), frame)) return false;
-            examined_bytes_ += cursor.entry().size();
+            // The ranges from the index tell nothing about how much of the log matches.
+            if (is_scanning_) examined_bytes_ += cursor.entry().size();
             advance(point_after(*header));
             previous_chain = header->chain;
             next_ = Index{header->index} + 1;
@@ -311,7 +312,7 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
     frame.topics.push_back(header.topic);
     frame.batches.push_back(entry);
     frame.bytes += entry.size();
-    matched_bytes_ += entry.size();
+    if (is_scanning_) matched_bytes_ += entry.size();
     is_start_open_ = false;
     return true;
 }
