@@ -12,9 +12,8 @@ Log is the blocking client, and AsyncLog is its counterpart for asyncio. docs/gu
 
 from ._async_log import AsyncLog
 from ._log import Log
-from ._types import (NO_TOPIC, Checkpoint, CheckpointData, Committed, Cursor, Erased, Error, NewRecord, Record,
-                     Refused, Remnant, Retention, RetentionRule, Topic, TopicPolicy, Trimmed, Unknown)
+from ._types import (Checkpoint, CheckpointData, Committed, Cursor, Erased, Error, NewRecord, Record, Refused, Remnant,
+                     Retention, RetentionRule, Topic, TopicPolicy, Trimmed, Unknown)
 
-__all__ = ["NO_TOPIC", "AsyncLog", "Checkpoint", "CheckpointData", "Committed", "Cursor", "Erased", "Error", "Log",
-           "NewRecord", "Record", "Refused", "Remnant", "Retention", "RetentionRule", "Topic", "TopicPolicy", "Trimmed",
-           "Unknown"]
+__all__ = ["AsyncLog", "Checkpoint", "CheckpointData", "Committed", "Cursor", "Erased", "Error", "Log", "NewRecord",
+           "Record", "Refused", "Remnant", "Retention", "RetentionRule", "Topic", "TopicPolicy", "Trimmed", "Unknown"]

@@ -13,8 +13,8 @@ from ._calls import ALONE, Call, attempt, is_progress, make_timeout_error
 from ._http import PAUSE_MIN_S
 from ._producer import PLAIN_TYPES, encode_records, select_records, to_bytes
 from ._responses import TEMPORARY_CODES, is_temporary
-from ._topics import name_of, parse_topic_argument
-from ._types import NO_TOPIC, Committed, NewRecord, Record, Refused, Unknown
+from ._topics import name_of
+from ._types import Committed, NewRecord, Record, Refused, Unknown
 
 COMBINED_BYTES_MAX = 64 << 10  # as in the C++ client
 # These refusals are not caused by any of the records, and would go unreported if a second attempt succeeded.
@@ -28,9 +28,8 @@ class Append(Call):
     offset = 0  # the number of records that precede this append in its batch
     uses = None  # the result of collect_uses(), if the append involves several topics
 
-    def __init__(self, *records, expect_lsn=None, topic=NO_TOPIC, expect_position=None, expect=None, key=None,
-                 headers=(), is_tombstone=False):
-        topic = parse_topic_argument(topic)
+    def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, expect=None, key=None, headers=(),
+                 is_tombstone=False):
         if len(records) == 1 and isinstance(records[0], (list, tuple)):
             records = records[0]
         if key is not None or headers or is_tombstone:

@@ -19,8 +19,7 @@ from ._log import Log
 from ._producer import keep_unknown
 from ._tails import TURN_S, AsyncTail
 from ._threads import Completion, Threads, wake_tasks
-from ._topics import TopicArgument, parse_topic_argument
-from ._types import NO_TOPIC, Erased, Record
+from ._types import Erased, Record, Topic
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -193,22 +192,22 @@ class AsyncLog:
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
-             topic: TopicArgument = NO_TOPIC, allow_gaps: bool = False) -> AsyncGenerator[Record, None]:
+             topic: str | Topic | None = None, allow_gaps: bool = False) -> AsyncGenerator[Record, None]:
         """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors.
 
         This call does not block. A start such as `end` is determined in the background, at once, and before any later
         append of this AsyncLog. An append by another client at the same moment may precede the start.
         """
-        scope, resources = parse_topic_argument(topic), contextlib.ExitStack()
+        resources = contextlib.ExitStack()
         reader, thread = resources.enter_context(self._open_reader())
-        tail = AsyncTail(lambda: reader._tail_batches(start, follow, last, to, timeout, scope, allow_gaps),
+        tail = AsyncTail(lambda: reader._tail_batches(start, follow, last, to, timeout, topic, allow_gaps),
                          thread, resources.close, reader._state, follow)
         self._starts[tail.started] = os.getpid()
         tail.started.add_done_callback(self._starts.pop)
         return tail
 
     async def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                      skip_trimmed: bool = False, topic: TopicArgument = NO_TOPIC, allow_gaps: bool = False) -> None:
+                      skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False) -> None:
         """Calls `handler` for each record at least once. Log.consume() describes the arguments and errors.
 
         The handler runs in the calling task, and its result is awaited if it is awaitable. If the task is canceled,

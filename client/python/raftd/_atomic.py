@@ -8,7 +8,7 @@ import json
 from collections.abc import Mapping
 
 from ._arguments import check_number, check_topic_name
-from ._topics import parse_topic_argument, topic_query
+from ._topics import topic_query
 from ._types import NewRecord
 
 
@@ -22,7 +22,7 @@ class TopicUse:
 
 
 def has_own_topic(record):
-    return isinstance(record, NewRecord) and parse_topic_argument(record.topic) is not None
+    return isinstance(record, NewRecord) and record.topic is not None
 
 
 def _add_use(uses, topic):

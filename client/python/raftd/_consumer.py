@@ -11,7 +11,7 @@ import types
 from ._arguments import gap_query
 from ._deadline import Deadline
 from ._topics import Pattern, is_name, is_pattern, key_of, position_of, topic_query, unit_of
-from ._types import NO_TOPIC, Error, Refused
+from ._types import Error, Refused
 
 # A busy consumer processes records for _WORK_PER_COMMIT times as long as its last commit took, within these limits.
 # Commits therefore take a small part of its time even on a slow link.
@@ -80,7 +80,7 @@ class Consumer:
         last = self._find_last()
 
         # Continue at the cursor. The cursor of a pattern also stores which losses its consumer has accepted.
-        info = self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic or NO_TOPIC))
+        info = self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic))
         if is_pattern(self._topic):
             self._topic = Pattern(self._topic, info.accepted_loss, info.as_of) if info else Pattern(self._topic)
         elif info and is_pattern(info.topic):
@@ -202,7 +202,7 @@ class Consumer:
             self._unconfirmed.clear()
 
     def _read_cursor(self, last_deadline):
-        topic = self._topic.name if is_pattern(self._topic) else self._topic or NO_TOPIC
+        topic = self._topic.name if is_pattern(self._topic) else self._topic
         if not last_deadline:
             return self._log.cursor(self._name, topic=topic)
 

@@ -24,9 +24,8 @@ from ._reads import ReadMethods
 from ._responses import refusal_from, settle
 from ._retention import RetentionMethods
 from ._threads import is_held
-from ._topics import (Pattern, TopicArgument, TopicIds, is_name, is_pattern, key_of, name_of, parse_topic_argument,
-                      position_of, topic_path, topic_query)
-from ._types import NO_TOPIC, Committed, Cursor, Data, Headers, NewRecord, Record, Refused, Topic, Unknown
+from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, name_of, position_of, topic_path, topic_query
+from ._types import Committed, Cursor, Data, Headers, NewRecord, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
 _RESUME_HINT = "for several topics, give each NewRecord its topic, or skip as many records as take_over() returns"
@@ -207,7 +206,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     # Appending
 
     def append(self, *records: Data | Record | NewRecord | Sequence[Data | Record | NewRecord],
-               expect_lsn: int | None = None, topic: TopicArgument = NO_TOPIC, expect_position: int | None = None,
+               expect_lsn: int | None = None, topic: str | Topic | None = None, expect_position: int | None = None,
                expect: Mapping[str, int] | Mapping[Topic, int] | Mapping[str | Topic, int] | None = None,
                key: Data | None = None, headers: Headers = (), is_tombstone: bool = False) -> Committed:
         """Appends records atomically and exactly once, and returns their position in the log.
@@ -269,7 +268,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         if not self._name:
             raise ValueError("this method requires a named producer; create the Log with producer=NAME")
 
-    def resume(self, records: Iterable[_DataT], *, topic: TopicArgument = NO_TOPIC) -> Iterator[_DataT]:
+    def resume(self, records: Iterable[_DataT], *, topic: str | Topic | None = None) -> Iterator[_DataT]:
         """Skips the records that were committed under the producer's name, and returns an iterator over the rest.
 
         Like take_over(), this method fences all other writers that use the name. It compares the latest batches with
@@ -286,7 +285,6 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             return producer, state, [batch for batch in found["batches"] if batch["sequence"] <= state["last_sequence"]]
 
         self._check_named()
-        topic = parse_topic_argument(topic)
         if is_pattern(topic):
             raise ValueError(f"resume() does not accept a pattern; {_RESUME_HINT}")
 
@@ -390,7 +388,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     # Consumers and their cursors
 
     def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                skip_trimmed: bool = False, topic: TopicArgument = NO_TOPIC, allow_gaps: bool = False) -> None:
+                skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False) -> None:
         """Calls `handler` for each record in order, at least once, and stores the progress in a cursor.
 
         The cursor moves only past records for which `handler` has returned. It is updated about every 100 ms (at least
@@ -440,18 +438,16 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
 
     def _create_consumer(self, cursor, handler, follow, skip_trimmed, topic, allow_gaps):
         check_text("the cursor name", cursor)
-        topic = parse_topic_argument(topic)
         topic_query(topic)  # checks the argument
         if not callable(handler):
             raise TypeError(f"handler must be callable, got {type(handler).__name__}")
         return Consumer(self, cursor, follow, skip_trimmed, topic, allow_gaps)
 
-    def cursors(self, *, topic: TopicArgument = NO_TOPIC) -> dict[str, int]:
+    def cursors(self, *, topic: str | Topic | None = None) -> dict[str, int]:
         """Returns the LSN of each cursor that has no topic, or the position of each cursor of `topic`, by name.
 
         In the name of a cursor, a byte that is not UTF-8 is a surrogate, as with the error handler `surrogateescape`.
         """
-        topic = parse_topic_argument(topic)
         query = topic_query(topic)
         return {_cursor_name(cursor): cursor[key_of(topic)] for cursor in self._list_cursors(query)
                 if cursor.get("topic") == name_of(query.get("topic"))}
@@ -465,16 +461,16 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             cursors += page["cursors"]
         return cursors
 
-    def cursor(self, name: str, *, topic: TopicArgument = NO_TOPIC) -> int | None:
+    def cursor(self, name: str, *, topic: str | Topic | None = None) -> int | None:
         """Returns the LSN or position of the consumer's next record, or None if there is no such cursor."""
         info = self.cursor_info(name, topic=topic)
-        return position_of(info, parse_topic_argument(topic)) if info else None
+        return position_of(info, topic) if info else None
 
-    def cursor_info(self, name: str, *, topic: TopicArgument = NO_TOPIC) -> Cursor | None:
+    def cursor_info(self, name: str, *, topic: str | Topic | None = None) -> Cursor | None:
         """Returns the position and lag of a cursor, or None if there is no such cursor."""
         check_text("the cursor name", name)
         try:
-            found = self._get(_cursor_path(name), topic_query(parse_topic_argument(topic)))
+            found = self._get(_cursor_path(name), topic_query(topic))
         except Refused as refusal:
             if refusal.code == "not_found":
                 return None
@@ -483,7 +479,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
                                              "position", "accepted_loss", "as_of")))
 
     def set_cursor(self, name: str, at: int | str | None = None, advance: bool = False, hold: bool | None = None, *,
-                   expect_lsn: int | None = None, topic: TopicArgument = NO_TOPIC,
+                   expect_lsn: int | None = None, topic: str | Topic | None = None,
                    expect_position: int | None = None, lsn: int | None = None) -> None:
         """Creates the cursor `name` or moves it to the location `at`, the next record to read.
 
@@ -492,8 +488,8 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
 
         Args:
             advance: If True, the cursor never moves back and keeps its current hold.
-            hold: If True, the cluster keeps all records from `at` on, so the log must have no gaps among them.
-                False releases a hold. By default, a hold moves with the cursor and keeps its limit.
+            hold: If True, the cluster keeps all records from `at` on, and `first` is the LSN from which the log has no
+                gaps. False releases a hold. By default, a hold moves with the cursor and keeps its limit.
             expect_lsn: If set, the change succeeds only if the cursor is at this LSN (compare-and-set). With 0, the
                 change succeeds only if the cursor does not exist.
             topic: If set, the cursor belongs to this topic, and cannot have a hold. A trimmed position is accepted,
@@ -505,7 +501,6 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             Refused: The cursor was not changed. The code is `condition_failed` if the cursor was not where expected.
             Error: With the code `unknown_outcome` if the change may have taken effect.
         """
-        topic = parse_topic_argument(topic)
         at = choose_location(at, lsn, topic)
         if advance and hold is not None:
             raise ValueError(f"advance=True leaves the hold unchanged, so it cannot be combined with hold={hold}")
@@ -518,10 +513,9 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         if hold is not None:
             query["hold"] = "true" if hold else "false"
 
-        # All attempts must set the same position in the same topic. Only a gateway can tell where a hold may start.
-        if isinstance(at, str) and not (hold and at == "first"):
+        if isinstance(at, str):  # All attempts must set the same position in the same topic.
             topic, number, newest = self._create_locator().locate(at, topic)
-            at = number or newest + 1
+            at = self._get("/v1/retention")["gapless_lsn"] if hold and at == "first" else number or newest + 1
             if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
                 topic = Pattern(topic.name, topic.accepted_loss)
         elif is_name(topic):
@@ -530,14 +524,13 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         self._change_cursor(self._get_producer().gateways, "PUT", name,
                             {key_of(topic): at, **query, **topic_query(topic)})
 
-    def delete_cursor(self, name: str, *, topic: TopicArgument = NO_TOPIC) -> None:
+    def delete_cursor(self, name: str, *, topic: str | Topic | None = None) -> None:
         """Deletes a cursor.
 
         Raises:
             Refused: The cursor was not deleted. The code is `not_found` if the cursor does not exist.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
-        topic = parse_topic_argument(topic)
         if is_name(topic):  # With the ID, a retry cannot delete the cursor of a newer topic.
             topic = self._create_locator().find_last(topic)[0]
         self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(topic))

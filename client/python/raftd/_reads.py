@@ -20,8 +20,8 @@ from ._reader import Reader, make_read_timeout
 from ._responses import TEMPORARY_CODES
 from ._stream import read_items, stream
 from ._tails import Batches, Tail
-from ._topics import AnyTopic, TopicArgument, TopicIds, is_name, is_pattern, parse_topic_argument, topic_query
-from ._types import NO_TOPIC, Error, Record, Refused, Topic
+from ._topics import AnyTopic, TopicIds, is_name, is_pattern, topic_query
+from ._types import Error, Record, Refused, Topic
 
 _T = TypeVar("_T")
 _Start = Generator[list[Record] | None, None, None]  # yields None once a tail has started, and then its batches
@@ -66,27 +66,26 @@ class ReadMethods:
     _get: Callable[..., Any]
     _get_producer: Callable[..., Any]
 
-    def get(self, at: int | str | None = None, *, topic: TopicArgument = NO_TOPIC, lsn: int | None = None) -> Record:
+    def get(self, at: int | str | None = None, *, topic: str | Topic | None = None, lsn: int | None = None) -> Record:
         """Returns the record at the location `at`, or the last one for `end`. Without a topic, `lsn` can replace `at`.
 
         Raises:
             Refused: With the code `trimmed` if the record was trimmed or is in a gap of the log, `beyond_end` if it
                 does not exist yet, or `not_found` if compaction has removed it from `topic`.
         """
-        scope = parse_topic_argument(topic)
-        at, query = choose_location(at, lsn, scope), topic_query(scope)
+        at, query = choose_location(at, lsn, topic), topic_query(topic)
         path = f"/v1/records/{at if isinstance(at, int) else urllib.parse.quote(str(at), safe='')}"
         read = functools.partial(read_items, self._get_gateways(), query)
         notice, records, _ = self._get(path, {"format": "packed", **query}, read=read)["items"]
 
-        if scope is not None:
+        if topic is not None:
             self._topic_ids.remember(query["topic"], notice["topic_id"])
         record: Record = records[0]
         return record
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
-             topic: TopicArgument = NO_TOPIC, allow_gaps: bool = False) -> Generator[Record, None, None]:
+             topic: str | Topic | None = None, allow_gaps: bool = False) -> Generator[Record, None, None]:
         """Returns an iterator over the records in order, without duplicates, and by default without gaps.
 
         If the start is `end`, a relative time or `last`, this call determines it, so the tail includes every later
@@ -124,8 +123,7 @@ class ReadMethods:
             ValueError: close() interrupted a tail with `follow=False`.
             RuntimeError: An earlier exception, such as one of these or KeyboardInterrupt, has ended the tail.
         """
-        batches = self._tail_batches(start, follow, last, to, timeout, parse_topic_argument(topic), allow_gaps)
-        return Tail(batches, self._state, follow)
+        return Tail(self._tail_batches(start, follow, last, to, timeout, topic, allow_gaps), self._state, follow)
 
     def _tail_batches(self, start: int | str | EllipsisType, follow: bool, last: int | None, to: int | str | None,
                       timeout: float | None, topic: AnyTopic, allow_gaps: bool) -> Batches:

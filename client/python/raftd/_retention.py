@@ -8,10 +8,11 @@ from typing import Any
 from ._arguments import check_location, check_number, check_text
 from ._deadline import Deadline
 from ._responses import settle
-from ._topics import TopicArgument, is_pattern, parse_rule, parse_topic_argument, topic_query
-from ._types import NO_TOPIC, Erased, Error, Refused, Remnant, Retention, Trimmed
+from ._topics import is_pattern, parse_rule, topic_query
+from ._types import Erased, Error, Refused, Remnant, Retention, Topic, Trimmed
 
 _ERASURE_POLL_S = 0.1
+_ENTIRE_LOG: Any = object()  # None cannot mean this in a deletion, because topic() returns None for a missing topic.
 
 
 def _format_age(age):
@@ -104,7 +105,7 @@ class RetentionMethods:
         """Lets the rules delete records again after the cluster was restored from a backup."""
         self._change_retention("POST", "/v1/retention/resume", {})
 
-    def trim(self, before: int | str, *, topic: TopicArgument = NO_TOPIC) -> Trimmed:
+    def trim(self, before: int | str, *, topic: str | Topic = _ENTIRE_LOG) -> Trimmed:
         """Deletes the records that precede the location `before`.
 
         A trim of the entire log spares the topics that have an age of their own. A trim of `topic` ignores rules and
@@ -117,7 +118,9 @@ class RetentionMethods:
             Error: With the code `held` if the hold of the cursor `details["held_by"]` has stopped the trim. Only the
                 records before `details["first_lsn"]` are deleted.
         """
-        return self._trim(before, parse_topic_argument(topic))
+        if topic is None:
+            raise TypeError("topic is None, so it may not exist; to trim the entire log, omit `topic`")
+        return self._trim(before, None if topic is _ENTIRE_LOG else topic)
 
     def _trim(self, before, topic):
         check_location("before", before)

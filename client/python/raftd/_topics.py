@@ -4,7 +4,7 @@ import collections
 import dataclasses
 import urllib.parse
 
-from ._types import NO_TOPIC, NoTopic, Refused, RetentionRule, Topic, TopicPolicy
+from ._types import Refused, RetentionRule, Topic, TopicPolicy
 
 _REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
 
@@ -20,14 +20,6 @@ class Pattern:
 
 
 AnyTopic = str | Topic | Pattern | None
-TopicArgument = str | Topic | NoTopic
-
-
-def parse_topic_argument(topic: TopicArgument | None) -> str | Topic | None:
-    """Returns the optional argument `topic` of a public method in its internal form, in which None means no topic."""
-    if topic is None:
-        raise TypeError("topic is None, so it may not exist; if you mean no topic, omit `topic` or pass raftd.NO_TOPIC")
-    return None if topic is NO_TOPIC else topic
 
 
 def topic_query(topic):

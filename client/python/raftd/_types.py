@@ -2,26 +2,11 @@
 
 import copyreg
 import dataclasses
-import enum
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 Data = bytes | bytearray | memoryview | str
 Headers = Mapping[str, Data | None] | Sequence[tuple[str, Data | None]]
-
-
-class NoTopic(enum.Enum):
-    """The type of NO_TOPIC, which is the default of every optional argument `topic`.
-
-    None is refused there, because Log.topic() returns it for a missing topic."""
-
-    NO_TOPIC = enum.auto()
-
-    def __repr__(self) -> str:
-        return "raftd.NO_TOPIC"
-
-
-NO_TOPIC = NoTopic.NO_TOPIC
 
 
 @dataclasses.dataclass(frozen=True)
@@ -33,14 +18,14 @@ class NewRecord:
         key: The key by which a topic is compacted, or None.
         headers: A mapping, or pairs of name and value if names repeat. A value may be None.
         is_tombstone: Whether the record marks its key as deleted.
-        topic: The record's topic. The default is the topic of the append, if that has one.
+        topic: The record's topic, or None for the topic of the append, if that has one.
     """
 
     data: Data = b""
     key: Data | None = None
     headers: Headers = ()
     is_tombstone: bool = False
-    topic: "str | Topic | NoTopic" = NO_TOPIC
+    topic: "str | Topic | None" = None
 
 
 @dataclasses.dataclass(frozen=True)

@@ -11,8 +11,7 @@ from tests.harness.lossy_proxy import LossyProxy
 
 
 def records(*topics):
-    return [NewRecord(str(number), topic=raftd.NO_TOPIC if topic is None else topic)
-            for number, topic in enumerate(topics)]
+    return [NewRecord(str(number), topic=topic) for number, topic in enumerate(topics)]
 
 
 class Atomic(OneMember):

@@ -6,7 +6,6 @@ import concurrent.futures
 import contextlib
 import datetime
 import functools
-import inspect
 import queue
 import signal
 import sys
@@ -19,7 +18,6 @@ from client.python import raftd
 from tests.e2e.gateway.python_test import OneMember
 from tests.harness.cluster import main, until
 from tests.harness.lossy_proxy import LossyProxy
-from tests.harness.tiers import long_tier
 
 
 def positions(records):
@@ -77,29 +75,6 @@ class Topics(OneMember):
             self.assert_refused("no_topic", call)
         self.assertIsNone(log.topic("list/0"))
         self.assert_refused("bad_input", log.append, "x", topic="no spaces")
-
-    @long_tier
-    def test_a_missing_topic_never_selects_the_entire_log(self):
-        async def call_async(name, *arguments, **options):
-            async with raftd.AsyncLog(self.url) as async_log:
-                await getattr(async_log, name)(*arguments, **options)
-
-        log = self.log(producer="missing")
-        missing = log.topic("misspelled")
-        calls = {"append": ["x"], "resume": [[]], "get": [1], "tail": [], "consume": ["c", print], "cursors": [],
-                 "cursor": ["c"], "cursor_info": ["c"], "set_cursor": ["c", 1], "delete_cursor": ["c"], "trim": [1]}
-        self.assertRaisesRegex(TypeError, "omit `topic`", log.append, raftd.NewRecord("x", topic=missing))
-
-        # A new method with an optional topic must be added to the calls.
-        for name, method in inspect.getmembers(raftd.Log, inspect.isfunction):
-            topic = inspect.signature(method).parameters.get("topic")
-            if name.startswith("_") or not topic or topic.default is topic.empty:
-                continue
-            with self.subTest(name), self.assertRaisesRegex(TypeError, "omit `topic`"):
-                method(log, *calls[name], topic=missing)
-            if hasattr(raftd.AsyncLog, name):
-                with self.subTest(name), self.assertRaisesRegex(TypeError, "omit `topic`"):
-                    asyncio.run(call_async(name, *calls[name], topic=missing))
 
     def test_invalid_arguments_send_no_request(self):
         log = self.log("http://127.0.0.1:1", timeout=0.1)
@@ -213,7 +188,7 @@ class Topics(OneMember):
         log.append("a", "b", topic="imported")
         log.create_topic("different")
         self.assertEqual(list(log.resume("abc", topic="imported")), ["c"])
-        for topic in (raftd.NO_TOPIC, "different"):
+        for topic in (None, "different"):
             self.assertIn("the topic", str(self.assert_refused("different_input", log.resume, "abc", topic=topic)))
         self.assertRaisesRegex(ValueError, "take_over", log.resume, "abc", topic="import*")
         self.assert_refused("no_topic", log.resume, "abc", topic="misspelled")
