@@ -216,7 +216,10 @@ TEST_F(SimGatewayTopics, AnUploadToManyTopicsEndsAtTheFirstRecordForADeletedOne)
     EXPECT_EQ(committed % kTopics, 70);
     std::string log = other.get("/v1/records?format=lines&from=1").body;
     log.erase(log.find("new\n"), 4);
-    EXPECT_TRUE(log == counted_lines(committed));
+    std::string expected;  // a read omits the records of the deleted topic
+    for (int i = 0; i < committed; ++i) expected += i % kTopics == 70 ? "" : std::to_string(i) + "\n";
+    EXPECT_EQ(log, expected);
+    EXPECT_EQ(raw(cluster.checker().committed_lsn_end()), static_cast<uint64_t>(committed) + 2);
     EXPECT_EQ(other.get("/v1/records?format=lines&topic=t70").body, "new\n");
 }
 
