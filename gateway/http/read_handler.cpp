@@ -405,7 +405,9 @@ private:
             options.linearizable = query_.tail.linearizable;
             options.omits_deleted = query_.tail.omits_deleted && has_gaps_;
             if (has_gaps_ && last_ != kNoLast) options.to = last_;
-            if (!has_gaps_ && query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
+            // The end of a tail with a time ends the response, so a gap that appears later must not end that tail.
+            const bool ends_at_time = query_.tail.follow && query_.to_ms != kUnbounded;
+            if (!has_gaps_ && query_.count != kUnbounded && !ends_at_time) options.to = next_ + (query_.count - 1);
         }
 
         if (query_.tail.follow) options.to_ms = query_.to_ms;
