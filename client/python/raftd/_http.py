@@ -39,14 +39,14 @@ class _NoResponse(Exception):
     def __init__(self, why: Exception, address: str, was_sent: bool):
         super().__init__(f"{address}: {str(why) or type(why).__name__}")
         self.was_sent = was_sent  # The request may have reached a gateway.
-        self._cause = why.__cause__
+        self.cause = why.__cause__
 
     def raise_if_permanent(self):
         """Raises Refused if retrying cannot help."""
-        if isinstance(self._cause, ssl.SSLCertVerificationError):
+        if isinstance(self.cause, ssl.SSLCertVerificationError):
             raise Refused("untrusted", f"the gateway is not trusted: {self}",
                           "pass the cluster's clients-ca.pem or ca.crt as ca")
-        if getattr(self._cause, "reason", None) == "WRONG_VERSION_NUMBER":
+        if getattr(self.cause, "reason", None) == "WRONG_VERSION_NUMBER":
             raise Refused("bad_input", "the gateway does not use TLS", "use http:// instead of https://")
 
 

@@ -15,7 +15,7 @@ from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways, _NoResponse
 from ._responses import Document
 from ._stream import stream
 from ._topics import AnyTopic, Pattern, TopicIds, is_pattern, key_of, name_of, topic_query
-from ._types import ReadTimeout, Record, Topic
+from ._types import Error, ReadTimeout, Record, Topic
 
 _EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 
@@ -23,10 +23,15 @@ _EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 Progress = list[Record] | int | Document
 
 
-def make_read_timeout(follow: bool, timeout: float, cause: object = None) -> TimeoutError:
-    """Returns the exception for a reader that has waited too long. Without `follow`, the cause is an outage."""
+def make_read_timeout(follow: bool, timeout: float, cause: Exception | None = None) -> TimeoutError:
+    """Returns the exception for a reader that has waited too long. Without `follow`, the cause is an outage or a
+    quota."""
     message = f"no record arrived within {timeout} s" + (f": {cause}" if cause else "")
-    return TimeoutError(message) if follow else ReadTimeout(message)
+    if follow:
+        return TimeoutError(message)
+    if isinstance(cause, Error) and cause.code == "busy":
+        return ReadTimeout("busy", message)
+    return ReadTimeout("unavailable", message, "the gateways may be down, or the cluster may have no quorum")
 
 
 class Reader:
@@ -55,7 +60,8 @@ class Reader:
         read of the entire log returns no record that was deleted before the read. Can be called again once it ends."""
         self._query, self.stop, self._has_notice, self._has_ended = query, stop, False, False
         self._next = query["from"] if isinstance(query.get("from"), int) else 0
-        pause, deadline, cause = PAUSE_MIN_S, Deadline(self._timeout), None
+        pause, deadline = PAUSE_MIN_S, Deadline(self._timeout)
+        cause: Exception | None = None
 
         while self._next <= self.stop and not self._has_ended:
             gateways, pid = self._get_gateways(), os.getpid()
@@ -77,7 +83,9 @@ class Reader:
                             break
             except _NoResponse as reason:
                 if self._next <= self.stop:
-                    cause = str(reason)
+                    # An attempt that the deadline has cut short says less than the one before it.
+                    if cause is None or deadline.get_left() > 0:
+                        cause = reason.cause if isinstance(reason.cause, Error) else reason
                     gateways.sleep(min(pause, deadline.get_left()))
                     pause = min(pause * 2, PAUSE_MAX_S)
 

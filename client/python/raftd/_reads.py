@@ -118,8 +118,8 @@ class ReadMethods:
         Raises:
             Refused: The next record was trimmed or is in a gap, `start` is after the log's next LSN and `follow` is
                 False, the topic was deleted, or the cluster was restored from a backup.
-            TimeoutError: No record arrived within `timeout`. If `follow` is False, the cause is an outage, and the
-                exception is also a Refused with the code `unavailable`.
+            TimeoutError: No record arrived within `timeout`. If `follow` is False, the exception is also a Refused
+                with the code `unavailable` for an outage, or `busy` for a quota.
             ValueError: close() interrupted a tail with `follow=False`.
             RuntimeError: An earlier exception, such as one of these or KeyboardInterrupt, has ended the tail.
         """

@@ -5,11 +5,14 @@ whether to repeat the request."""
 
 import http.client
 import json
+import re
 from typing import Any
 
 from ._types import Error, Refused
 
 TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "disk_failed", "unknown_outcome")
+# The caller chooses neither the names of parameters nor the format, so only an older gateway refuses them.
+_is_from_older_gateway = re.compile(r"\S+ \S+ has no parameter |invalid value `\w+` for `format`").match
 
 Document = dict[str, Any]
 
@@ -61,6 +64,8 @@ def refusal_from(document: Document) -> Refused:
     about = dict(document["error"])
     if "gap_lsn" in about:  # The gateway's hint cannot name the argument.
         about["hint"] = "pass allow_gaps=True to tail() or consume() to skip deleted records"
+    if _is_from_older_gateway(about["message"]):
+        about["hint"] = "the gateway is older than this library; upgrade the gateways first"
     return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
 
 

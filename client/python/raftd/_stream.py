@@ -82,7 +82,7 @@ def _read_refusal(response: http.client.HTTPResponse) -> Refused | None:
 
     refusal = refusal_from(read_document(response))
     if is_temporary(response.status):
-        raise http.client.HTTPException(str(refusal))
+        raise http.client.HTTPException(str(refusal)) from refusal
     return refusal
 
 

@@ -293,9 +293,6 @@ class Refused(Error):
 class ReadTimeout(Refused, TimeoutError):
     """A read did not receive a record that exists. Programs catch this as one of its base classes."""
 
-    def __init__(self, message: str):
-        super().__init__("unavailable", message, "the gateways may be down, or the cluster may have no quorum")
-
 
 class Unknown(Error):
     """The append may have been committed, or may be committed later. Log.resolve() finds out.

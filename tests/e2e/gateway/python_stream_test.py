@@ -6,6 +6,8 @@ import dataclasses
 import functools
 import http.client
 import io
+import json
+import time
 import types
 import unittest
 import unittest.mock
@@ -40,6 +42,12 @@ WHOLE = encode_response({"from": 1})
 
 def respond(query):
     return [encode_response(query)]
+
+
+def refuse(status, code, message):
+    """Returns a function like respond() for an error response."""
+    body = json.dumps({"schema": 1, "error": {"code": code, "message": message}}).encode()
+    return lambda _: [b"HTTP/1.1 %d Error\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body)]
 
 
 class Connection(io.RawIOBase):
@@ -108,6 +116,21 @@ class Streams(unittest.TestCase):
             with self.assertRaises(IndexError):  # There is no third response.
                 list(self.log.tail(**options))
             self.assertEqual(queries[1], {"format": "packed", "follow": "true", **expected})
+
+    def test_a_tail_that_stays_over_its_quota_fails_as_busy(self):
+        busy = refuse(429, "busy", "too many requests")
+        with unittest.mock.patch.multiple(raftd._http.Gateways, _connect=lambda *_: Connection(busy),
+                                          sleep=lambda _, seconds: time.sleep(max(seconds, 0))):
+            for options in {}, {"start": 2, "to": 1}:  # The second range needs a lookup.
+                with self.assertRaises(raftd.Refused) as caught:
+                    list(self.log.tail(timeout=1, **options))
+                self.assertEqual(caught.exception.code, "busy", options)
+
+    def test_a_gateway_without_packed_records_must_be_upgraded(self):
+        for read, message in ((lambda: list(self.log.tail()), "invalid value `packed` for `format`: expected one of"),
+                              (lambda: self.log.get(1), "GET /v1/records/{lsn} has no parameter `format`")):
+            self.responses[:] = [refuse(400, "bad_input", message)]
+            self.assertRaisesRegex(raftd.Refused, "upgrade the gateways", read)
 
     def test_a_record_is_delivered_without_a_further_read(self):
         end = WHOLE.index(ITEMS[1]) + len(ITEMS[1])
