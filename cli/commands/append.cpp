@@ -141,7 +141,8 @@ private:
     }
 
     /// Sends the following records to the topic `name`, or fails the command. Creates a missing topic, so this happens
-    /// only once there is a record to append.
+    /// only once there is a record to append. The topics of later held records are created along with it, and remain
+    /// empty if the command stops before those records.
     void switch_topic(const std::string& name) {
         // A batch belongs to one topic.
         flush_batch();
