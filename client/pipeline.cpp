@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <deque>
-#include <list>
 #include <map>
 
 #include "client/client_impl.h"
@@ -16,25 +15,6 @@ namespace {
 /// Limits the requests or reads in progress, well below the share of one client under the default `tails_max`.
 constexpr size_t kPipelineDepth = 64;
 
-/// Owns the LeaderCall of one request.
-class PipelinedCall {
-public:
-    PipelinedCall(Session& session, size_t index)
-        : session_(session), call_(session.open_leader_call()), index_(index) {}
-    ~PipelinedCall() { session_.close(call_); }
-    PipelinedCall(const PipelinedCall&) = delete;
-    PipelinedCall& operator=(const PipelinedCall&) = delete;
-
-    LeaderCall& call() { return call_; }
-    size_t index() const { return index_; }
-    bool has_response() const { return call_.has_response(); }
-
-private:
-    Session& session_;
-    LeaderCall& call_;
-    const size_t index_;
-};
-
 Error pipeline_canceled_error() { return error(Errc::unavailable, "the request was canceled"); }
 
 }  // namespace
@@ -43,20 +23,27 @@ Result<void> call_leader_for_each(Client& client, std::span<const pb::Request> r
                                   const std::function<void(size_t, const pb::Response&)>& on_response) {
     Client::Impl& impl = *Internals::of(client);
     const auto use = impl.use_check.enter();
-    std::list<PipelinedCall> calls;
-    const auto find_answered = [&] { return std::ranges::find_if(calls, &PipelinedCall::has_response); };
+    const auto close_call = [&](LeaderCall* call) { impl.session.close(*call); };
+    using OwnedCall = std::unique_ptr<LeaderCall, decltype(close_call)>;
+    std::map<size_t, OwnedCall> calls;  // by the index in `requests`
+    const auto find_answered = [&] {
+        return std::ranges::find_if(calls, [](const auto& entry) { return entry.second->has_response(); });
+    };
 
     for (size_t next = 0; next < requests.size() || !calls.empty();) {
-        for (; next < requests.size() && calls.size() < kPipelineDepth; ++next)
-            calls.emplace_back(impl.session, next).call().start(proto::serialize(requests[next]));
+        for (; next < requests.size() && calls.size() < kPipelineDepth; ++next) {
+            OwnedCall call(&impl.session.open_leader_call(), close_call);
+            call->start(proto::serialize(requests[next]));
+            calls.emplace(next, std::move(call));
+        }
 
         impl.wait_for_leader([&] { return find_answered() != calls.end(); });
         const auto answered = find_answered();
-        if (answered == calls.end()) return calls.front().call().give_up();
+        if (answered == calls.end()) return calls.begin()->second->give_up();
 
-        const LeaderResponse response = answered->call().take_response().value();
+        const LeaderResponse response = answered->second->take_response().value();
         if (response.error) return *response.error;
-        on_response(answered->index(), *response.message);
+        on_response(answered->first, *response.message);
         calls.erase(answered);
     }
     return {};

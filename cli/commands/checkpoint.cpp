@@ -4,7 +4,6 @@
 #include <poll.h>
 #include <unistd.h>
 
-#include <bit>
 #include <cerrno>
 #include <cstdio>
 #include <cstdlib>
@@ -20,7 +19,6 @@
 #include "client/checkpoints.h"
 #include "client/operations.h"
 #include "proto/requests.h"
-#include "snapshot/archive.h"
 
 namespace raftd::cli {
 namespace {
@@ -101,7 +99,7 @@ Json checkpoint_to_json(const Checkpoint& checkpoint) {
         .add("name", checkpoint.name)
         .add("upto", raw(checkpoint.upto))
         .add("size", checkpoint.size)
-        .add("sha256", snapshot::to_hex(std::bit_cast<snapshot::ContentHash>(checkpoint.sha256)))
+        .add("sha256", raftd::to_hex(checkpoint.sha256))
         .add("id", checkpoint.id)
         .add("received", checkpoint.received_bytes)
         .add("complete", checkpoint.is_complete)

@@ -15,13 +15,6 @@ namespace {
 /// Members accept a request of 4 KiB from any client and with any settings.
 constexpr size_t kGroupBytesMax = 4000, kNameOverheadBytes = 4;
 
-Result<pb::Topics> query_topics(Client& client, const pb::GetTopics& query) {
-    pb::Request request;
-    *request.mutable_get_topics() = query;
-    TRY(response, client::leader_of(client).call(request.SerializeAsString(), client::Authority::caller));
-    return response.message->topics();
-}
-
 /// Returns a text that sorts after the names of all partitions of `name`, because `;` follows `:`.
 std::string after_partitions(const std::string& name) { return name + ";"; }
 
@@ -31,9 +24,10 @@ Result<ExistingTopics> find_existing_topics(Client& client, const std::vector<st
     ExistingTopics existing;
     if (names.empty()) return existing;
 
-    pb::GetTopics query;
-    for (const std::string& name : names) query.add_names(Scope(name).name());
-    TRY(found, query_topics(client, query));
+    pb::Request request;
+    for (const std::string& name : names) request.mutable_get_topics()->add_names(Scope(name).name());
+    TRY(response, client::leader_of(client).call(request.SerializeAsString(), client::Authority::caller));
+    const pb::Topics& found = response.message->topics();
     for (const pb::TopicInfo& topic : found.topics()) existing.ids[topic.name()] = TopicId{topic.id()};
     existing.is_limited = found.total() == 0;  // such a credential does not learn the number of topics
     return existing;
@@ -47,19 +41,19 @@ Result<std::vector<std::string>> find_with_partitions(Client& client, const std:
     for (const auto& [name, id] : existing.ids) partitions[name][0] = name;
 
     // A page usually covers the partitions of many names. The next page skips ahead to those of the next name.
-    pb::GetTopics query;
-    if (prefixes.size() == 1) query.set_prefix(*prefixes.begin());
+    client::TopicPage next{.prefix = prefixes.size() == 1 ? *prefixes.begin() : ""};
     for (auto prefix = prefixes.begin(); prefix != prefixes.end();) {
-        query.set_after(std::max(query.after(), *prefix));
-        TRY(page, query_topics(client, query));
+        next.after = std::max(next.after, *prefix);
+        TRY(response, client::list_topics(client::leader_of(client), next));
+        const pb::Topics& page = response.message->topics();
         for (const pb::TopicInfo& topic : page.topics()) {
             const auto [base, index] = partition_of(topic.name());
             if (base != topic.name() && prefixes.contains(base + ":")) partitions[base][index] = topic.name();
         }
         if (!page.more() || page.topics().empty()) break;
 
-        query.set_after(page.topics().rbegin()->name());
-        while (prefix != prefixes.end() && *prefix < query.after() && !query.after().starts_with(*prefix)) ++prefix;
+        next.after = page.topics().rbegin()->name();
+        while (prefix != prefixes.end() && *prefix < next.after && !next.after.starts_with(*prefix)) ++prefix;
     }
 
     std::vector<std::string> found;
@@ -70,12 +64,11 @@ Result<std::vector<std::string>> find_with_partitions(Client& client, const std:
 
 Result<void> visit_topics(Client& client, const std::string& prefix,
                           const std::function<void(const std::vector<TopicInfo>&)>& visit) {
-    pb::GetTopics query;
-    query.set_prefix(prefix);
     std::vector<TopicInfo> piece;
     std::string open_until;  // a topic in `piece` may have partitions before this name
-    while (true) {
-        TRY(page, query_topics(client, query));
+    for (client::TopicPage next{.prefix = prefix};; next.after = piece.back().name) {
+        TRY(response, client::list_topics(client::leader_of(client), next));
+        const pb::Topics& page = response.message->topics();
         for (const pb::TopicInfo& info : page.topics()) {
             if (!piece.empty() && info.name() > open_until) {
                 visit(piece);
@@ -85,7 +78,6 @@ Result<void> visit_topics(Client& client, const std::string& prefix,
             if (info.has_partitions()) open_until = std::max(open_until, after_partitions(info.name()));
         }
         if (!page.more() || page.topics().empty()) break;
-        query.set_after(piece.back().name);
     }
 
     if (!piece.empty()) visit(piece);

@@ -135,7 +135,6 @@ Served serve_topic_creation(FiberHandler& handler) {
 
 /// Deletes all partitions of `name` with one command, so that either all of them are deleted or none.
 Served delete_partitions(FiberHandler& handler, const std::string& name) {
-    TRY_VOID(client::check_partitioned_name(name));
     const auto partitions = client::find_partitions(handler, name);
     // The hint would name a similar topic, which the caller may not be allowed to see.
     if (!partitions) return partitions.error().reason == Reason::no_topic ? no_topic_error(name) : partitions.error();

@@ -140,14 +140,8 @@ DescribedConfigs describe_resource(const Exchange& exchange, const DescribeConfi
     return item;
 }
 
-/// What the items of AlterConfigs and IncrementalAlterConfigs have in common.
-struct Alteration {
-    bool only_validates;
-    Unnamed unnamed;
-    Result<ClusterFacts> cluster;
-};
-
-Failure alter_resource(Task& task, const Alteration& alteration, const IncrementalAlterConfigsRequest::Item& resource) {
+Failure alter_resource(Task& task, const IncrementalAlterConfigsRequest::Item& resource, Unnamed unnamed,
+                       bool only_validates, const Result<ClusterFacts>& cluster) {
     if (resource.type != ResourceType::topic && !task.exchange.may(Permission::admin))
         return {ErrorCode::cluster_authorization_failed, "the admin permission is required"};
     if (resource.type != ResourceType::topic)
@@ -155,14 +149,13 @@ Failure alter_resource(Task& task, const Alteration& alteration, const Increment
 
     TRY(listing, find_changeable(task, resource.name));
     const StoredConfig config = listing.config_of(resource.name);
-    if (!alteration.cluster) return admin_failure(alteration.cluster.error());
+    if (!cluster) return admin_failure(cluster.error());
 
     pb::Request request;
     pb::ChangeSettings& change = *request.mutable_change_settings();
     change.set_topic(raw(listing.find(resource.name, 0)->id));
-    change.set_only_validates(alteration.only_validates);
-    Failure failure =
-        plan_edits(resource.configs, alteration.unnamed, config, *alteration.cluster, *change.mutable_settings());
+    change.set_only_validates(only_validates);
+    Failure failure = plan_edits(resource.configs, unnamed, config, *cluster, *change.mutable_settings());
 
     // MirrorMaker periodically repeats the settings of every topic, which must not write to the log.
     if (failure.code != ErrorCode::none || config.contains(change.settings())) return failure;
@@ -171,11 +164,11 @@ Failure alter_resource(Task& task, const Alteration& alteration, const Increment
 
 void alter_configs(Exchange& exchange, IncrementalAlterConfigsRequest request, Unnamed unnamed) {
     Task::start(exchange, [request = std::move(request), unnamed](Task& task) {
-        const Alteration alteration{request.only_validates, unnamed, query_cluster_facts(task)};
+        const Result<ClusterFacts> cluster = query_cluster_facts(task);
         AlterConfigsResponse response;
         for (const IncrementalAlterConfigsRequest::Item& resource : request.resources) {
             task.yield();
-            const Failure failure = alter_resource(task, alteration, resource);
+            const Failure failure = alter_resource(task, resource, unnamed, request.only_validates, cluster);
             response.results.push_back({failure.code, failure.message, resource.type, resource.name});
         }
         task.exchange.respond(std::move(response));

@@ -172,18 +172,16 @@ ErrorCode commit_error(Exchange& exchange, const Error& cause) {
     return cause.code == Errc::denied ? ErrorCode::group_authorization_failed : ErrorCode::coordinator_not_available;
 }
 
-/// Calls `proceed` once the group's earlier commits have finished. Calls `fail` instead if that takes too long.
+/// Calls `then` once the group's earlier commits have finished, or with an error if that takes too long.
 void await_turn(Exchange& exchange, const std::string& group, const Coordinator::CommitTicket& ticket,
-                std::function<void(ErrorCode)> fail, std::function<void()> proceed) {
+                std::function<void(ErrorCode)> then) {
     const client::LeaderTimeout timeout(exchange.backend.session.pool(), exchange.backend.clock.now());
-    exchange.await([=, &exchange, proceed = std::move(proceed)](Instant now) {
+    exchange.await([=, &exchange, then = std::move(then)](Instant now) {
         const bool is_next = exchange.services.coordinator.is_next(group, ticket);
         exchange.wake_at(timeout.deadline());
-        if (is_next)
-            proceed();
-        else if (timeout.has_expired(now))
-            fail(ErrorCode::coordinator_not_available);
-        return is_next || timeout.has_expired(now);
+        if (!is_next && !timeout.has_expired(now)) return false;
+        then(is_next ? ErrorCode::none : ErrorCode::coordinator_not_available);
+        return true;
     });
 }
 
@@ -204,7 +202,9 @@ void commit_cursors(Exchange& exchange, const std::string& group, const Coordina
                     bool is_from_member = false) {
     if (changes.empty()) return then(ErrorCode::none, kNoTopic);
     const auto fail = [then, first = changes.begin()->first](ErrorCode error) { then(error, first); };
-    await_turn(exchange, group, ticket, fail, [=, &exchange, changes = std::move(changes)]() mutable {
+    await_turn(exchange, group, ticket, [=, &exchange, changes = std::move(changes)](ErrorCode error) mutable {
+        if (error != ErrorCode::none) return fail(error);
+
         pb::Request request;
         pb::CommitOffsets& commit = *request.mutable_commit_offsets();
         commit.set_name(cursor_name(group));
@@ -400,8 +400,7 @@ ErrorCode delete_group(Task& task, const std::string& name) {
 
     // Only one request per group holds a list of its cursors.
     const Coordinator::CommitTicket ticket = coordinator.queue_commit(name);
-    ErrorCode error = task.wait_for<ErrorCode>(
-        [&](auto then) { await_turn(exchange, name, ticket, then, [then] { then(ErrorCode::none); }); });
+    ErrorCode error = task.wait_for<ErrorCode>([&](auto then) { await_turn(exchange, name, ticket, then); });
 
     bool exists = false;
     for (std::string page; error == ErrorCode::none;) {

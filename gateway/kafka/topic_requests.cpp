@@ -16,10 +16,6 @@ struct TopicSummary {
     uint32_t replication_factor = 0;  // as stored
 };
 using TopicSummaries = std::map<std::string, TopicSummary>;
-/// The optional lists of authorized operations that a Metadata request asks for.
-struct WantedOperations {
-    bool of_topics, of_cluster;
-};
 
 /// Returns a Metadata response without topics. If there are no brokers, closes the connection and returns std::nullopt.
 std::optional<MetadataResponse> describe_cluster(Exchange& exchange, const Brokers& brokers, bool wants_operations) {
@@ -40,32 +36,22 @@ std::optional<MetadataResponse> describe_cluster(Exchange& exchange, const Broke
     return response;
 }
 
-void send_metadata(Exchange& exchange, WantedOperations wanted, const TopicSummaries& topics) {
+void send_metadata(Exchange& exchange, const MetadataRequest& request, const TopicSummaries& topics) {
     const Brokers brokers(exchange.backend.registration, exchange.origin.listener);
-    std::optional<MetadataResponse> cluster = describe_cluster(exchange, brokers, wanted.of_cluster);
+    std::optional<MetadataResponse> cluster = describe_cluster(exchange, brokers, request.wants_cluster_operations);
     if (!cluster) return;
 
     MetadataResponse& response = *cluster;
     for (const auto& [name, topic] : topics) {
         response.topics.push_back({topic.error, name, name == kAllTopic});
-        if (wanted.of_topics) response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently, name);
+        if (request.wants_topic_operations)
+            response.topics.back().operations = exchange.authorized(~kMayWriteIdempotently, name);
         const uint32_t factor = replication_factor_of(topic.replication_factor, exchange.backend.registration.lease());
         for (size_t index = 0; index < topic.partitions; ++index)
             response.topics.back().partitions.push_back(
                 brokers.describe_partition(name, static_cast<int32_t>(index), factor));
     }
     exchange.respond(std::move(response));
-}
-
-/// Ends a Metadata request after a failed query. If the gateway cannot reach the leader, it closes the connection
-/// instead of responding, so that the client tries another broker.
-void fail_metadata(Exchange& exchange, WantedOperations wanted, TopicSummaries topics, const Error& cause) {
-    const Failure failure = admin_failure(cause);
-    if (failure.code == ErrorCode::request_timed_out) return exchange.disconnect("kafka_unavailable", cause.message);
-    exchange.log_rejection("kafka_topic", *failure.message);
-    for (auto& [name, topic] : topics)
-        if (topic.error == ErrorCode::none && topic.partitions == 0) topic.error = failure.code;
-    send_metadata(exchange, wanted, topics);
 }
 
 struct ListedPartition {
@@ -135,6 +121,28 @@ Result<void> describe_topics(Task& task, TopicSummaries& topics, bool may_create
     return describe_topics(task, topics, false);
 }
 
+void serve_metadata(const MetadataRequest& request, bool is_list, Task& task) {
+    Exchange& exchange = task.exchange;
+    TopicSummaries topics;
+    for (const std::string& name : request.topics.value_or(std::vector<std::string>())) {
+        ErrorCode& error = topics[name].error;
+        if (!is_valid_topic_name(name)) error = ErrorCode::invalid_topic;
+        if (!exchange.may(Permission::describe, name)) error = ErrorCode::topic_authorization_failed;
+    }
+
+    const auto found =
+        is_list ? describe_all_topics(task, topics) : describe_topics(task, topics, request.allows_creation);
+    if (found) return send_metadata(exchange, request, topics);
+
+    // A gateway that cannot reach the leader closes the connection, so that the client tries another broker.
+    const auto [code, message] = admin_failure(found.error());
+    if (code == ErrorCode::request_timed_out) return exchange.disconnect("kafka_unavailable", found.error().message);
+    exchange.log_rejection("kafka_topic", *message);
+    for (auto& [name, topic] : topics)
+        if (topic.error == ErrorCode::none && topic.partitions == 0) topic.error = code;
+    send_metadata(exchange, request, topics);
+}
+
 Result<ListedTopics> list_named_topics(Task& task, std::set<std::string> names) {
     names.erase(std::string(kAllTopic));
     TRY(listing, task.look_up(std::move(names)));
@@ -144,9 +152,10 @@ Result<ListedTopics> list_named_topics(Task& task, std::set<std::string> names) 
     return listed;
 }
 
-void send_log_dirs(Exchange& exchange, const DescribeLogDirsRequest& request, const Result<ListedTopics>& listed) {
+void serve_log_dirs(const DescribeLogDirsRequest& request, Task& task) {
+    const auto listed = request.topics ? list_named_topics(task, topic_names(*request.topics)) : list_all_topics(task);
     // The response has no error code that makes clients retry.
-    if (!listed) return exchange.disconnect("kafka_unavailable", listed.error().message);
+    if (!listed) return task.exchange.disconnect("kafka_unavailable", listed.error().message);
 
     std::map<std::string, std::set<int32_t>> wanted;
     for (const auto& [name, partitions] : request.topics.value_or(std::vector<PerTopic<int32_t>>()))
@@ -164,7 +173,7 @@ void send_log_dirs(Exchange& exchange, const DescribeLogDirsRequest& request, co
 
     DescribeLogDirsResponse response;
     response.results.push_back(std::move(directory));
-    exchange.respond(std::move(response));
+    task.exchange.respond(std::move(response));
 }
 
 bool may_list_topics(const Exchange& exchange) {
@@ -175,24 +184,9 @@ bool may_list_topics(const Exchange& exchange) {
 }  // namespace
 
 void handle_metadata(Exchange& exchange, MetadataRequest request) {
-    const WantedOperations wanted{request.wants_topic_operations, request.wants_cluster_operations};
     const bool names_none = !request.topics || (exchange.header.version == 0 && request.topics->empty());
     const bool is_list = names_none && may_list_topics(exchange);
-
-    TopicSummaries topics;
-    for (const std::string& name : request.topics.value_or(std::vector<std::string>())) {
-        ErrorCode& error = topics[name].error;
-        if (!is_valid_topic_name(name)) error = ErrorCode::invalid_topic;
-        if (!exchange.may(Permission::describe, name)) error = ErrorCode::topic_authorization_failed;
-    }
-
-    auto serve = [=, topics = std::move(topics), may_create = request.allows_creation](Task& task) mutable {
-        const Result<void> found =
-            is_list ? describe_all_topics(task, topics) : describe_topics(task, topics, may_create);
-        if (found) return send_metadata(task.exchange, wanted, topics);
-        fail_metadata(task.exchange, wanted, std::move(topics), found.error());
-    };
-    Task::start(exchange, std::move(serve), is_list);
+    Task::start(exchange, std::bind_front(serve_metadata, std::move(request), is_list), is_list);
 }
 
 void handle_describe_cluster(Exchange& exchange, DescribeClusterRequest request) {
@@ -206,11 +200,7 @@ void handle_describe_log_dirs(Exchange& exchange, DescribeLogDirsRequest request
     if (!may_list_topics(exchange)) return exchange.respond(DescribeLogDirsResponse{});
 
     const bool is_list = !request.topics;
-    auto serve = [is_list, request = std::move(request)](Task& task) {
-        send_log_dirs(task.exchange, request,
-                      is_list ? list_all_topics(task) : list_named_topics(task, topic_names(*request.topics)));
-    };
-    Task::start(exchange, std::move(serve), is_list);
+    Task::start(exchange, std::bind_front(serve_log_dirs, std::move(request)), is_list);
 }
 
 // MirrorMaker and the admin tools take this error to mean that the cluster has no access control lists.
