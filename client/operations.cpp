@@ -204,12 +204,13 @@ Result<std::vector<TopicInfo>> find_partitions(Leader& leader, const std::string
     pb::Request request;
     request.mutable_get_topics()->add_names(name);
     request.mutable_get_topics()->set_with_partitions(check_partitioned_name(name).has_value());
-    TRY(response, leader.call(proto::serialize(request), Authority::caller));
-    if (!response.message->topics().topics().empty()) return decode_topics(response.message->topics());
-
-    // Only a lookup without partitions suggests a similar name.
-    TRY(found, find_topics(leader, {&name, 1}, false));
-    return find_partitions(leader, found[0].name);  // the topic was created between the two requests
+    for (int attempt = 0; attempt < 2; ++attempt) {
+        TRY(response, leader.call(proto::serialize(request), Authority::caller));
+        if (!response.message->topics().topics().empty()) return decode_topics(response.message->topics());
+        // Only a lookup without partitions suggests a similar name. It succeeds if the topic has just been created.
+        TRY_VOID(find_topics(leader, {&name, 1}, false));
+    }
+    return no_topic_error(name);
 }
 
 Result<std::vector<TopicInfo>> create_partitioned_topics(Leader& leader, std::span<const std::string> names,
@@ -263,10 +264,9 @@ Result<LogState> list_cursors(Leader& leader, TopicId topic, const std::string& 
     return call_retention(leader, request);
 }
 
-Result<void> move_cursor(Leader& leader, const Scope& scope, std::string_view name, const Location& next,
-                         CursorMove move) {
+Result<Position> locate_cursor(Leader& leader, const Scope& scope, const Location& next, CursorMove& move) {
     // The lookup of a number only tests that the cluster supports patterns, which an existing cursor proves as well.
-    if (next.number() && move.expected > Position{}) return store_cursor(leader, scope, name, *next.number(), move);
+    if (next.number() && move.expected > Position{}) return *next.number();
 
     // If the topic is replaced after the lookup, the leader rejects the change.
     const bool is_first_hold = move.hold.value_or(false) && scope.is_log() && next == Location::first();
@@ -274,7 +274,7 @@ Result<void> move_cursor(Leader& leader, const Scope& scope, std::string_view na
     move.accepted_loss = std::max(move.accepted_loss, start.accepted_loss);
     // The lookup has not read from the cursor, so it must not let an advance pass a deletion.
     if (!move.is_advance) move.as_of = std::max(move.as_of, start.as_of);
-    return store_cursor(leader, scope, name, start.position, move);
+    return start.position;
 }
 
 Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view name, Position next,

@@ -79,9 +79,8 @@ struct CursorMove {
     Lsn accepted_loss{};
     Index as_of{};
 };
-/// Looks up `next`, and calls store_cursor().
-Result<void> move_cursor(Leader& leader, const Scope& scope, std::string_view name, const Location& next,
-                         CursorMove move);
+/// Returns the position of `next` for store_cursor(), and adds the losses that this position accepts to `move`.
+Result<Position> locate_cursor(Leader& leader, const Scope& scope, const Location& next, CursorMove& move);
 /// Creates the cursor `name` at `next`, or moves it there.
 Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view name, Position next,
                           const CursorMove& move);

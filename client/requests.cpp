@@ -137,15 +137,17 @@ Result<void> Client::set_cursor(std::string_view name, Location next, const Curs
                             .as_of = options.as_of};
     if (options.must_not_exist) move.expected = Position{};
     if (options.expected) move.expected = options.expected->number();
-    return client::move_cursor(*impl_, scope, name, next, move);
+    TRY(position, client::locate_cursor(*impl_, scope, next, move));
+    return client::store_cursor(*impl_, scope, name, position, move);
 }
 
 Result<void> Client::advance_cursor(std::string_view name, Location next, std::optional<Location> expected,
                                     const Scope& topic) {
     TRY_VOID(check_cursor_change(name, topic, next, expected));
     TRY(scope, resolve_scope(*this, topic));
-    return client::move_cursor(*impl_, scope, name, next,
-                               {.is_advance = true, .expected = expected ? expected->number() : std::nullopt});
+    client::CursorMove move{.is_advance = true, .expected = expected ? expected->number() : std::nullopt};
+    TRY(position, client::locate_cursor(*impl_, scope, next, move));
+    return client::store_cursor(*impl_, scope, name, position, move);
 }
 
 Result<void> Client::delete_cursor(std::string_view name, const Scope& topic) {

@@ -66,17 +66,22 @@ Served read_verified(FiberHandler& handler, const Checkpoint& checkpoint, const 
     return error(Errc::unavailable, "the checkpoint was dropped while it was being read");
 }
 
-Served serve_download(FiberHandler& handler) {
+boost::system::result<Checkpoint, HttpFailure> find_checkpoint(FiberHandler& handler) {
     const Lsn upto{parse_id(handler.request.path_param)};
     if (upto == Lsn{} && handler.request.path_param != "latest") return invalid_checkpoint_error(handler.request);
     TRY(list, list_series(handler));
     std::erase_if(list.checkpoints, [&](const Checkpoint& entry) { return upto != Lsn{} && entry.upto != upto; });
-    const Checkpoint* checkpoint = client::newest_checkpoint(list.checkpoints);
-    if (checkpoint == nullptr) {
-        const std::string suffix = upto == Lsn{} ? "" : fmt::format(" for LSN {}", raw(upto));
-        return error(Errc::not_found, "there is no complete checkpoint" + suffix,
-                     "GET /v1/checkpoints lists all checkpoints");
-    }
+    if (const Checkpoint* newest = client::newest_checkpoint(list.checkpoints)) return *newest;
+
+    const std::string suffix = upto == Lsn{} ? "" : fmt::format(" for LSN {}", raw(upto));
+    return error(Errc::not_found, "there is no complete checkpoint" + suffix,
+                 "GET /v1/checkpoints lists all checkpoints");
+}
+
+/// `checkpoint` is kept for the second call, which follows a wait for memory.
+Served serve_download(std::optional<Checkpoint>& checkpoint, FiberHandler& handler) {
+    TRY(found, checkpoint ? *checkpoint : find_checkpoint(handler));
+    checkpoint = found;
 
     io::Http& http = handler.context().http;
     const io::HttpResponse head{200,
@@ -142,8 +147,11 @@ public:
         body_ += chunk.bytes;
         hasher_.add(as_bytes(chunk.bytes));
         needs_read_ = !chunk.is_last;
-        if (chunk.is_last)
-            storage_.emplace(context_, id_, request_, caller_, [this](FiberHandler&) { return serve(); });
+        if (!chunk.is_last) return;
+
+        wanted_.size = body_.size();
+        wanted_.sha256 = hasher_.finish();
+        storage_.emplace(context_, id_, request_, caller_, [this](FiberHandler&) { return serve(); });
     }
     bool run(Instant now) override {
         if (!received_) return respond_error(received_.error());
@@ -192,8 +200,6 @@ private:
     }
 
     Served serve() {
-        wanted_.size = body_.size();
-        wanted_.sha256 = hasher_.finish();
         Served stored = store(*storage_);
         if (stored || !may_have_stored_) return stored;
 
@@ -204,8 +210,9 @@ private:
             error(Errc::unknown, proto::unknown_outcome(stored.error().error).message, "repeat the request"));
     }
 
+    /// A second call, which follows a wait for memory, only verifies.
     Served store(FiberHandler& handler) {
-        for (uint32_t refusals = 0;; ++refusals) {
+        for (uint32_t refusals = 0; wanted_.id == 0; ++refusals) {
             TRY(list, list_series(handler));
             const Checkpoint progress = list.find_progress(wanted_);
             if (!progress.is_complete) TRY_VOID(check_upto(list, raw(wanted_.upto)));
@@ -217,15 +224,18 @@ private:
                 return Result<void>();
             });
             if (stored) {
-                release_body();
-                TRY_VOID(read_verified(handler, *stored, [](ByteView) { return Result<void>(); }));
-                return handler.respond(checkpoint_json(*stored));
+                wanted_ = *stored;
+                break;
             }
 
             // The list may have changed. Checking it again yields the exact status, or resumes a discarded upload.
             if (stored.error().code != Errc::conflict && stored.error().code != Errc::not_found) return stored.error();
             if (refusals == kPartRefusalsMax) return proto::unknown_outcome(stored.error());
         }
+
+        release_body();
+        TRY_VOID(read_verified(handler, wanted_, [](ByteView) { return Result<void>(); }));
+        return handler.respond(checkpoint_json(wanted_));
     }
 
     void release_body() {
@@ -235,7 +245,7 @@ private:
 
     const ParsedRequest request_;
     const std::string caller_;
-    Checkpoint wanted_;
+    Checkpoint wanted_;  // has an ID once it is stored
     std::string body_;
     Sha256Hasher hasher_;
     uint64_t reserved_bytes_ = 0;
@@ -250,8 +260,10 @@ HandlerPtr make_checkpoint_handler(Context& context, io::HttpId id, const Parsed
                                    const io::HttpRequest& request, const std::string& caller) {
     if (parsed.route->operation == Operation::put_checkpoint)
         return std::make_unique<CheckpointUpload>(context, id, parsed, request, caller);
-    const bool is_list = parsed.route->operation == Operation::list_checkpoints;
-    return std::make_unique<FiberHandler>(context, id, parsed, caller, is_list ? serve_list : serve_download);
+    if (parsed.route->operation == Operation::list_checkpoints)
+        return std::make_unique<FiberHandler>(context, id, parsed, caller, serve_list);
+    return std::make_unique<FiberHandler>(context, id, parsed, caller,
+                                          std::bind_front(serve_download, std::optional<Checkpoint>()));
 }
 
 }  // namespace raftd::gateway

@@ -241,8 +241,11 @@ Served serve_cursor_change(FiberHandler& handler) {
     if (const std::string expected = std::string("expect_") + scope.key(); request.has(expected))
         move.expected = Position{request.number(expected)};
 
+    // The lookup uses the gateway's permissions, so its denial has nothing to do with a hold.
+    const Result<Position> next = client::locate_cursor(handler, scope, get_location(handler, scope.key()), move);
+    if (!next && next.error().code == Errc::denied) return next.error();
     const Result<void> moved =
-        client::move_cursor(handler, scope, request.path_param, get_location(handler, scope.key()), move);
+        next ? client::store_cursor(handler, scope, request.path_param, *next, move) : next.error();
     return respond_to_cursor_change(handler, moved, move.hold.value_or(false));
 }
 

@@ -42,10 +42,14 @@ bool FiberHandler::run(Instant now) {
     now_ = now;
     if (is_detached_) return !leader_call_.is_in_flight() || timeout_.has_expired(now);
 
+    // A failure remains only if the route has returned in order to wait for its transfer without a stack.
+    if (!served_ && !reserve_transfer()) return timeout_.has_expired(now) && respond_error(served_.error());
+
     if (!fiber_) served_ = prepare();
     if (served_ && !(fiber_ && fiber_->resume())) return false;
+    const bool awaits_transfer = fiber_ && usage_.held(Resource::stacks) + usage_.held(Resource::download_bytes) == 0;
     fiber_.reset();
-    return served_ || fail(served_.error());
+    return served_ || (!awaits_transfer && fail(served_.error()));
 }
 
 Instant FiberHandler::deadline() const {
@@ -75,8 +79,10 @@ Served FiberHandler::prepare() {
 
     if (const auto http_error = topic.resolve(now_)) return *http_error;
     if (!topic.is_resolved()) return {};
-    if (timeout_.has_expired(now_)) return error(Errc::unavailable, "the request timed out in the gateway's queue");
-    if (!acquire_stack()) return {};
+    if (usage_.held(Resource::download_bytes) == 0) {  // a transfer includes a stack
+        if (timeout_.has_expired(now_)) return error(Errc::unavailable, "the request timed out in the gateway's queue");
+        if (!acquire_stack()) return {};
+    }
 
     TRY_VOID(parse_precondition());
     fiber_.emplace([this] { served_ = serve_(*this); });
@@ -150,27 +156,26 @@ Result<client::LeaderResponse> FiberHandler::call(std::string message, client::A
     return std::move(*response);
 }
 
-/// Waits for `bytes`, and for the one entry by which a member may exceed a window. Returns false after the timeout.
+/// Reserves `bytes`, and the one entry by which a member may exceed a window. Returns false if the request must wait.
 bool FiberHandler::reserve_download(uint64_t bytes) {
     const client::Limits& limits = context_.session.pool().limits();
     bytes += std::max(limits.record_bytes_max, limits.batch_bytes_max);
-    return usage_.held(Resource::download_bytes) != 0 ||
-           wait_in_time([&] { return usage_.acquire(Resource::download_bytes, bytes); });
+    return usage_.held(Resource::download_bytes) != 0 || usage_.acquire(Resource::download_bytes, bytes);
 }
 
 Result<client::ReadAllowance> FiberHandler::reserve_read(uint64_t window_bytes) {
     window_bytes = std::min(window_bytes, kTransferWindowBytes);
-    if (!reserve_download(window_bytes)) return error(Errc::unavailable, "timed out looking up the location");
+    if (!wait_in_time([&] { return reserve_download(window_bytes); }))
+        return error(Errc::unavailable, "timed out looking up the location");
     return client::ReadAllowance{window_bytes, usage_.caller()};
 }
 
 bool FiberHandler::reserve_transfer() {
     usage_.set(Resource::queries, 0);
-    // The server may hold one part that it has not sent yet.
-    if (!reserve_download(kTransferWindowBytes + context_.session.pool().limits().batch_bytes_max + Fiber::kStackBytes))
-        return false;
     usage_.set(Resource::stacks, 0);
-    return true;
+    // The server may hold one part that it has not sent yet.
+    return reserve_download(kTransferWindowBytes + context_.session.pool().limits().batch_bytes_max +
+                            Fiber::kStackBytes);
 }
 
 Result<void> FiberHandler::wait_until(const std::function<bool()>& is_done) {
@@ -198,6 +203,8 @@ bool FiberHandler::fail(const HttpError& failure) {
         if (!topic.invalidate() || request.route->operation == Operation::trim)
             return respond_error(topic.deleted_error());
         refusal_.reset();
+        served_ = {};
+        usage_.set(Resource::download_bytes, 0);
         context_.clock.wake_at(now_);
         return false;
     }

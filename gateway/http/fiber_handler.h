@@ -54,7 +54,8 @@ public:
     Result<void> wait_until(const std::function<bool()>& is_done) override;
     client::Session& borrow_session() override { return context_.session; }
     /// Like reserve_read(), but for a long read whose parts are sent to the client. The request then no longer delays
-    /// its caller's queries, and must not call the leader again. Returns false after the timeout.
+    /// its caller's queries, and must not call the leader again. If the result is false, the route must fail at
+    /// once. The handler then calls the route again when it has the memory, or sends that failure after the timeout.
     bool reserve_transfer();
 
     Served respond(const view::Json& document, int status = 200);

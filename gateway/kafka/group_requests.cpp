@@ -392,6 +392,7 @@ ErrorCode delete_group(Task& task, const std::string& name) {
     Exchange& exchange = task.exchange;
     Coordinator& coordinator = exchange.services.coordinator;
     if (const ErrorCode error = check_change(exchange, name); error != ErrorCode::none) return error;
+    if (!task.check_stack()) return ErrorCode::coordinator_not_available;
 
     // Static members never leave, so a tool may wait exactly for their session timeout. The periodic expiry could
     // come later than that.
@@ -421,9 +422,12 @@ ErrorCode delete_group(Task& task, const std::string& name) {
 }
 
 /// Removes the offsets of the partitions in `request` that no member of the group is subscribed to.
-OffsetDeleteResponse delete_offsets(Task& task, const OffsetDeleteRequest& request,
-                                    const Coordinator::CommitTicket& ticket) {
+OffsetDeleteResponse delete_offsets(Task& task, const OffsetDeleteRequest& request) {
     Exchange& exchange = task.exchange;
+    if (const ErrorCode error = check_change(exchange, request.group); error != ErrorCode::none) return {error};
+
+    // The group's later commits wait for this ticket, so a request that still waits for a stack must not have one.
+    const Coordinator::CommitTicket ticket = exchange.services.coordinator.queue_commit(request.group);
     const QueryResult cursors = task.query(cursors_request(request.group));
     if (!cursors) return {ErrorCode::coordinator_not_available};
     if ((*cursors)->retained().cursors().empty() && exchange.services.coordinator.find(request.group) == nullptr)
@@ -702,13 +706,8 @@ void handle_offset_fetch(Exchange& exchange, OffsetFetchRequest request) {
 }
 
 void handle_offset_delete(Exchange& exchange, OffsetDeleteRequest request) {
-    if (const ErrorCode error = check_change(exchange, request.group); error != ErrorCode::none)
-        return exchange.respond(OffsetDeleteResponse{error});
-
-    const Coordinator::CommitTicket ticket = exchange.services.coordinator.queue_commit(request.group);
-    Task::start(exchange, [request = std::move(request), ticket](Task& task) {
-        task.exchange.respond(delete_offsets(task, request, ticket));
-    });
+    Task::start(exchange,
+                [request = std::move(request)](Task& task) { task.exchange.respond(delete_offsets(task, request)); });
 }
 
 // Clients send this request to every broker and merge the responses, so only the coordinator lists any groups.

@@ -13,14 +13,21 @@ void Task::start(Exchange& exchange, Handler handler, bool is_list) {
             return true;
         }
 
+        if (!is_list && timeout.has_expired(now)) {
+            handler(*task);  // without a fiber; see check_stack()
+            return true;
+        }
+
         if (is_list)
             exchange.mark_long_poll();
-        else if (timeout.has_expired(now))
-            exchange.disconnect("kafka_unavailable", "the request timed out in the gateway's queue");
         else
             exchange.wake_at(timeout.deadline());
-        return exchange.is_finished();
+        return false;
     });
+}
+
+Result<void> Task::check_stack() const {
+    return fiber_ ? Result<void>() : error(Errc::unavailable, "the request timed out in the gateway's queue");
 }
 
 /// Returns a step that continues the handler. The handler must not keep a copy, or the task would own itself.
@@ -32,14 +39,17 @@ Exchange::Step Task::resumption() {
 }
 
 QueryResult Task::query(const pb::Request& request) {
+    TRY_VOID(check_stack());
     return wait_for<QueryResult>([&](auto then) { exchange.query(request, then); });
 }
 
 Result<TopicListing> Task::look_up(std::set<std::string> names) {
+    TRY_VOID(check_stack());
     return wait_for<Result<TopicListing>>([&](auto then) { exchange.look_up(std::move(names), then); });
 }
 
 void Task::yield() {
+    if (!fiber_) return;
     exchange.await(resumption());
     fiber_->suspend();
 }
@@ -61,6 +71,7 @@ Result<client::ReadAllowance> Task::reserve_read(uint64_t window_bytes) {
 }
 
 Result<void> Task::wait_until(const std::function<bool()>& is_done) {
+    TRY_VOID(check_stack());
     exchange.await([this, &is_done, resume = resumption()](Instant now) {
         exchange.mark_long_poll();
         return is_done() && resume(now);

@@ -20,7 +20,11 @@ public:
     static void start(Exchange& exchange, Handler handler, bool is_list = false);
     explicit Task(Exchange& exchange_in) : exchange(exchange_in), usage_(exchange.backend.quotas, exchange.caller()) {}
 
-    /// Calls `begin` with a callback, and returns the value that the callback gets, possibly in a later step.
+    /// Fails if the request has timed out in the queue for a stack. Its handler still runs, in order to respond with an
+    /// error code, but every function that would wait fails in the same way.
+    Result<void> check_stack() const;
+    /// Calls `begin` with a callback, and returns the value that the callback gets, possibly in a later step. Requires
+    /// that check_stack() or another wait has succeeded.
     template <class Value, class Begin>
     Value wait_for(Begin begin) {
         std::optional<Value> result;

@@ -161,5 +161,50 @@ TEST_F(SimGatewayDisconnect, RequestsBeyondTheStacksWaitWithoutOne) {
     }
 }
 
+TEST_F(SimGatewayDisconnect, TransfersThatWaitForMemoryHoldNoStack) {
+    append();
+    const std::string target = "/v1/checkpoints/1?name=app", data(300'000, 'x');  // more than one part
+    auto& responses = gateway.http().responses;
+    const io::HttpId stored = gateway.http().send_request("PUT", target, data);
+    gateway.wake();
+    run_until([&] { return responses.at(stored).is_finished(); });
+
+    std::vector<io::HttpId> downloads;
+    for (int i = 0; i < 50; ++i) responses.at(downloads.emplace_back(send("GET " + target))).queued = 1;
+    run_for(milliseconds(200));
+    const io::HttpId upload = gateway.http().send_request("PUT", target, data);
+    gateway.wake();
+    run_for(milliseconds(200));
+    call("PUT /v1/cursors/c?lsn=1");
+    EXPECT_FALSE(responses.at(downloads.back()).begun || responses.at(upload).begun);
+    EXPECT_EQ(gateway.used(Resource::stacks), 0u);
+
+    for (const io::HttpId id : downloads) responses.at(id).queued = 0;
+    gateway.wake();
+    for (const io::HttpId id : downloads) {
+        run_until([&] { return responses.at(id).is_finished(); });
+        EXPECT_TRUE(responses.at(id).body == data) << responses.at(id).status;
+    }
+    run_until([&] { return responses.at(upload).is_finished(); });
+    EXPECT_EQ(responses.at(upload).status, 200);
+}
+
+TEST_F(SimGatewayDisconnect, AKafkaRequestWithoutAStackDelaysNoCommitAndGetsAnErrorCode) {
+    wait_for_coordinator(0);
+    TestClient deleter = connect(), client = connect();
+    Quotas::Usage others(const_cast<Quotas&>(gateway.process->quotas()), gateway.peer);
+    others.set(Resource::stacks, gateway.process->quotas().limit(Resource::stacks));
+
+    deleter.send(kOffsetDelete, {"g"});
+    run_for(milliseconds(100));
+    EXPECT_EQ(client.commit({"g"}, "t", 1), ErrorCode::none);
+    EXPECT_FALSE(deleter.has_response());
+
+    EXPECT_EQ(deleter.receive(kOffsetDelete).error, ErrorCode::coordinator_not_available);
+    EXPECT_EQ(client.committed("g", "t").error, ErrorCode::not_coordinator);
+    EXPECT_EQ(client.create({"new", 1}), ErrorCode::request_timed_out);
+    EXPECT_EQ(client.call(kDeleteGroups, {Values{"g"}}).results.at(0).error, ErrorCode::coordinator_not_available);
+}
+
 }  // namespace
 }  // namespace raftd::gateway::kafka

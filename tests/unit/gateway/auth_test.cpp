@@ -182,6 +182,9 @@ TEST_F(GatewayAuth, OnlyADeniedCursorChangeIsExplainedByAHold) {
         wait_for_response(http.send_request("PUT", "/v1/cursors/c?lsn=1", {}, {{"authorization", "Bearer " + kToken}}));
     EXPECT_EQ(change.status, 403);
     EXPECT_TRUE(body_has(change, "a cursor with a hold")) << change.body;
+    const auto& lookup = wait_for_response(
+        http.send_request("PUT", "/v1/cursors/c?lsn=end", {}, {{"authorization", "Bearer " + kToken}}));
+    EXPECT_TRUE(body_has(lookup, "the member has denied the request")) << lookup.body;
 }
 
 TEST_F(GatewayAuth, RevokedTokenClosesItsStreams) {
