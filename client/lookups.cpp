@@ -6,7 +6,8 @@
 namespace raftd {
 
 Result<Position> Client::locate(Location location, const Scope& topic) {
-    TRY(start, client::find_start(*this, location, topic));
+    TRY_VOID(client::check_location(location, topic));
+    TRY(start, client::find_start(*impl_, location, topic));
     return start.position;
 }
 
@@ -17,11 +18,6 @@ namespace raftd::client {
 Leader& leader_of(const Client& client) { return *Internals::of(client); }
 
 Result<TopicInfo> find_topic(Client& client, const Scope& scope) { return find_topic(leader_of(client), scope); }
-
-Result<Start> find_start(Client& client, const Location& location, const Scope& scope) {
-    TRY_VOID(check_location(location, scope));
-    return find_start(leader_of(client), location, scope);
-}
 
 Result<FoundRecord> find_record(Client& client, const Scope& scope, Position position) {
     const Location location = in_scope(position, scope);

@@ -20,9 +20,6 @@ struct Start {
     Index as_of{};        // see TailOptions::as_of
 };
 
-/// Implements Client::locate().
-Result<Start> find_start(Client& client, const Location& location, const Scope& scope);
-
 /// The result of find_record().
 struct FoundRecord {
     Position available{};  // the requested position or, if that was trimmed, the first available position

@@ -50,16 +50,6 @@ private:
     TailId id_{};
 };
 
-pb::Request make_cursor_change(pb::CursorChange::Op op, const Scope& scope, std::string_view name) {
-    pb::Request request;
-    pb::CursorChange& change = *request.mutable_change_cursor();
-    change.set_op(op);
-    change.set_topic(raw(scope.id()));
-    change.set_name(std::string(name));
-    if (scope.is_pattern()) change.set_pattern(scope.name());
-    return request;
-}
-
 /// Returns the number of data bytes that one upload request may carry in a cluster with `limits`.
 uint64_t checkpoint_part_bytes_max(const Limits& limits) {
     constexpr uint64_t kPartBytesMax = 256u << 10;
@@ -108,6 +98,13 @@ Result<LogState> call_retention(Leader& leader, const pb::Request& request, Auth
 
 // Topics
 
+pb::Request make_topic_lookup(const std::vector<std::string>& names, bool with_partitions) {
+    pb::Request request;
+    request.mutable_get_topics()->mutable_names()->Add(names.begin(), names.end());
+    request.mutable_get_topics()->set_with_partitions(with_partitions);
+    return request;
+}
+
 Result<LeaderResponse> request_topics(Leader& leader, std::span<const std::string> names, bool may_create,
                                       Authority authority) {
     pb::Request request;
@@ -147,6 +144,17 @@ Result<LeaderResponse> list_topics(Leader& leader, const TopicPage& page) {
     request.mutable_get_topics()->set_after(page.after);
     request.mutable_get_topics()->set_limit(page.limit);
     return leader.call(proto::serialize(request), Authority::caller);
+}
+
+Result<void> for_each_topic(Leader& leader, std::string prefix,
+                            const std::function<void(const pb::TopicInfo&)>& visit) {
+    for (TopicPage next{std::move(prefix)};;) {
+        TRY(response, list_topics(leader, next));
+        const pb::Topics& page = response.message->topics();
+        for (const pb::TopicInfo& topic : page.topics()) visit(topic);
+        if (!page.more() || page.topics().empty()) return {};
+        next.after = page.topics().rbegin()->name();
+    }
 }
 
 Result<TopicInfo> find_topic(Leader& leader, const Scope& scope) {
@@ -201,9 +209,7 @@ Result<Start> find_hold_start(Leader& leader) {
 }
 
 Result<std::vector<TopicInfo>> find_partitions(Leader& leader, const std::string& name) {
-    pb::Request request;
-    request.mutable_get_topics()->add_names(name);
-    request.mutable_get_topics()->set_with_partitions(check_partitioned_name(name).has_value());
+    const pb::Request request = make_topic_lookup({name}, check_partitioned_name(name).has_value());
     for (int attempt = 0; attempt < 2; ++attempt) {
         TRY(response, leader.call(proto::serialize(request), Authority::caller));
         if (!response.message->topics().topics().empty()) return decode_topics(response.message->topics());
@@ -277,25 +283,35 @@ Result<Position> locate_cursor(Leader& leader, const Scope& scope, const Locatio
     return start.position;
 }
 
-Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view name, Position next,
-                          const CursorMove& move) {
-    pb::Request request =
-        make_cursor_change(move.is_advance ? pb::CursorChange::ADVANCE : pb::CursorChange::SET, scope, name);
+pb::Request make_cursor_change(const Scope& scope, std::string_view name, std::optional<Position> next,
+                               const CursorMove& move) {
+    pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
-    change.set_lsn(raw(next));
+    change.set_op(pb::CursorChange::REMOVE);
+    change.set_topic(raw(scope.id()));
+    change.set_name(std::string(name));
+    if (scope.is_pattern()) change.set_pattern(scope.name());
+    if (!next) return request;
+
+    change.set_op(move.is_advance ? pb::CursorChange::ADVANCE : pb::CursorChange::SET);
+    change.set_lsn(raw(*next));
     if (scope.is_pattern()) change.set_accepted_loss(raw(move.accepted_loss));
     if (scope.is_pattern()) change.set_as_of(raw(move.as_of));
     change.set_keeps_hold(!move.is_advance && scope.is_log() && !move.hold.has_value());
     change.set_hold(move.hold.value_or(false));
     change.set_hold_bytes_max(move.hold_bytes_max);
     if (move.expected) set_expected_position(request, *move.expected);
+    return request;
+}
 
-    TRY_VOID(call_retention(leader, request));
+Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view name, Position next,
+                          const CursorMove& move) {
+    TRY_VOID(call_retention(leader, make_cursor_change(scope, name, next, move)));
     return {};
 }
 
 Result<void> delete_cursor(Leader& leader, const Scope& scope, std::string_view name) {
-    TRY_VOID(call_retention(leader, make_cursor_change(pb::CursorChange::REMOVE, scope, name)));
+    TRY_VOID(call_retention(leader, make_cursor_change(scope, name, std::nullopt, {})));
     return {};
 }
 

@@ -25,6 +25,8 @@ Result<LogState> call_retention(Leader& leader, const pb::Request& request, Auth
 
 // Topics
 
+/// Returns the request for those of `names` that exist, and optionally for their further partitions.
+pb::Request make_topic_lookup(const std::vector<std::string>& names, bool with_partitions = false);
 /// Returns the response that describes the topics `names` in the same order, and caches their IDs. Unless `may_create`
 /// is true, a name may end with `@0`, and a missing topic fails with Reason::no_topic.
 Result<LeaderResponse> request_topics(Leader& leader, std::span<const std::string> names, bool may_create,
@@ -39,9 +41,12 @@ struct TopicPage {
     uint32_t limit = 0;  // 0 leaves the size of the page to the leader
 };
 Result<LeaderResponse> list_topics(Leader& leader, const TopicPage& page);
+/// Passes each topic whose name starts with `prefix` to `visit`, ordered by name.
+Result<void> for_each_topic(Leader& leader, std::string prefix, const std::function<void(const pb::TopicInfo&)>& visit);
 
-// These two functions implement those of the same names in lookups.h.
+/// Implements the function of the same name in lookups.h.
 Result<TopicInfo> find_topic(Leader& leader, const Scope& scope);
+/// Implements Client::locate(), except for the check of its arguments.
 Result<Start> find_start(Leader& leader, const Location& location, const Scope& scope);
 /// Returns what Location::first() means for a hold, which needs the complete log: RetentionInfo::gapless_lsn. Fails
 /// with Reason::trimmed if an available record precedes that LSN.
@@ -85,6 +90,9 @@ Result<Position> locate_cursor(Leader& leader, const Scope& scope, const Locatio
 Result<void> store_cursor(Leader& leader, const Scope& scope, std::string_view name, Position next,
                           const CursorMove& move);
 Result<void> delete_cursor(Leader& leader, const Scope& scope, std::string_view name);
+/// Returns the request of store_cursor(), or without `next` that of delete_cursor().
+pb::Request make_cursor_change(const Scope& scope, std::string_view name, std::optional<Position> next,
+                               const CursorMove& move);
 
 // Retention
 

@@ -39,9 +39,7 @@ Result<std::map<std::string, std::vector<TopicInfo>>> find_many_partitions(Clien
     std::map<std::string, std::vector<TopicInfo>> found;
     if (names.size() < 2 || names.size() > kTopicsPerCommandMax) return found;
 
-    pb::Request request;
-    request.mutable_get_topics()->mutable_names()->Add(names.begin(), names.end());
-    request.mutable_get_topics()->set_with_partitions(true);
+    const pb::Request request = make_topic_lookup({names.begin(), names.end()}, true);
     const auto response = leader_of(client).call(proto::serialize(request), Authority::caller);
     if (!response && response.error().code != Errc::denied && response.error().code != Errc::bad_input)
         return response.error();

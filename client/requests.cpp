@@ -14,7 +14,6 @@ namespace raftd {
 namespace {
 
 using client::decode_cursor;
-using client::decode_topics;
 using client::LeaderResponse;
 
 Result<RetentionInfo> to_retention(const Result<client::LogState>& state) {
@@ -166,13 +165,10 @@ Result<TopicInfo> Client::topic(std::string_view name) {
 
 Result<std::vector<TopicInfo>> Client::topics(std::string_view prefix) {
     std::vector<TopicInfo> all;
-    for (;;) {
-        TRY(response, client::list_topics(*impl_, {std::string(prefix), all.empty() ? "" : all.back().name}));
-        std::vector<TopicInfo> page = decode_topics(response.message->topics());
-        for (TopicInfo& topic : page) topic.is_partition = topic.has_partitions;
-        all.insert(all.end(), page.begin(), page.end());
-        if (!response.message->topics().more() || page.empty()) return all;
-    }
+    TRY_VOID(client::for_each_topic(*impl_, std::string(prefix), [&](const pb::TopicInfo& info) {
+        all.emplace_back(client::decode_topic(info)).is_partition = info.has_partitions();
+    }));
+    return all;
 }
 
 Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::string>& names) {

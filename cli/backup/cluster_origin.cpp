@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
+#include "client/operations.h"
 #include "proto/errors.h"
 
 namespace raftd::cli {
@@ -242,14 +243,8 @@ Result<void> ClusterOrigin::move_hold(Lsn saved_lsn_next) {
     const Lsn lsn = std::max(last_record_held_.has_expired() ? saved_lsn_next : saved_lsn_next - 1, gapless_lsn_);
     if (lsn == held_lsn_) return {};
 
-    pb::Request request;
-    pb::CursorChange& change = *request.mutable_change_cursor();
-    change.set_name(options_.hold);
-    change.set_lsn(raw(lsn));
-    change.set_hold(true);
-    change.set_hold_bytes_max(options_.hold_bytes_max);
-
-    TRY_VOID(call_leader(request));
+    const client::CursorMove move{.hold = true, .hold_bytes_max = options_.hold_bytes_max};
+    TRY_VOID(call_leader(client::make_cursor_change({}, options_.hold, as_position(lsn), move)));
     held_lsn_ = lsn;
     return {};
 }

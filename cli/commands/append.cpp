@@ -53,6 +53,7 @@ public:
                   std::optional<AtomicInput> atomic)
         : context_(context),
           options_(options),
+          connection_(connection),
           client_(connection.client),
           admin_(connection.admin),
           scope_(named_scope(options.topic)),
@@ -102,7 +103,7 @@ private:
         if (producer_.has_atomic_append()) return fail_unless(producer_.compare_atomic(*atomic_));
         if (atomic_->empty()) return;
 
-        Result<client::EncodedBatch> batch = atomic_->prepare(context_, client_);
+        Result<client::EncodedBatch> batch = atomic_->resolve_topics(client_, TopicIds(context_, connection_));
         if (!batch && !is_interrupted()) outcomes_.on_failure(batch.error());
         if (!batch || is_interrupted()) return;
 
@@ -312,6 +313,7 @@ private:
 
     const Context& context_;
     const AppendFlags& options_;
+    ClusterConnection& connection_;
     Client& client_;
     client::Admin& admin_;
     Scope scope_;  // of --topic; has no ID until the topic exists

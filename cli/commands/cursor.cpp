@@ -221,7 +221,7 @@ void warn_of_trimmed_time(const Context& context, Client& client, const Scope& s
     // Nothing precedes the first position.
     if (position == Position{1}) return;
 
-    const auto first = client::find_start(client, Location::first(), scope);
+    const auto first = client::find_start(client::leader_of(client), Location::first(), scope);
     if (!first || position > first->position) return;
     const Position before = scope.is_pattern() ? as_position(first->accepted_loss) : first->position;
     if (before != Position{}) print_warning(context, trimmed_before_message(scope, before));
@@ -232,7 +232,7 @@ void warn_of_trimmed_time(const Context& context, Client& client, const Scope& s
 Result<client::Start> find_accepted_losses(Client& client, const Scope& scope, const Location& location,
                                            const Result<Cursor>& previous) {
     if (!scope.is_pattern()) return client::Start{};
-    if (!location.number()) return client::find_start(client, location, scope);
+    if (!location.number()) return client::find_start(client::leader_of(client), location, scope);
     const bool moves_forward = previous && previous->position <= location.number();
     return client::Start{.accepted_loss = moves_forward ? previous->accepted_loss : Lsn{}};
 }

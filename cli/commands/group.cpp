@@ -103,17 +103,6 @@ bool has_reached(const GroupOffsets& offsets, const GroupOffsets& targets) {
     });
 }
 
-/// Returns the request that stores the offset of `target`, which is a partition, or removes it if it has none.
-pb::Request make_offset_request(const std::string& cursor, const GroupOffset& target) {
-    pb::Request request;
-    pb::CursorChange& change = *request.mutable_change_cursor();
-    change.set_op(target.offset ? pb::CursorChange::SET : pb::CursorChange::REMOVE);
-    change.set_name(cursor);
-    change.set_topic(raw(target.scope.id()));
-    if (target.offset) change.set_lsn(raw(to_position(*target.offset)));
-    return request;
-}
-
 /// Stores each of `targets`, or removes the cursor if the target has no offset.
 Result<void> change_offsets(Client& client, const std::string& name, const GroupOffsets& targets) {
     const std::string cursor = std::string(kGroupCursorPrefix) + name;
@@ -122,19 +111,18 @@ Result<void> change_offsets(Client& client, const std::string& name, const Group
     size_t done = 0;
     std::vector<pb::Request> requests;
     for (const auto& [partition, target] : targets) {
+        const std::optional<Position> next = target.offset ? std::optional(to_position(*target.offset)) : std::nullopt;
         // The first change is made alone, so that a command that is refused can report that it has changed nothing.
         if (done != 0 && target.scope.is_topic()) {
-            requests.push_back(make_offset_request(cursor, target));
+            requests.push_back(client::make_cursor_change(target.scope, cursor, next, {}));
             continue;
         }
 
-        const Position position = to_position(target.offset.value_or(0));
         // The offset of the entire log shares its name with the group's other offsets, so its creation is explicit.
         const CursorOptions options{.must_not_exist = target.scope.is_log() && !existing.contains(partition),
                                     .topic = target.scope};
-        const Result<void> changed = target.offset
-                                         ? client.set_cursor(cursor, client::in_scope(position, target.scope), options)
-                                         : client.delete_cursor(cursor, target.scope);
+        const Result<void> changed = next ? client.set_cursor(cursor, client::in_scope(*next, target.scope), options)
+                                          : client.delete_cursor(cursor, target.scope);
         if (!changed) return done == 0 ? changed.error() : partial_change_error(changed.error(), done, targets.size());
         ++done;
     }
@@ -220,11 +208,8 @@ Result<GroupOffsets> select_partitions(Client& client, const std::string& topic,
     if (names.erase(std::string(kAllTopic)) != 0) selected[{std::string(kAllTopic), 0}].scope = Scope();
 
     std::vector<pb::Request> requests;
-    for (const std::string& name : names) {
-        pb::GetTopics& query = *requests.emplace_back().mutable_get_topics();
-        query.add_names(Scope(name).name());
-        query.set_with_partitions(!Scope(name).is_partition());
-    }
+    for (const std::string& name : names)
+        requests.push_back(client::make_topic_lookup({Scope(name).name()}, !Scope(name).is_partition()));
     TRY_VOID(client::call_leader_for_each(client, requests, [&](size_t, const pb::Response& response) {
         for (const pb::TopicInfo& found : response.topics().topics()) {
             GroupOffset& target = selected[partition_of(found.name())];

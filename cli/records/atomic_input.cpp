@@ -2,60 +2,15 @@
 
 #include <algorithm>
 #include <charconv>
-#include <set>
+#include <utility>
 
 #include "base/atomic_append.h"
 #include "base/format.h"
 #include "cli/records/topic_scope.h"
 #include "client/part_encoder.h"
-#include "client/pipeline.h"
-#include "proto/control.pb.h"
+#include "client/session/topic_resolver.h"
 
 namespace raftd::cli {
-namespace {
-
-// A request has room for only a few of the longest names, so these functions pipeline one request for each topic.
-
-/// Returns the IDs of `topics`, which must exist. Fails with the errors of client::find_topic().
-Result<std::vector<TopicId>> find_each_topic_id(Client& client, const std::vector<Scope>& topics) {
-    std::vector<pb::Request> requests;
-    for (const Scope& topic : topics) requests.emplace_back().mutable_get_topics()->add_names(topic.name());
-
-    std::vector<TopicId> ids(topics.size(), kNoTopic);
-    TRY_VOID(client::call_leader_for_each(client, requests, [&](size_t index, const pb::Response& response) {
-        for (const pb::TopicInfo& found : response.topics().topics()) ids[index] = TopicId{found.id()};
-    }));
-
-    // The ordinary lookup explains a topic that is missing or has another ID.
-    for (size_t i = 0; i < topics.size(); ++i) {
-        if (ids[i] != kNoTopic && (topics[i].id() == kNoTopic || topics[i].id() == ids[i])) continue;
-        TRY(found, client::find_topic(client, topics[i]));
-        ids[i] = found.id;
-    }
-    return ids;
-}
-
-/// Creates the topics `names` unless they exist, and returns their IDs. Prints a note for each new topic.
-Result<std::vector<TopicId>> create_each_topic(const Context& context, Client& client,
-                                               const std::vector<std::string>& names) {
-    std::vector<pb::Request> requests;
-    for (const std::string& name : names) requests.emplace_back().mutable_create_topics()->add_names(name);
-
-    std::vector<TopicId> ids(names.size(), kNoTopic);
-    std::set<std::string> created;
-    const auto result = client::call_leader_for_each(client, requests, [&](size_t index, const pb::Response& response) {
-        for (const pb::TopicInfo& found : response.topics().topics()) {
-            ids[index] = TopicId{found.id()};
-            if (found.is_new()) created.insert(found.name());
-        }
-    });
-
-    for (const std::string& name : created) print_note(context, "created topic " + name);
-    if (!result) return result.error();
-    return ids;
-}
-
-}  // namespace
 
 Result<ExpectedPosition> parse_expected_position(const std::string& text) {
     const Error invalid =
@@ -159,25 +114,30 @@ Result<client::EncodedBatch> AtomicInput::encode() const {
     return batch;
 }
 
-Result<client::EncodedBatch> AtomicInput::prepare(const Context& context, Client& client) {
+Result<client::EncodedBatch> AtomicInput::resolve_topics(Client& client, TopicIds ids) {
     // Invalid input and a missing topic are found before anything is created.
     TRY(valid, encode());
     TRY_VOID(client::check_keyed_topics(client, valid));
 
-    std::vector<std::string> creatable;
-    std::vector<Scope> required;
+    std::deque<std::string> creatable, required;
     for (const auto& [name, topic] : topics_) {
         // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.
-        if (topic.is_written && topic.id == kNoTopic && topic.expected <= Position{1})
-            creatable.push_back(name);
-        else
-            required.push_back(Scope(name, topic.id).as_partition());
+        const bool may_create = topic.is_written && topic.id == kNoTopic && topic.expected <= Position{1};
+        (may_create ? creatable : required).push_back(name);
     }
 
-    TRY(found, find_each_topic_id(client, required));
-    for (size_t i = 0; i < required.size(); ++i) topics_.at(required[i].name()).id = found[i];
-    TRY(created, create_each_topic(context, client, creatable));
-    for (size_t i = 0; i < creatable.size(); ++i) topics_.at(creatable[i]).id = created[i];
+    ids.expect(required);
+    for (const std::string& name : required) {
+        TRY(id, ids.find(name));
+        const TopicId expected = std::exchange(topics_.at(name).id, id);
+        if (expected != kNoTopic && expected != id) return client::wrong_topic_id_error(name, expected);
+    }
+
+    ids.expect(creatable);
+    for (const std::string& name : creatable) {
+        TRY(id, ids.create(name));
+        topics_.at(name).id = id;
+    }
     return encode();
 }
 

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "cli/framework/command.h"
+#include "cli/records/topic_lookups.h"
 #include "client/batch.h"
 #include "client/types.h"
 #include "raftd/client.h"
@@ -37,8 +38,8 @@ public:
     /// Returns the expected position of the topic `name`, or 0 if it has none.
     Position expected_position(const std::string& name) const;
 
-    /// Validates the input, looks up or creates its topics, and returns the request.
-    Result<client::EncodedBatch> prepare(const Context& context, Client& client);
+    /// Validates the input, looks up or creates its topics, and returns the request. `ids` must be empty.
+    Result<client::EncodedBatch> resolve_topics(Client& client, TopicIds ids);
     /// Returns true if the input is what a producer has appended. The producer has appended `record_count` records, and
     /// `batches` are the latest appends that the cluster remembers, newest first. Creates no topic.
     Result<bool> was_appended(Client& client, uint64_t record_count, const std::vector<client::BatchInfo>& batches);

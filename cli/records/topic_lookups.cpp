@@ -66,19 +66,11 @@ Result<void> visit_topics(Client& client, const std::string& prefix,
                           const std::function<void(const std::vector<TopicInfo>&)>& visit) {
     std::vector<TopicInfo> piece;
     std::string open_until;  // a topic in `piece` may have partitions before this name
-    for (client::TopicPage next{.prefix = prefix};; next.after = piece.back().name) {
-        TRY(response, client::list_topics(client::leader_of(client), next));
-        const pb::Topics& page = response.message->topics();
-        for (const pb::TopicInfo& info : page.topics()) {
-            if (!piece.empty() && info.name() > open_until) {
-                visit(piece);
-                piece.clear();
-            }
-            piece.push_back(client::decode_topic(info));
-            if (info.has_partitions()) open_until = std::max(open_until, after_partitions(info.name()));
-        }
-        if (!page.more() || page.topics().empty()) break;
-    }
+    TRY_VOID(client::for_each_topic(client::leader_of(client), prefix, [&](const pb::TopicInfo& info) {
+        if (!piece.empty() && info.name() > open_until) visit(std::exchange(piece, {}));
+        piece.push_back(client::decode_topic(info));
+        if (info.has_partitions()) open_until = std::max(open_until, after_partitions(info.name()));
+    }));
 
     if (!piece.empty()) visit(piece);
     return {};

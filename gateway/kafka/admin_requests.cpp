@@ -299,9 +299,7 @@ Result<void> delete_all_partitions(Task& task, const std::string& name, std::vec
         TRY_VOID(client::delete_topics(task, std::move(partitions)));
         if (next == kTopicsPerCommandMax) return {};
 
-        pb::Request lookup;
-        for (const std::string& each : {name, partition_name(name, next)}) lookup.mutable_get_topics()->add_names(each);
-        TRY(response, task.query(lookup));
+        TRY(response, task.query(client::make_topic_lookup({name, partition_name(name, next)})));
         partitions = client::decode_topics(response->topics());
         if (partitions.empty() || partitions[0].name == name) return {};
     }

@@ -63,15 +63,10 @@ using ListedTopics = std::map<std::string, std::vector<ListedPartition>>;
 /// Returns all Kafka topics but kAllTopic, with which a subscription to a pattern would deliver each record twice.
 Result<ListedTopics> list_all_topics(Task& task) {
     std::map<PartitionId, ListedPartition> partitions;
-    for (client::TopicPage next;;) {
-        TRY(response, client::list_topics(task, next));
-        const pb::Topics& page = response.message->topics();
-        for (const pb::TopicInfo& info : page.topics())
-            if (auto partition = split_partition_name(info.name()))
-                partitions[std::move(*partition)] = {info.bytes(), info.replication_factor()};
-        if (!page.more()) break;
-        next.after = page.topics().rbegin()->name();
-    }
+    TRY_VOID(client::for_each_topic(task, {}, [&](const pb::TopicInfo& info) {
+        if (auto partition = split_partition_name(info.name()))
+            partitions[std::move(*partition)] = {info.bytes(), info.replication_factor()};
+    }));
 
     // A Kafka topic has the partitions from 0 up to the first missing one. Any later partitions are left out.
     ListedTopics topics;
