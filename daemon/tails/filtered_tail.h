@@ -75,7 +75,6 @@ protected:
 
 private:
     bool advance_to_range();
-    bool needs_files(Index index) const;
     bool filter_into(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame);
     void on_read(const wal::ReadResult& result) final;
 

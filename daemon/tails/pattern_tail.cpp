@@ -248,7 +248,7 @@ void PatternTail::read_range_from_files(Index last) {
     if (is_located_) return FilteredTail::read_range_from_files(last);
     is_located_ = true;
     if (time_ms_ != 0) return read_any_files({By::time_ms, time_ms_, UINT64_MAX, last}, next_);
-    read_any_files({By::lsn, raw(next_lsn_), UINT64_MAX, last}, next_);
+    read_any_files({By::lsn, raw(next_lsn_), UINT64_MAX, last, raw(last_requested_lsn())}, next_);
 }
 
 void PatternTail::on_unreadable() {
