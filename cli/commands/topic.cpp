@@ -121,26 +121,20 @@ private:
     bool shows_partitions_ = false, shows_retention_ = false;
 };
 
-/// Returns the output of `topic list` with -o json, or with -o jsonl if `as_lines` is true.
-Result<std::string> list_topics_as_json(Client& client, const std::string& prefix, bool as_lines) {
-    Json array = Json::array();
-    std::string lines;
+Result<Report> list_topics_as_json(const Context& context, Client& client, const std::string& prefix) {
+    LongList list(context, "topics");
     const auto add = [&](const std::vector<TopicInfo>& topics) {
         for (size_t index = 0; index < topics.size(); ++index) {
             Json json = topic_identity_json(topics[index]);
             add_topic_retention(json, topics[index]);
             const std::vector<TopicInfo> partitions = client::collect_partitions(topics, index);
             if (partitions.size() > 1) json.add("partitions", Json::array_of(partitions, topic_identity_json));
-            if (as_lines)
-                lines += json.to_line();
-            else
-                array.add(json);
+            list.add(json);
         }
     };
 
     TRY_VOID(visit_topics(client, prefix, add));
-    if (as_lines) return lines;
-    return Json::object().add("topics", array).to_line();
+    return std::move(list).to_report();
 }
 
 // A cluster can have 100,000 topics, so the command keeps only their output, and only in the requested format.
@@ -149,10 +143,7 @@ Result<Report> topic_list(const Context& context, const TopicOptions& options) {
     // Accept a pattern such as `order/*` for its prefix.
     if (prefix.ends_with('*')) prefix.pop_back();
     TRY(connection, connect(context));
-    if (context.output != Output::text) {
-        TRY(json, list_topics_as_json(connection.client, prefix, context.output == Output::jsonl));
-        return Report::verbatim(std::move(json));
-    }
+    if (context.is_json()) return list_topics_as_json(context, connection.client, prefix);
 
     TopicTable table;
     TRY_VOID(visit_topics(connection.client, prefix, std::bind_front(&TopicTable::add, &table)));

@@ -79,6 +79,20 @@ ExitCode Report::print(const Context& context) const {
     return finish_output(shows_failure ? fail_as_text(context, *failure_) : to_exit_code(outcome_));
 }
 
+LongList::LongList(const Context& context, std::string key)
+    : has_lines_(context.output == Output::jsonl), key_(std::move(key)) {}
+
+void LongList::add(const Json& item) {
+    if (has_lines_)
+        lines_ += item.to_line();
+    else
+        array_.add(item);
+}
+
+Report LongList::to_report() && {
+    return Report::verbatim(has_lines_ ? std::move(lines_) : Json::object().add(key_, array_).to_line());
+}
+
 ExitCode print_report(const Context& context, const Result<Report>& result) {
     return result ? result->print(context) : fail(context, explain_failure(result.error()));
 }

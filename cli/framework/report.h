@@ -106,6 +106,20 @@ private:
     std::optional<Error> write_failure_;
 };
 
+/// Builds the result of Report::list() item by item, for a list that is too long to keep in both JSON formats.
+class LongList {
+public:
+    LongList(const Context& context, std::string key);
+    void add(const Json& item);
+    Report to_report() &&;
+
+private:
+    const bool has_lines_;
+    const std::string key_;
+    Json array_ = Json::array();
+    std::string lines_;
+};
+
 /// Prints `result`, or its error after explain_failure(), and returns the exit code.
 ExitCode print_report(const Context& context, const Result<Report>& result);
 
