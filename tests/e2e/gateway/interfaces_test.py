@@ -82,7 +82,7 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
     return ok(*done.stdout.split()) if operation in ("cursor", "load_checkpoint", "read") else ok()
 
 
-def ask_gateway(cluster: Cluster, method: str, path: str, query: Arguments, body: str = "") -> tuple[int, str]:
+def send_query(cluster: Cluster, method: str, path: str, query: Arguments, body: str = "") -> tuple[int, str]:
     url = f"{cluster.url()}/v1/{urllib.parse.quote(path)}?{urllib.parse.urlencode(query)}"
     try:
         response = urllib.request.urlopen(urllib.request.Request(url, body.encode() or None, method=method),
@@ -115,10 +115,10 @@ def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         "read": ("GET", "records", topic | rename(arguments, at="from", to="to", last="last") | {"format": "lines"}),
     }[operation]
 
-    status, body = ask_gateway(cluster, method, path, query, arguments.get("data", ""))
+    status, body = send_query(cluster, method, path, query, arguments.get("data", ""))
     while operation == "erase" and json.loads(body).get("state") == "running":
         time.sleep(0.1)
-        status, body = ask_gateway(cluster, method, path, {"ticket": json.loads(body)["ticket"]})
+        status, body = send_query(cluster, method, path, {"ticket": json.loads(body)["ticket"]})
 
     if status >= 300:
         return json.loads(body)["error"]["code"]
@@ -186,7 +186,7 @@ def describe_limits(limits: dict[str, Any]) -> str:
 def read_state(cluster: Cluster) -> dict[str, str]:
     """Returns everything that a request can change, as the effects in the table name it."""
     def get(path: str, **query: str) -> Any:
-        return json.loads(ask_gateway(cluster, "GET", path, query)[1])
+        return json.loads(send_query(cluster, "GET", path, query)[1])
 
     log = get("retention")
     state = {"log": log["first_lsn"], "policy": describe_limits(log)}

@@ -25,7 +25,7 @@ class RequestCounter(random.Random):
         return 1
 
 
-def json_lines(topics: list[str]) -> str:
+def topic_lines(topics: list[str]) -> str:
     return "".join(json.dumps({"topic": topic, "data": str(number)}) + "\n" for number, topic in enumerate(topics))
 
 
@@ -49,20 +49,20 @@ class ManyTopics(unittest.TestCase):
     def test_an_import_and_its_resumption_resolve_their_names_together(self) -> None:
         topics = [f"t{number}" for number in range(200)] * 2 + [f"u{number}" for number in range(200)]
         command = ("append", "--format", "jsonl", "--producer", "job", "--resume")
-        requests, done = self.count_requests(*command, stdin=json_lines(topics[:400]))
+        requests, done = self.count_requests(*command, stdin=topic_lines(topics[:400]))
         self.assertLess(requests - 400, FIXED_REQUESTS_MAX)
         self.assertEqual(done.stderr.count("created topic"), 200)
 
         # The second run compares the first 400 records, whose topics it must find without creating any.
-        requests, done = self.count_requests(*command, stdin=json_lines(topics))
+        requests, done = self.count_requests(*command, stdin=topic_lines(topics))
         self.assertLess(requests - 200, FIXED_REQUESTS_MAX)
         self.assertEqual(self.stored(), [(topic, str(number)) for number, topic in enumerate(topics)])
 
     @long_tier
     def test_a_bad_line_ends_an_import_after_the_earlier_records(self) -> None:
-        for prefix, bad_line in (("a", json_lines(["b/../c"])), ("b", "{\n")):
+        for prefix, bad_line in (("a", topic_lines(["b/../c"])), ("b", "{\n")):
             topics = [f"{prefix}{number}" for number in range(5)]
-            lines = json_lines(topics) + bad_line + json_lines(["later"])
+            lines = topic_lines(topics) + bad_line + topic_lines(["later"])
             done = self.cluster.run("append", "--format", "jsonl", stdin=lines, check=False)
             self.assertIn("5 records were appended", done.stderr)
             self.assertEqual([topic for topic, _ in self.stored()[-5:]], topics)

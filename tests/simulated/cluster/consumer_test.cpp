@@ -148,7 +148,7 @@ TEST_F(ConsumerOutage, ConsumerThatDoesNotFollowFails) {
 
 TEST_F(PublicConsumer, StopsIfCursorWasMoved) {
     EXPECT_EQ(consume(5, [&] { return api->set_cursor("c", Lsn{3}); }).error().reason, Reason::cursor_moved);
-    EXPECT_EQ(seen.size(), 100u);
+    EXPECT_EQ(seen.size(), kRecords);  // No time passes, so the first save is the one on catching up.
     EXPECT_EQ(position(), 3u);
     EXPECT_EQ(api->set_cursor("c", Lsn{7}, {.must_not_exist = true}).error().reason, Reason::cursor_moved);
     EXPECT_TRUE(api->set_cursor("c", Lsn{7}, {.expected = Lsn{3}}));
