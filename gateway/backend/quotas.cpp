@@ -53,8 +53,8 @@ constexpr BudgetRow kBudgetRows[] = {
     {&MemoryBudget::upload_bytes, 4, 23},
     {&MemoryBudget::overdraft_bytes, 2 * kOverdraftMib, 4 * kOverdraftMib},
     // A single reader and a single response are never refused, so the minimum covers the largest of each.
-    {&MemoryBudget::download_bytes, 23, 29},
-    {&MemoryBudget::append_bytes, 2, 13},
+    {&MemoryBudget::download_bytes, 23, 31},
+    {&MemoryBudget::append_bytes, 2, 11},
     {&MemoryBudget::broadcast_bytes, 2, 6},
     {&MemoryBudget::topic_cache_bytes, 0, 2},
     {&MemoryBudget::stack_bytes, 1, 4},
