@@ -513,9 +513,10 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         if hold is not None:
             query["hold"] = "true" if hold else "false"
 
-        if isinstance(at, str):  # All attempts must set the same position in the same topic.
+        # All attempts must set the same position in the same topic. Only the gateway can check a hold at `first`.
+        if isinstance(at, str) and not (hold and at == "first"):
             topic, number, newest = self._create_locator().locate(at, topic)
-            at = self._get("/v1/retention")["gapless_lsn"] if hold and at == "first" else number or newest + 1
+            at = number or newest + 1
             if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
                 topic = Pattern(topic.name, topic.accepted_loss)
         elif is_name(topic):
