@@ -40,7 +40,8 @@ STREAMS = (
     Stream("checkpoint get --name app -", rb"(x{999}\n){300}"),
     Stream("snapshot save -", TAR, closed_code=1),
     Stream("debug bundle -", TAR, closed_code=1),
-    Stream("append --topic new --file input", rb"(\d+\n){300}"),
+    # One batch, because a signal with a second batch in flight would leave an unknown outcome.
+    Stream("append --topic new --file input --linger 10s", rb"(\d+\n){300}"),
     Stream("events -n 2", rb"([^\n]+\n){2}"),
     Stream("logs -n 2", rb"([^\n]+\n){2}"),
     Stream("bench tail", rb"\d+ records[^\n]+\n"),
