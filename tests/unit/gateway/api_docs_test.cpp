@@ -207,7 +207,7 @@ number:
 
 | status | committed records | what to do |
 |---|---|---|
-| 422 | exactly `committed`; `cause` explains why the rest failed | send the rest |
+| 422 | exactly `committed`, not counting blank lines; see `cause` | send the rest |
 | 424 | `committed`, and up to `unknown` more | send the request in `resolve`, then send the rest |
 | any other gateway status | none | fix the cause, then send the body again |
 
