@@ -1,7 +1,6 @@
 // Client: its event loop, appends, and the resolution of unknown outcomes.
 #include <algorithm>
 #include <charconv>
-#include <ranges>
 #include <utility>
 
 #include "base/record_metadata.h"
@@ -454,7 +453,8 @@ Result<std::vector<SequenceStatus>> Client::Impl::resolve(client::BatchRange bat
     if (count == 0 || sender.producer.id == 0) return resolutions;
 
     TRY(results, client::query_batches(*this, sender.producer.id, batches.first + count - 1, count));
-    for (const client::BatchInfo& result : results | std::views::take(count)) {
+    for (const client::BatchInfo& result : results) {
+        if (count == 0) break;
         --count;
         sender.batch = result;
         resolutions[count] = status_of(batches.first + count);

@@ -2,7 +2,7 @@
 // Sequence numbers are reused by the next run of a named producer, and by a restored or recovered cluster. The suffix
 // therefore names the sender's cluster and epoch.
 #include <charconv>
-#include <ranges>
+#include <numeric>
 
 #include "base/format.h"
 #include "cli/cluster/connect.h"
@@ -102,7 +102,8 @@ Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Seq
 }
 
 Report report_resolutions(const SequenceRange& range, const std::vector<SequenceStatus>& batches) {
-    const auto offsets = std::views::iota(size_t{0}, batches.size());
+    std::vector<size_t> offsets(batches.size());
+    std::iota(offsets.begin(), offsets.end(), size_t{0});
     const auto batch_to_json = [&](size_t at) { return resolution_to_json(range, range.first + at, batches[at]); };
     const bool is_single = range.first == range.last;
     Report report = is_single ? Report(batch_to_json(0)) : Report::list("batches", offsets, batch_to_json);

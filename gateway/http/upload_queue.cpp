@@ -1,6 +1,6 @@
 #include "gateway/http/upload_queue.h"
 
-#include <ranges>
+#include <algorithm>
 
 #include "base/atomic_append.h"
 #include "base/check.h"
@@ -44,14 +44,14 @@ void UploadQueue::push(std::string topic, client::EncodedBatch batch) {
 
 std::optional<HttpError> UploadQueue::resolve(Instant now, bool may_create) {
     // A key changes the kind of lookup, so all batches are examined before a lookup starts.
-    const auto window = parts_ | std::views::take(kLookaheadBatches);
-    for (Part& part : window)
-        if (!part.topic) attach_topic(part);
+    const size_t window = std::min<size_t>(parts_.size(), kLookaheadBatches);
+    for (size_t at = 0; at < window; ++at)
+        if (!parts_[at].topic) attach_topic(parts_[at]);
 
     deadline_ = kNever;
     size_t pending = 0;
-    for (const Part& part : window) {
-        Topic& topic = *part.topic;
+    for (size_t at = 0; at < window; ++at) {
+        Topic& topic = *parts_[at].topic;
         if (topic.selector.is_resolved()) continue;
         if (topic.failure || pending == kPendingLookupsMax) break;
         if (pending != 0 && must_follow_base(topic)) break;

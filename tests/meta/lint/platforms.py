@@ -66,3 +66,5 @@ def unit_programs(tree):
 
 word_rule("close-range", "old kernels and seccomp filters refuse close_range(), whereas closefrom() always works",
           {"cli/a.cpp": "// A.\nvoid f() { ::close_range(3, ~0u, 0); }\n"}, r"\bclose_range\(")
+word_rule("views", "Clang 14, which builds the sanitizers and fuzzers, cannot compile the views of libstdc++ 12",
+          {"cli/a.cpp": "// A.\nauto f() { return std::views::iota(0, 1); }\n"}, r"\bviews::")
