@@ -367,7 +367,9 @@ Failure admin_failure(const Error& cause) {
         case Reason::topic_limit: return {ErrorCode::policy_violation, message};
         case Reason::disk_failed:
         case Reason::disk_full: return {ErrorCode::kafka_storage_error, message};
-        default: return {ErrorCode::request_timed_out, message};
+        default:
+            // Clients repeat a request that has timed out, which cannot help with invalid input.
+            return {cause.code == Errc::bad_input ? ErrorCode::invalid_request : ErrorCode::request_timed_out, message};
     }
 }
 

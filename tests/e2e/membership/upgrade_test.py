@@ -15,7 +15,7 @@ import unittest.mock
 
 from client.python import raftd
 from tests.e2e.storage.erasure_test import search
-from tests.harness import release
+from tests.harness import kafka_wire, release
 from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, Load, SteadyWriter, main, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.s3_server import StubServer
@@ -133,6 +133,20 @@ class RollingUpgrade(unittest.TestCase):
         self.assertEqual(self.new(*job).stdout.split()[-1], str(len(lines)))
         self.assertEqual([record for _, record in cluster.records("n1")], lines)
         self.new("verify", "--deep")
+
+    def test_a_kafka_setting_that_needs_the_raise_is_refused_for_good(self):
+        with using(OLD):
+            self.cluster = cluster = self.enterContext(KafkaCluster(1))
+        self.upgrade("n1")
+        (address,) = kafka_wire.Client(cluster.brokers().values()).addresses
+
+        def create():
+            with contextlib.suppress(ConnectionError), contextlib.closing(kafka_wire.Connection(address)) as connection:
+                topics = [["kept", 1, 1, [], [["cleanup.policy", ""]]]]
+                (result,) = connection.call("CreateTopics", [topics, TIMEOUT * 1000, False], set())[0]
+                return result if "feature raise" in (result[2] or "") else None
+
+        self.assertNotIn(until(create, "the refusal")[1], kafka_wire.RETRIABLE | {0})
 
     def upgrade(self, name):
         self.old("stop", name)
