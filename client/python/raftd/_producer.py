@@ -294,7 +294,8 @@ class Producer:
 
         if self._state["uncertain"]:
             raise Refused("uncertain", f"the cluster no longer knows how many records {self._name} has appended: it "
-                          "dropped the producer, or was restored with --to", "read the log to find where to continue")
+                          "dropped the producer, or was restored with --to",
+                          "read the log to find where to continue, and use a new producer name")
         return self._state
 
     def close(self, deadline):

@@ -574,6 +574,7 @@ class Restores(unittest.TestCase):
                 with self.assertRaises(raftd.Refused) as caught:
                     call()
                 self.assertEqual(caught.exception.code, code)
+            self.assertIn("use a new producer name", str(caught.exception))
             self.assertEqual(cluster.records("n1"), [(1, "a"), (2, "b")])
 
 
