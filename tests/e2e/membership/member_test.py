@@ -86,6 +86,7 @@ class Members(unittest.TestCase):
             cluster.run("wait", "caught-up", lost)
             verify(cluster, load.writers)
 
+    @long_tier
     def test_replaced_learner_remains_a_learner(self):
         with Cluster(1) as cluster:
             cluster.names.append("n2")
@@ -190,6 +191,7 @@ class Members(unittest.TestCase):
             cluster.run("append", "from here")
             until(lambda: cluster.records("n4") == [(1, "from here")], "the record on n4")
 
+    @long_tier
     def test_rejects_a_member_with_a_duplicate_id(self):
         with Cluster(1) as cluster:
             cluster.run("append", "x")
@@ -301,6 +303,7 @@ data = "{name}"
             cluster.run("member", "remove", broken, "--yes")
             cluster.run("append", "works without it")
 
+    @long_tier
     def test_prompts_and_plans_count_only_voters_that_can_write(self):
         with Cluster(5) as cluster:
             leader = cluster.wait_leader()
@@ -357,6 +360,7 @@ data = "{name}"
             cluster.names.append("n4")
             cluster.run("member", "apply", "wanted.toml", "--yes", check=7)  # the file is now out of date
 
+    @long_tier
     def test_plan_without_a_quorum_reports_the_failing_step(self):
         with Cluster(3) as cluster:
             leader = cluster.wait_leader()

@@ -11,6 +11,7 @@ import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
 from tests.harness.helpers import is_listening, members
+from tests.harness.tiers import long_tier
 
 
 def occupy(address):
@@ -104,6 +105,7 @@ class Readdress(unittest.TestCase):
                     response = gateway.getresponse()
                     self.assertEqual(response.status, 200, response.read())
 
+    @long_tier
     def test_moved_member_leads_clients_to_a_leader_that_has_not_moved_yet(self):
         with Cluster(3, gateways=0) as cluster:
             file = cluster.dir / "cluster.toml"
@@ -125,6 +127,7 @@ class Readdress(unittest.TestCase):
             self.assertEqual(writer.returncode, 0)
             self.assertEqual(len(cluster.records("n1")), 2)
 
+    @long_tier
     def test_member_and_gateway_cannot_move_to_the_same_address(self):
         with Cluster(1) as cluster:
             before = (cluster.dir / "cluster.toml").read_text()
@@ -135,6 +138,7 @@ class Readdress(unittest.TestCase):
                 self.assertIn(f"{own} and {gateway} must be different addresses", done.stderr)
             self.assertEqual((cluster.dir / "cluster.toml").read_text(), before)
 
+    @long_tier
     def test_member_stays_reachable_after_an_edit_of_only_its_host(self):
         with Cluster(1) as cluster:
             file = cluster.dir / "cluster.toml"
@@ -144,12 +148,14 @@ class Readdress(unittest.TestCase):
             self.assertTrue(members(cluster)["n1"]["client"].startswith("127.0.0.2:"))
             cluster.run("wait", "healthy")
 
+    @long_tier
     def test_unchanged_host_name_does_not_fall_back_to_the_admin_socket(self):
         with Cluster(1, flags=["--tls", "--host", "localhost"]) as cluster:
             (cluster.dir / "cluster.toml").touch()
             (cluster.dir / "tls").rename(cluster.dir / "hidden")
             cluster.run("append", "without a certificate", check=9)
 
+    @long_tier
     def test_gateway_cannot_move_to_a_host_where_its_port_is_busy(self):
         with Cluster(1) as cluster:
             old = (cluster.dir / "cluster.toml").read_text().split('\nhttp = "')[1].split('"')[0]

@@ -76,6 +76,7 @@ class Recover(unittest.TestCase):
                 cluster.run("wait", "caught-up", name)
             self.assertGreater(verify(cluster, load.writers), facts["last_lsn"] + 2)
 
+    @long_tier
     def test_report_follows_a_trim_past_an_expired_hold(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="old\n" * 100)
@@ -243,6 +244,7 @@ class OldMembers(unittest.TestCase):
     def test_lost_members_return_after_two_recoveries(self):
         self.check_return_after_two_recoveries()
 
+    @long_tier
     def test_lost_members_with_the_clusters_own_ca_return_after_two_recoveries(self):
         self.check_return_after_two_recoveries("--tls")
 
@@ -330,6 +332,7 @@ class OldMembers(unittest.TestCase):
                 cluster.dir = original
                 cluster.run("append", name)
 
+    @long_tier
     def test_recover_says_whether_it_stops_the_old_members(self):
         with Cluster(3, gateways=0) as cluster:
             def recover(name, *words):
@@ -389,6 +392,7 @@ class OldMembers(unittest.TestCase):
             finally:
                 raftctl("stop", cwd=recovered)
 
+    @long_tier
     def test_a_copy_with_the_same_port_on_another_host_replaces_nothing(self):
         with Cluster(1, gateways=0) as cluster:
             cluster.run("stop")
@@ -495,17 +499,20 @@ class Settings(unittest.TestCase):
         members = tomllib.loads((cluster.work / into / "cluster.toml").read_text())["member"]
         return done.stderr, [member["http"] for member in members]
 
+    @long_tier
     def test_a_gateway_that_was_off_stays_off(self):
         with Cluster(1, start=False, flags=["--no-http"]) as cluster:
             self.assertEqual(self.recover(cluster, "one"), ("", ["off"]))
             self.assertEqual(self.recover(cluster, "two", "--nodes", 2), ("", ["off", "off"]))
 
+    @long_tier
     def test_the_gateway_keeps_its_address(self):
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
             file, address = cluster.dir / "cluster.toml", f"127.0.0.2:{BASE_PORT + 9}"
             file.write_text(re.sub(r'http = ".*"', f'http = "{address}"', file.read_text()))
             self.assertEqual(self.recover(cluster, "new")[1], [address])
 
+    @long_tier
     def test_lost_settings_are_reported(self):
         with Cluster(1, start=False, flags=["--tls", "--kafka"]) as cluster:
             (cluster.dir / "n1/gateway.toml").write_text("format = 1\nkafka_auto_create_topics = false\n")

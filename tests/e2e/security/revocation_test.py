@@ -124,6 +124,7 @@ class OwnCa(unittest.TestCase):
                     "member", "remove", "n3", "--yes", cwd=cluster.work)
             until(lambda: "n3 (not a member)" in revoke(cluster, "app")["unconfirmed"], "n3 is unconfirmed")
 
+    @long_tier
     def test_a_file_may_have_a_chain_but_not_several_clients(self):
         with Cluster(1, flags=["--tls"], gateways=0) as cluster:
             def concatenate(*names):
@@ -148,6 +149,7 @@ class OwnCa(unittest.TestCase):
             subprocess.run(["bash", "-c", hint], cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=True)
             cluster.run("append", "x")
 
+    @long_tier
     def test_revoked_certificates_are_marked_and_their_hints_work(self):
         def errors():
             shown = json.loads(cluster.run("tls", "show", "-o", "json").stdout)["certificates"]

@@ -19,7 +19,7 @@ import unittest.mock
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness.cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, main, raftctl, run_foreground, until
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 PORTS = BASE_PORT + 40  # base port of restored clusters
 
@@ -286,6 +286,7 @@ class Backup(unittest.TestCase):
             done = restore(cluster, file, cluster.work / "same", "--config", cluster.dir / "cluster.toml", check=7)
             self.assertIn("has the same ID as the original cluster", done.stderr)
 
+    @long_tier
     def test_restored_cluster_file_can_be_applied(self):
         """The new cluster.toml must have the current config_index, or `member apply` rejects it as out of date."""
         with Cluster(1) as cluster:
@@ -357,6 +358,7 @@ class Backup(unittest.TestCase):
                         until(lambda: "recreate it on every machine" in
                               fresh.run("why", "-o", "json", check=False).stdout, "a hint about m3")
 
+    @long_tier
     def test_restore_with_config_requires_a_time_zone(self):
         with Cluster(1) as cluster:
             older, _ = self.two_saves(cluster)
@@ -474,6 +476,7 @@ class Backup(unittest.TestCase):
             restore(cluster, cluster.work / "missing.tar", cluster.work / "bad", check=6)
             self.assertFalse((cluster.work / "bad").exists())
 
+    @long_tier
     def test_hints_make_an_altered_backup_usable(self):
         with Cluster(1) as cluster:
             cluster.run("append", "one")
