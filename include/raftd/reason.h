@@ -26,6 +26,7 @@ enum class Reason : uint32_t {
     rule_limit = 13,         // the cluster cannot hold more retention rules
     too_old = 14,            // with Errc::too_new: the data is from a version that is no longer supported
     gap = 16,                // a read of the entire log has met an LSN whose record was deleted from its topic
+    topic_compacted = 17,    // the append has a new ID, but its topic is or was compacted
 
     // Appends and conditional changes
     condition_failed = 20,      // the next LSN or position is not the expected one
@@ -41,6 +42,8 @@ enum class Reason : uint32_t {
     held = 35,                  // a cursor's hold has stopped a trim, which removed only the earlier records
     other_checkpoint = 36,      // the cluster's checkpoints have another name
     cursor_owned = 37,          // the cursor belongs to another client
+    key_changed = 38,           // a key does not have the expected version
+    id_reused = 39,             // the append's ID was already used for different records
 
     // Why the cluster does not accept appends
     busy = 40,                 // a queue or quota is full
@@ -54,6 +57,7 @@ enum class Reason : uint32_t {
     disk_stalled = 48,         // the leader's disk does not complete writes
     log_removed = 49,          // the files of the leader's log were removed
     disk_failed = 50,          // too few members can write, for a reason other than a lack of space
+    indexing = 51,             // the index of keys and IDs is incomplete or turned off
 
     // Membership changes
     change_in_progress = 60,  // another membership change is not complete

@@ -15,6 +15,7 @@ endif()
 raftd_add_library(raftd_proto PCH raftd_std_pch
     SOURCES
         frame.cpp
+        key_conditions.cpp
         requests.cpp
         serialize.cpp
     LINK raftd_base raftd_pb)

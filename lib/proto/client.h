@@ -13,7 +13,7 @@ namespace raftd::proto {
 /// The version of the protocol, both between members and between clients and members.
 inline constexpr uint32_t kProtocolVersion = 3;
 
-/// The outcome of an append. `committed`, `repeated` and `repeated_forgotten` mean that the batch is
+/// The outcome of an append. `committed`, `repeated`, `repeated_forgotten` and `repeated_id` mean that the batch is
 /// committed, and `unknown` means that it may be. Every other code guarantees that this request had no effect
 /// and never will. An earlier request with the same sequence number may still have been committed; see
 /// `fenced` and `expired`.
@@ -39,7 +39,13 @@ enum class AppendCode : uint32_t {
     denied = 16,              // the client may not append to this topic or use this producer
     no_topic = 17,            // no topic has the batch's topic ID
     disk_failed = 18,    // a disk refuses writes; lsn_first is the leader's errno value, or 0 if the disk is another's
-    needs_feature = 19,  // the cluster's feature level does not allow atomic appends; depends on the log
+    needs_feature = 19,  // the feature level is too low; lsn_first is the required level, or 0 for an atomic append
+    // The following results answer only an append with key conditions or an ID. They depend on the log.
+    key_changed = 20,      // a key condition is false; lsn_first is the key's version
+    repeated_id = 21,      // a committed append has this ID and these records; repeats its result, but ends the run
+    id_reused = 22,        // a committed append has this ID and different records
+    indexing = 23,         // the leader's index lacks a part of the topic; lsn_first is 1 if the leader keeps no index
+    topic_compacted = 24,  // the ID is new, and its topic is or was compacted
 };
 
 /// The maximum number of in-flight appends per producer. The cluster remembers this many results per producer
@@ -60,14 +66,19 @@ inline constexpr uint32_t kAppendResume = 1;
 /// Marks an atomic append (base/atomic_append.h). The body is then a list of drafts, and AppendRequest::draft is their
 /// make_atomic_header() with the producer's fields.
 inline constexpr uint32_t kAppendAtomic = 2;
+/// Key conditions (proto/key_conditions.h) follow the AppendRequest, within its `size`.
+inline constexpr uint32_t kAppendKeyConditions = 4;
+/// The first record has the header of an append ID, and the leader appends only if no live record of its topic has the
+/// same ID. Without this flag, the header is stored unchecked.
+inline constexpr uint32_t kAppendId = 8;
 
 /// Appends one batch. The frame's `stream` identifies the request. The body directly follows `draft`, so that
 /// the leader can finalize the entry in place. `draft` contains the fields set by make_batch_header() and, if
 /// there is a producer, its ID, epoch and sequence number. `draft` may also have a topic and flags. If its position is
 /// not 0, the first record must receive that position. All other fields are zero.
 struct AppendRequest {
-    uint32_t size;        // size of this struct
-    uint32_t flags;       // kAppendResume, kAppendAtomic
+    uint32_t size;        // size of this struct and of the key conditions
+    uint32_t flags;       // kAppendResume, kAppendAtomic, kAppendKeyConditions, kAppendId
     uint64_t expect_lsn;  // the LSN that the first record must receive, or 0 for any
     EntryHeader draft;
 };
@@ -87,7 +98,9 @@ struct AppendResponseItem {
     uint32_t stream;
     AppendCode code;
     uint64_t lsn_first;  // LSN of the first record if committed or repeated; otherwise see AppendCode
-    uint64_t term;       // if an atomic append is refused because of one draft, instead its number, from 1
+    /// In a refusal, instead the number of the part that is at fault, or 0. The drafts are numbered from 1, and the key
+    /// conditions continue that count. An append that is not atomic has one draft.
+    uint64_t term;
     uint64_t timestamp_ms;
 };
 static_assert(sizeof(AppendResponse) == 24 && sizeof(AppendResponseItem) == 32);
