@@ -22,7 +22,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
     LINK Boost::headers PkgConfig::XXHASH)
 
 # This library is separate because raftd_base is part of raftd::raft, which must not depend on OpenSSL.
-raftd_add_library(raftd_sha256 SOURCES sha256.cpp LINK raftd_base)
+raftd_add_library(raftd_sha256 SOURCES append_id.cpp sha256.cpp LINK raftd_base)
 target_link_libraries(raftd_sha256 PRIVATE OpenSSL::Crypto)
 
 # The upgrade tests replace this object file with a build that has a higher feature level.

@@ -4,6 +4,7 @@
 //   MEMBER/   raftd.toml  raftd.log  raftd.pid  raftd.addresses  move.toml  superseded  tls/  DATA/
 //             gateway.toml  raftgate.log  raftgate.pid
 //   DATA/     identity.toml  boots  erased  origin  replaced  admin.sock  wal/  state/  snapshot/CURRENT  snapshot/...
+//             keys/
 //
 // This is the default nesting: cluster.toml may place MEMBER elsewhere, and raftd.toml may place DATA elsewhere. The
 // other files in snapshot/ are named in snapshot/file_names.h.
@@ -64,6 +65,9 @@ inline constexpr const char* kCurrentFile = "CURRENT";
 /// The path of kCurrentFile from the data directory.
 inline constexpr const char* kSnapshotCurrentFile = "snapshot/CURRENT";
 
+/// Holds the key index. The directory exists once the member has written a run.
+inline constexpr const char* kKeysDir = "keys";
+
 inline constexpr const char* kDataSubdirs[] = {"wal", "snapshot", "state"};
 /// The files that a member can leave in its data directory, in the order in which `raftctl destroy` removes them.
 inline constexpr const char* kDataFiles[] = {kBootsFile,   "boots.tmp", kErasedFile,   "erased.tmp",
@@ -84,6 +88,7 @@ inline std::string identity_file(std::string_view data_dir) { return join(data_d
 inline std::string boots_file(std::string_view data_dir) { return join(data_dir, kBootsFile); }
 inline std::string erased_file(std::string_view data_dir) { return join(data_dir, kErasedFile); }
 inline std::string admin_socket(std::string_view data_dir) { return join(data_dir, kAdminSocket); }
+inline std::string keys_dir(std::string_view data_dir) { return join(data_dir, kKeysDir); }
 inline std::string current_file(std::string_view snapshot_dir) { return join(snapshot_dir, kCurrentFile); }
 
 }  // namespace raftd::layout
