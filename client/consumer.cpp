@@ -116,11 +116,18 @@ private:
                 has_handler_failed_ = !handled;
                 if (!handled) return handled;
                 has_unsaved = true;
+                if (!(*record)->is_continued)
+                    append_start_.reset();
+                else if (!append_start_)
+                    append_start_ = next_;
             }
+            // The log ends with a whole append, whatever a member of an older version has said about the last record.
+            if (record && tail.is_caught_up()) append_start_.reset();
 
             next_ = tail.next_position().value_or(next_);
             reported_loss_ = tail.accepted_loss();
             if (!record) return record.error();
+            if (append_start_) continue;
 
             // Save after some time, and also on catching up, so that an idle consumer has no unsaved progress. Passing
             // only the records of other topics is less urgent, because a crash then repeats no work.
@@ -133,8 +140,8 @@ private:
         return {};
     }
 
-    /// Advances the cursor to next_. Fails with Reason::cursor_moved if another client has moved the cursor, and with
-    /// Reason::trimmed if a trim has passed next_.
+    /// Advances the cursor to target(). Fails with Reason::cursor_moved if another client has moved the cursor, and
+    /// with Reason::trimmed if a trim has passed next_.
     Result<void> save() {
         const Instant started_at = impl_.now();
         const Result<void> result = advance_cursor();
@@ -144,22 +151,26 @@ private:
         if (result) return {};
 
         Error failure = result.error();
-        failure.message = "cannot advance cursor " + name_ + " to " + describe(next_) + ": " + failure.message;
+        failure.message = "cannot advance cursor " + name_ + " to " + describe(target()) + ": " + failure.message;
         if (failure.reason == Reason::cursor_moved)
             failure.hint = "another process changed the cursor; run only one consumer for each cursor";
         return failure;
     }
 
+    /// Returns the position at which the next run is to start.
+    Position target() const { return options_.whole_appends ? append_start_.value_or(next_) : next_; }
+
     Result<void> advance_cursor() {
-        while (saved_ != next_ || saved_loss_ != accepted_loss_) {
+        const Position next = target();
+        while (saved_ != next || saved_loss_ != accepted_loss_) {
             const client::CursorMove move{
                 .is_advance = true, .expected = saved_, .accepted_loss = accepted_loss_, .as_of = as_of_};
-            const Result<void> result = client::store_cursor(impl_, scope_, name_, next_, move);
+            const Result<void> result = client::store_cursor(impl_, scope_, name_, next, move);
             if (result) {
                 saved_loss_ = accepted_loss_;
-                saved_ = next_;
+                saved_ = next;
             } else {
-                if (result.error().code == Errc::unknown) unconfirmed_.insert(next_);
+                if (result.error().code == Errc::unknown) unconfirmed_.insert(next);
                 if (result.error().reason != Reason::cursor_moved || unconfirmed_.empty()) return result;
 
                 // An earlier attempt that got no response may have moved the cursor.
@@ -204,6 +215,7 @@ private:
 
         if (saved_ != Position{}) warn(gap);
         next_ = first;
+        append_start_.reset();
         return {};
     }
 
@@ -241,7 +253,8 @@ private:
     Scope scope_;       // for a topic, this is the entire log until the topic is found
     Position next_{};   // the first record that has not been processed; 0 until find_start() has succeeded
     Position saved_{};  // where this consumer last read or wrote the cursor; 0 until the cursor exists
-    std::set<Position> unconfirmed_;  // the targets of later saves whose outcome is unknown
+    std::optional<Position> append_start_;  // if next_ is inside an append, its value before that append
+    std::set<Position> unconfirmed_;        // the targets of later saves whose outcome is unknown
     /// For a pattern: the loss that the consumer accepts, that the cursor has stored, and that the tail last reported.
     Lsn accepted_loss_{}, saved_loss_{}, reported_loss_{};
     Index as_of_{};  // for a pattern: Cursor::as_of when the consumer started

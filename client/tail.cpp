@@ -37,6 +37,7 @@ Result<std::optional<Record>> to_result(const client::StreamRecord& source, std:
     record.data = as_text(source.data);
     record.time = Timestamp(std::chrono::milliseconds(static_cast<int64_t>(source.timestamp_ms)));
     record.topic = source.topic_name;
+    record.is_continued = source.is_continued;
     if (source.topic != kNoTopic) record.position = source.position;
     if (source.metadata.empty()) return result;
 

@@ -256,8 +256,9 @@ struct StreamRecord {
     Position position{};        // the record's position in its topic
     /// Is empty if the record has no topic, its topic was deleted, or the tail does not provide names.
     std::string_view topic_name = {};
-    ByteView metadata = {};    // the input of RecordMetadata::decode(); empty if the record has no metadata
-    int64_t base_time_ms = 0;  // the time to which RecordMetadata::time_delta_ms is relative
+    ByteView metadata = {};     // the input of RecordMetadata::decode(); empty if the record has no metadata
+    int64_t base_time_ms = 0;   // the time to which RecordMetadata::time_delta_ms is relative
+    bool is_continued = false;  // see Record::is_continued
 
     /// Returns the record's position in `scope`, which must contain the record.
     Position position_in(const Scope& scope) const { return scope.position_of(lsn, position); }

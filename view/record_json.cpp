@@ -29,7 +29,8 @@ enum class Role : uint8_t {
     headers,
     schema,
     position,
-    assigned,  // by the cluster, like `position`
+    assigned,   // by the cluster, like `position`
+    continued,  // by a read, and ignored as well
     expect_position,
     topic_id,
     gap,
@@ -55,6 +56,7 @@ constexpr RecordField kRecordFields[] = {
     {"lsn", Place::record, Role::assigned},
     {"timestamp_ms", Place::record, Role::assigned},
     {"position", Place::record, Role::position},
+    {"continued", Place::record, Role::continued},
     {"name", Place::header, Role::header_name},
     {"value", Place::header, Role::header_value},
     {"headers", Place::record, Role::headers},
@@ -123,6 +125,7 @@ public:
         return is_accepted;
     }
     bool on_bool(bool value, Code& code) {
+        if (role_ == Role::continued) return true;
         is_tombstone_ = value;
         return role_ == Role::tombstone || reject(code);
     }

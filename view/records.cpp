@@ -239,7 +239,7 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
         json += "\"size\":" + std::to_string(data.size()) + ",";
         data = truncate_text(data, bytes_max);
     }
-    return json + format_data_field(data, encoding) + "}";
+    return json + format_data_field(data, encoding) + (extras.is_continued ? R"(,"continued":true})" : "}");
 }
 
 Json topic_to_json(std::string_view name, TopicId id, Position next_position) {

@@ -79,9 +79,9 @@ struct InputRecord {
     bool is_condition() const { return topic_id != kNoTopic || expected_position != Position{}; }
 };
 /// Parses a JSON object in the format of format_record_json(). Ignores only the fields that the cluster assigns:
-/// `lsn`, `position` and `timestamp_ms`. Fails with Errc::bad_input if the object is malformed, has an unknown or
-/// repeated field, was truncated for output, or does not have either data or `"tombstone":true`. Needs at most a few
-/// times the memory of `line`. Returns std::nullopt for the line with which an HTTP read reports a gap.
+/// `lsn`, `position`, `timestamp_ms` and `continued`. Fails with Errc::bad_input if the object is malformed, has an
+/// unknown or repeated field, was truncated for output, or does not have either data or `"tombstone":true`. Needs at
+/// most a few times the memory of `line`. Returns std::nullopt for the line with which an HTTP read reports a gap.
 ///
 /// An object that has only `topic` with `expect_position`, `topic_id` or both is a condition, which the caller must not
 /// append as a record.
@@ -116,6 +116,7 @@ struct RecordExtras {
     Position position{};
     std::string_view topic_name = {};
     ByteView metadata = {};
+    bool is_continued = false;
 };
 /// Returns a record in the format of `raftctl tail -o jsonl`, without a newline. Data longer than `bytes_max`
 /// is truncated, and a "size" field then gives the full length. "topic" is null if the topic was deleted.

@@ -29,6 +29,7 @@ struct TailFlags {
     std::string topic;                            // --topic
     bool all_partitions = false;
     bool with_lsn = false;
+    bool with_topic = false;
     bool with_position = false;
     bool with_time = false;
     MetadataColumns columns;
@@ -105,6 +106,7 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
     // The length prefix leaves no place for columns.
     const std::pair<const char*, bool> columns[] = {
         {"--with-lsn", options.with_lsn},
+        {"--with-topic", options.with_topic},
         {"--with-position", options.with_position},
         {"--with-time", options.with_time},
         {"--with-key and --with-headers", options.columns.key || options.columns.headers}};
@@ -517,9 +519,11 @@ private:
     void format_record(const Tail& tail, const Record& record) {
         if (context_.output == Output::text) {
             if (options_.with_lsn) output_ += std::to_string(raw(record.lsn)) + "\t";
+            if (options_.with_topic) output_.append(record.topic).append("\t");
             if (options_.with_position) output_ += std::to_string(raw(*record.position)) + "\t";
             if (options_.with_time) output_ += format_time_ms(record.time.time_since_epoch().count()) + "\t";
-            const bool has_columns = options_.with_lsn || options_.with_position || options_.with_time;
+            const bool has_columns =
+                options_.with_lsn || options_.with_topic || options_.with_position || options_.with_time;
             options_.columns.write(output_, record, {options_.framing, has_columns, escape_});
             return;
         }
@@ -741,6 +745,7 @@ void add_tail(Command& raftctl) {
         command.add_choice("--format", options.framing, framing_names(), "record format, as for append; default lines");
     add_data_flag(command, options.data);
     Flag with_lsn = command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
+    Flag with_topic = command.add_flag("--with-topic", options.with_topic, "show the topic before each record");
     Flag with_position =
         command.add_flag("--with-position", options.with_position, "show the position in the topic before each record")
             .needs(topic);
@@ -770,7 +775,7 @@ void add_tail(Command& raftctl) {
     Flag node = command.add_string("--member MEMBER", options.node, "read from this member");
 
     for (Flag flag : {exec, skip_trimmed, allow_gaps}) flag.needs(cursor);
-    for (Flag flag : {format, with_lsn, with_position, with_time, with_key, with_headers, stale, node})
+    for (Flag flag : {format, with_lsn, with_topic, with_position, with_time, with_key, with_headers, stale, node})
         exec.excludes(flag);
     for (Flag flag : {skip_trimmed, allow_gaps}) flag.excludes(strict);
 }

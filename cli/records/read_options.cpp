@@ -68,7 +68,7 @@ void add_data_flag(Command& command, DataEncoding& encoding) {
 std::string last_record_to_json(const Tail& tail, DataEncoding data) {
     const client::StreamRecord& record = client::Admin::last_record(tail);
     return format_record_json(raw(record.lsn), record.timestamp_ms, record.data, data, UINT64_MAX,
-                              {record.topic, record.position, record.topic_name, record.metadata});
+                              {record.topic, record.position, record.topic_name, record.metadata, record.is_continued});
 }
 
 }  // namespace raftd::cli

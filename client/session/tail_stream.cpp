@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <tuple>
 
+#include "base/atomic_append.h"
 #include "base/bare_name.h"
 #include "base/check.h"
 #include "base/codec.h"
@@ -669,6 +670,9 @@ bool TailStream::next_entry() {
 /// Returns `record`, which belongs to the current entry.
 StreamRecord TailStream::make_record(const BatchRecord& record) const {
     const EntryHeader& header = entry_->header;
+    // A compacted batch is only a part of its append, and tells nothing about the rest.
+    const bool is_continued =
+        !is_compacted(header) && (record.offset + 1 < header.record_count || batches_after(header) != 0);
     return {Lsn{header.lsn_first + record.offset},
             record.data,
             Term{header.term},
@@ -677,7 +681,8 @@ StreamRecord TailStream::make_record(const BatchRecord& record) const {
             header.topic != kNoTopic ? header.position + record.offset : Position{},
             entry_->topic_name,
             record.metadata,
-            entry_->records.base_time_ms()};
+            entry_->records.base_time_ms(),
+            is_continued};
 }
 
 size_t TailStream::next(std::span<StreamRecord> out) {

@@ -1,6 +1,7 @@
 #include "daemon/tails/filtered_tail.h"
 
 #include <algorithm>
+#include <cstddef>
 #include <cstring>
 
 #include "base/atomic_append.h"
@@ -16,6 +17,31 @@ constexpr size_t kLaterRangesMax = 1024;
 bool is_only_in_files(const LogReader& reader, const state::State& state, Index index) {
     const bool is_in_kept_files = state.has_plan() && index <= reader.base().index;
     return is_in_kept_files || !reader.is_in_memory(index);
+}
+
+EntryHeader header_of(ByteView entry) {
+    EntryHeader header;
+    std::memcpy(&header, entry.data(), sizeof header);
+    return header;
+}
+
+/// Returns the index of the last entry of the append to which the entry with `header` belongs.
+Index end_of_append(const EntryHeader& header) { return Index{header.index + batches_after(header)}; }
+
+/// The last append among some entries.
+struct LastAppend {
+    IndexRange range{};   // from its first entry among them to its end, which may be later than all of them
+    uint32_t offset = 0;  // of that first entry
+};
+
+LastAppend find_last_append(ByteView entries) {
+    LastAppend append;
+    for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
+        if (Index{header->index} <= append.range.last) continue;
+        append.range = {Index{header->index}, end_of_append(*header)};
+        append.offset = static_cast<uint32_t>(cursor.offset() - cursor.entry().size());
+    }
+    return append;
 }
 
 }  // namespace
@@ -108,6 +134,7 @@ void FilteredTail::read_range_from_files(Index last) {
 void FilteredTail::read_any_files(const wal::ReadRequest& request, Index after_empty_read) {
     phase_ = Phase::reading;
     after_empty_read_ = after_empty_read;
+    is_reading_append_ = false;
     read_files(request, ReadFrom::any_file);
 }
 
@@ -118,12 +145,41 @@ void FilteredTail::on_read(const wal::ReadResult& result) {
     if (result.code == wal::ReadCode::past_end) next_ = after_empty_read_;
     if (result.code != wal::ReadCode::ok) return;  // if the file was replaced, the tail tries again
 
+    // A batch can be sent only once it is known whether a later batch of its append will be. If the read has stopped
+    // before a possible one, that append is left to the next read.
+    const LastAppend append = find_last_append(result.entries.view());
+    const bool is_incomplete = !is_reading_append_ && next_candidate(result.last) <= append.range.last;
+    if (is_incomplete && append.offset == 0) return read_whole_append(append.range);
+
+    // A kept file may lack the rest of an append. In any other file, the rest is missing only if it is unreadable.
+    const bool may_be_cut = is_reading_append_ && result.last > shared_.reader.base().index;
+    lookahead_ = Lookahead{result.entries.view(), may_be_cut ? result.last : Index{UINT64_MAX}};
+    filter_runs(result, is_incomplete ? append.offset : result.entries.size());
+    lookahead_.reset();
+}
+
+/// Returns the first entry after `index` that the tail may select.
+Index FilteredTail::next_candidate(Index index) const {
+    const auto range = std::ranges::upper_bound(found_.ranges, index, {}, &IndexRange::last);
+    return range != found_.ranges.end() ? std::max(range->first, index + 1) : index + 1;
+}
+
+void FilteredTail::read_whole_append(IndexRange append) {
+    phase_ = Phase::reading;
+    after_empty_read_ = next_;
+    is_reading_append_ = true;
+    read_files({wal::ReadRequest::By::index, raw(append.first), kAtomicBytesMax, append.last}, ReadFrom::any_file);
+}
+
+/// Sends the requested batches among the first `bytes` of `result`.
+void FilteredTail::filter_runs(const wal::ReadResult& result, uint32_t bytes) {
     Frame frame{.bytes_max = file_frame_bytes_max()};
     shared_.topic_index.counts.later_runs += result.later_runs.size();
     RunStart run{result.before, 0};
-    for (size_t i = 0; i <= result.later_runs.size(); ++i) {
-        const RunStart next = i < result.later_runs.size() ? result.later_runs[i] : RunStart{{}, result.entries.size()};
-        if (!filter_into(run.before, {result.entries.subslice(run.offset, next.offset - run.offset)}, frame)) break;
+    for (size_t i = 0; i <= result.later_runs.size() && run.offset < bytes; ++i) {
+        const RunStart next = i < result.later_runs.size() ? result.later_runs[i] : RunStart{{}, bytes};
+        const Slice entries = result.entries.subslice(run.offset, std::min(next.offset, bytes) - run.offset);
+        if (!filter_into(run.before, {entries}, frame)) break;
         // A tail that has discarded its ranges may need the entries between the runs.
         if (found_.ranges.empty()) break;
         run = next;
@@ -131,20 +187,54 @@ void FilteredTail::on_read(const wal::ReadResult& result) {
     if (!frame.batches.empty()) send(frame);
 }
 
+/// Returns true if the batch with `header` has a live record in a topic that the tail selects.
+bool FilteredTail::would_send(const EntryHeader& header) const {
+    if (header.topic == kNoTopic) return selects(kNoTopic);
+    const std::optional<state::NamedTopic> topic = state_.topics().describe(header.topic);
+    return topic && selects(header.topic) &&
+           state::floor_of(*topic, shared_.trim_point()).count_dead(header) < header.record_count;
+}
+
+/// Returns true if the tail may send another batch of the append of `batch`. `later` is the rest of the frame.
+bool FilteredTail::has_later_batch(const EntryHeader& batch, std::span<const ByteView> later) const {
+    const Index index{batch.index}, end = end_of_append(batch);
+    if (!later.empty()) return Index{header_of(later.front()).index} <= end;
+
+    if (lookahead_) {
+        for (EntryCursor cursor(lookahead_->entries); const EntryHeader* header = cursor.next();)
+            if (Index{header->index} > index && Index{header->index} <= end && would_send(*header)) return true;
+        return end > lookahead_->complete_upto;
+    }
+
+    // The batch is from memory, which then also has the rest of the append, because appends are applied as a whole.
+    const LogBuffer& buffer = shared_.replica.buffer();
+    for (Index next = index + 1; next <= end; ++next)
+        if (!buffer.contains(next) || would_send(buffer.header(next))) return true;
+    return false;
+}
+
 void FilteredTail::send_batches(ByteView fixed, const Frame& frame) {
     send_prefix(fixed, frame.bytes);
     if (frame.bytes == 0) return;
 
+    // Each description starts with the chain that the client is told precedes the batch.
+    static_assert(offsetof(proto::PatternBatch, previous_chain) == 0);
+    const size_t description_bytes = frame.descriptions.view().size() / frame.batches.size();
     const bool hides_chain = caller_->permissions.is_limited();  // see visible_chain()
+
     const Slice batches = Chunk::allocate(static_cast<uint32_t>(frame.bytes));
     std::byte* out = batches.data();
-    for (ByteView batch : frame.batches) {
+    for (size_t i = 0; i < frame.batches.size(); ++i) {
+        const ByteView batch = frame.batches[i];
         std::memcpy(out, batch.data(), batch.size());  // GCC 12 compiles std::ranges::copy() to a loop over bytes
-        if (hides_chain) {
-            EntryHeader header;
-            std::memcpy(&header, out, sizeof header);
-            if (batches_after(header) != 0) header.sequence = 0;  // the later batches may be in hidden topics
-            header.chain = chain_after(0, header);
+
+        // The client must not wait for later batches that it does not get, nor learn of those in hidden topics.
+        EntryHeader header = header_of(batch);
+        const bool has_count = batches_after(header) != 0;
+        if (has_count) header.sequence = has_later_batch(header, std::span(frame.batches).subspan(i + 1)) ? 1 : 0;
+        if (has_count || hides_chain) {
+            ByteReader description(frame.descriptions.view().subspan(i * description_bytes));
+            header.chain = chain_after(description.get<uint64_t>(), header);
             std::memcpy(out, &header, sizeof header);
         }
         out += batch.size();

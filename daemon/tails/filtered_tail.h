@@ -2,6 +2,7 @@
 //   1. It finds the ranges of entries that may have its batches, and stores them in `found_`.
 //   2. read_ranges() takes those entries from memory or from any file, including kept files, which have gaps.
 //   3. filter() selects the batches, and send() copies them into one frame.
+// In the batches that are sent, batches_after() tells only whether the tail has a later batch of the same append.
 // Only applied entries are read, so the state always tells which records exist. Loop thread only.
 // Read next: daemon/tails/pattern_tail.h and daemon/tails/indexed_tail.h.
 #pragma once
@@ -36,6 +37,8 @@ protected:
     /// Adds the requested batches among `entries` to `frame` and advances the tail. The entries follow `before` and may
     /// include gaps. Returns false if no more batches may be added to the frame.
     virtual bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) = 0;
+    /// Returns true if the tail sends the live records of `topic`, which may be kNoTopic.
+    virtual bool selects(TopicId topic) const = 0;
     /// Encodes and sends `frame`.
     virtual void send(const Frame& frame) = 0;
     /// Takes account of the entries that were applied during a read of files. Returns false if the tail has ended.
@@ -74,11 +77,24 @@ protected:
     TopicRanges found_;
 
 private:
+    /// The result of the read of files that the tail is filtering.
+    struct Lookahead {
+        ByteView entries;
+        Index complete_upto;  // The selected entries up to this one are in `entries`, or precede them.
+    };
+
     bool advance_to_range();
     bool filter_into(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame);
     void on_read(const wal::ReadResult& result) final;
+    Index next_candidate(Index index) const;
+    void read_whole_append(IndexRange append);
+    void filter_runs(const wal::ReadResult& result, uint32_t bytes);
+    bool would_send(const EntryHeader& header) const;
+    bool has_later_batch(const EntryHeader& batch, std::span<const ByteView> later) const;
 
     Index after_empty_read_{};
+    bool is_reading_append_ = false;  // The latest read of files is that of read_whole_append().
+    std::optional<Lookahead> lookahead_;
 };
 
 }  // namespace raftd::daemon

@@ -57,6 +57,9 @@ private:
     bool revalidate() override;
     bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) override;
     bool add_batch(const EntryHeader& header, uint64_t previous_chain, ByteView entry, Frame& frame);
+    bool selects(TopicId topic) const override {
+        return topic != kNoTopic && pattern_.covers(state_.topics().name_of(topic));
+    }
     void report_progress();
     void send(const Frame& frame) override;
 

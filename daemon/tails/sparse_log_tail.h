@@ -32,6 +32,7 @@ private:
     bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) override;
     void add_batch(const EntryHeader& header, uint64_t previous_chain, ByteView entry, Frame& frame) const;
     uint32_t count_dead(const EntryHeader& batch) const;
+    bool selects(TopicId) const override { return true; }
     void send(const Frame& frame) override;
 
     const proto::TailFrom from_;

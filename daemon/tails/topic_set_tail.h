@@ -5,6 +5,8 @@
 // Read next: daemon/tails/indexed_tail.h, which decides about each batch.
 #pragma once
 
+#include <algorithm>
+
 #include "daemon/tails/indexed_tail.h"
 
 namespace raftd::daemon {
@@ -36,6 +38,7 @@ private:
     /// A set overdraws its credit by up to one read, because the entries that it left out would be read again.
     uint64_t file_frame_bytes_max() const override { return UINT64_MAX; }
     bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) override;
+    bool selects(TopicId topic) const override { return std::ranges::binary_search(reads_, topic, {}, &TopicRead::id); }
     void send(const Frame& frame) override;
     void finish_in_gap(const TopicRead& read);
     void report_gaps();

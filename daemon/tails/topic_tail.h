@@ -33,6 +33,7 @@ private:
     void on_unreadable() override { skip_unreadable({&read_, 1}); }
     bool revalidate() override { return refresh(read_).has_value(); }
     bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) override;
+    bool selects(TopicId topic) const override { return topic == read_.id; }
     void send(const Frame& frame) override;
     void end_for(const TopicRead&, proto::TailCode code, Position position) override { end_at(code, position); }
 

@@ -56,6 +56,7 @@ const ObjectSchema kRecordSchema{
      {"key_base64", kString, "", "The key in Base64, if it is not UTF-8 or with `data=base64`.", kOptional},
      {"key_size", kInteger, "", "The full size of a key of more than 64 KiB that `bytes` has truncated.", kOptional},
      {"tombstone", kBoolean, "", "True if the record deletes its key. The data is then empty.", kOptional},
+     {"continued", kBoolean, "", "True if the next record of this read may belong to the same append.", kOptional},
      {"headers", kObjects, "", "The record's headers, if any.", kOptional, &kRecordHeaderSchema},
      {"headers_omitted", kBoolean, "", "True if the headers were omitted because they exceed 64 KiB.", kOptional},
      {"size", kInteger, "", "The full length in bytes, if the parameter `bytes` truncated the data.", kOptional},

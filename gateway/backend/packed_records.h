@@ -29,8 +29,8 @@ inline constexpr std::string_view kPackedType = "application/x-raftd-packed";
 /// little-endian, and the headers are encoded by put_header(). The read of one topic omits the name. A record without a
 /// topic has the position 0.
 struct PackedHeader {
-    /// Clients ignore unknown flags. The value 8 is reserved for a record that the next one may continue.
-    static constexpr uint16_t kNotice = 1, kHasKey = 2, kTombstone = 4;
+    /// Clients ignore unknown flags. kContinued stands for Record::is_continued.
+    static constexpr uint16_t kNotice = 1, kHasKey = 2, kTombstone = 4, kContinued = 8;
 
     uint16_t flags = 0, topic_bytes = 0;
     uint32_t key_bytes = 0, headers_bytes = 0, data_bytes = 0;
@@ -51,6 +51,7 @@ inline void append_packed_record(std::string& out, const client::StreamRecord& r
                         .timestamp_ms = record.timestamp_ms};
     if (metadata.key) header.flags |= PackedHeader::kHasKey;
     if (metadata.is_null) header.flags |= PackedHeader::kTombstone;
+    if (record.is_continued) header.flags |= PackedHeader::kContinued;
 
     out.append(reinterpret_cast<const char*>(&header), sizeof header);
     out.append(topic).append(key).append(metadata.headers).append(as_text(record.data));

@@ -61,8 +61,9 @@ void RecordFormat::encode(std::string& text, const client::StreamRecord& record,
             .append(std::to_string(raw(record.position_in(scope))))
             .append(id_suffix)
             .append("\ndata: ");
-    text += view::format_record_json(raw(record.lsn), record.timestamp_ms, record.data, encoding, bytes_max,
-                                     {record.topic, record.position, record.topic_name, record.metadata});
+    text += view::format_record_json(
+        raw(record.lsn), record.timestamp_ms, record.data, encoding, bytes_max,
+        {record.topic, record.position, record.topic_name, record.metadata, record.is_continued});
     text += kind == Kind::event_stream ? "\n\n" : "\n";
 }
 
@@ -190,6 +191,7 @@ void TailFanout::start(Lsn from) {
     next_lsn_ = from;
     has_position_ = false;
     history_.clear();
+    held_.clear();
     history_after_ = from - 1;
     open_tail(from, 0);
 }
@@ -280,8 +282,16 @@ void TailFanout::distribute(const client::StreamRecord& record, uint64_t log_kep
         entry->second->append(record, log_kept_bytes);
         wake(*entry->second);
     }
-    if (record.topic == kNoTopic) return;
 
+    if (record.topic != kNoTopic) distribute_in_topic(record);
+    if (record.is_continued) return;
+    for (auto& [topic, held] : held_) release(held, false);
+    held_.clear();
+}
+
+/// The reader of a topic must be told whether the append continues in that topic, as its own tail would tell it. A
+/// record is therefore held back until its append has another one in the topic, or ends.
+void TailFanout::distribute_in_topic(const client::StreamRecord& record) {
     // The history lets subscribe() tell whether a new reader of a topic has missed a record.
     if (history_.empty() || history_.back().topic != record.topic) history_.push_back({record.topic, {}});
     history_.back().last = record.lsn;
@@ -291,6 +301,26 @@ void TailFanout::distribute(const client::StreamRecord& record, uint64_t log_kep
     }
 
     if (record.topic_name.empty()) return close_topic(record.topic);  // the member has applied the deletion
+
+    if (const auto held = held_.find(record.topic); held != held_.end()) {
+        release(held->second, true);
+        held_.erase(held);
+    }
+    if (!record.is_continued) return append_to_topics(record);
+    if (channels_.contains(record.topic))
+        held_[record.topic] = {record, std::string(as_text(record.data)), std::string(as_text(record.metadata)),
+                               std::string(record.topic_name)};
+}
+
+void TailFanout::release(HeldRecord& held, bool is_continued) {
+    held.record.data = as_bytes(held.data);
+    held.record.metadata = as_bytes(held.metadata);
+    held.record.topic_name = held.topic_name;
+    held.record.is_continued = is_continued;
+    append_to_topics(held.record);
+}
+
+void TailFanout::append_to_topics(const client::StreamRecord& record) {
     for (auto [entry, last] = channels_.equal_range(record.topic); entry != last; ++entry)
         append_to_topic(*entry->second, record);
 }

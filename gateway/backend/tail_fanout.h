@@ -106,11 +106,20 @@ private:
         Lsn last;
     };
 
+    /// A copy of a record whose append may have another record in the same topic.
+    struct HeldRecord {
+        client::StreamRecord record;  // its views are replaced with the other fields
+        std::string data, metadata, topic_name;
+    };
+
     void start(Lsn from);
     void open_tail(Lsn from, uint32_t batch_delay_ms);
     bool may_have_passed(TopicId topic, Lsn after) const;
     void read_records(Instant now);
     void distribute(const client::StreamRecord& record, uint64_t log_kept_bytes);
+    void distribute_in_topic(const client::StreamRecord& record);
+    void release(HeldRecord& held, bool is_continued);
+    void append_to_topics(const client::StreamRecord& record);
     void append_to_topic(Channel& channel, const client::StreamRecord& record);
     void release_memory(Channel& channel);
     void verify_topic(Channel& channel);
@@ -126,6 +135,7 @@ private:
     bool has_position_ = false;           // a member has chosen where tail_ starts, so tail_ sees all later deletions
     std::deque<TopicRun> history_;        // all distributed records of topics after history_after_
     Lsn history_after_{};
+    std::map<TopicId, HeldRecord> held_;  // the latest record of each topic with channels in the unfinished append
     std::vector<std::weak_ptr<Channel>> unverified_;  // channels whose topic may have been deleted earlier
     std::list<Channel*> buffering_;                   // topic channels with records, least recently used first
     uint64_t topic_bytes_ = 0;                        // the memory of the records in buffering_

@@ -80,6 +80,9 @@ struct Record {
     std::optional<std::string_view> key = {};
     std::span<const RecordHeader> headers = {};  // valid as long as `data`
     bool is_tombstone = false;                   // the record deletes its key, and `data` is empty
+    /// Is true if the next record of the read may belong to the same append, so that a state that is saved now could
+    /// have half of that append. Is false where compaction has removed a part of the batch. Appends ignore this field.
+    bool is_continued = false;
 
     /// Returns the record's position in `scope`, which must contain the record.
     [[nodiscard]] Position position_in(const Scope& scope) const {
@@ -392,6 +395,10 @@ struct ConsumeOptions {
     /// If true, the consumer of the entire log skips the LSNs whose records were deleted from their topics. Otherwise
     /// consume() fails there with `not_found` and Reason::gap. A cursor with a hold meets no gap.
     bool allow_gaps = false;
+    /// A running consumer saves its cursor only at the end of an append. If this is true, so does one that stops or
+    /// fails, and the next run repeats the unfinished append. Set it if the handler collects records until one lacks
+    /// Record::is_continued. Otherwise the next run starts with the first record that was not processed.
+    bool whole_appends = false;
 };
 
 /// Settings for Client::set_cursor().
