@@ -22,7 +22,7 @@ def encode_bytes(value):
 
 def encode_record(record, flags=0):
     """Encodes a raftd.Record, with further `flags`."""
-    flags |= 2 * (record.key is not None) | 4 * record.is_tombstone
+    flags |= 2 * (record.key is not None) | 4 * record.is_tombstone | 8 * record.is_continued
     headers = b"".join(encode_bytes(name.encode()) + encode_bytes(value) for name, value in record.headers)
     parts = (record.topic or "").encode(), record.key or b"", headers, record.data
     return HEADER.pack(flags, *map(len, parts), record.lsn, record.position or 0, record.timestamp_ms) + b"".join(parts)

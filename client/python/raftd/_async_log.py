@@ -207,7 +207,8 @@ class AsyncLog:
         return tail
 
     async def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                      skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False) -> None:
+                      skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False,
+                      whole_appends: bool = False) -> None:
         """Calls `handler` for each record at least once. Log.consume() describes the arguments and errors.
 
         The handler runs in the calling task, and its result is awaited if it is awaitable. If the task is canceled,
@@ -215,7 +216,7 @@ class AsyncLog:
         takes up to the Log's timeout.
         """
         with self._open_reader() as (reader, thread):
-            consumer = reader._create_consumer(cursor, handler, follow, skip_trimmed, topic, allow_gaps)
+            consumer = reader._create_consumer(cursor, handler, follow, skip_trimmed, topic, allow_gaps, whole_appends)
             try:
                 # Only getting the next batch may block.
                 while batch := await Completion(thread.submit(next, consumer.batches, None)).wait():

@@ -35,11 +35,13 @@ class Consumer:
 
     A consumer of a topic counts in positions, and any other consumer in LSNs."""
 
-    def __init__(self, log, name, follow, skip_trimmed, topic, allow_gaps):
+    def __init__(self, log, name, follow, skip_trimmed, topic, allow_gaps, whole_appends):
         self._log, self._name, self._follow, self._skip_trimmed = log, name, follow, skip_trimmed
         self._topic = topic  # A name is replaced with a Topic or a Pattern before the first read.
         self._unit, self._key, self._gap_query = unit_of(topic), key_of(topic), gap_query(topic, allow_gaps)
         self._next = 0  # the first unprocessed record
+        self._whole_appends = whole_appends
+        self._append_start = 0  # if `_next` is inside an append, its value before that append
         self._stored = 0  # the last position that was read or written; 0 if the cursor does not exist
         self._unconfirmed = set()  # positions that may have been written since then
         self._commit_at = 0.0  # when the next commit is due
@@ -49,6 +51,7 @@ class Consumer:
         """Advances past `record`, for which the handler returned `result`."""
         if result is not None:
             _check_result(result)
+        self._append_start = (self._append_start or self._next) if record.is_continued else 0
         self._next = getattr(record, self._key) + 1
 
     def finish(self, error):
@@ -60,7 +63,7 @@ class Consumer:
             if error is None:
                 raise
             if str(failure) != str(error):
-                error.add_note(f"cursor {self._name} was not advanced to {self._unit} {self._next}: {failure}")
+                error.add_note(f"cursor {self._name} was not advanced to {self._unit} {self._get_target()}: {failure}")
 
     def _commit_last(self, may_skip):
         """Stores the final position. If that was trimmed, `may_skip` allows the oldest available one instead."""
@@ -69,9 +72,9 @@ class Consumer:
                 return self._commit(is_last=True)
             except Refused as refusal:
                 first = refusal.details.get("first_lsn", 0)  # The cursor of a topic accepts a trimmed position.
-                if refusal.code != "trimmed" or not may_skip or first <= self._next:
+                if refusal.code != "trimmed" or not may_skip or first <= self._get_target():
                     raise
-                self._next = first
+                self._next, self._append_start = max(first, self._next), 0
 
     def _read(self):
         if self._follow and is_name(self._topic):
@@ -105,7 +108,7 @@ class Consumer:
                 if is_pattern(self._topic):  # Jumping ahead would skip the records of other topics.
                     self._topic = dataclasses.replace(self._topic, accepted_loss=refusal.details["accepted_loss"])
                 else:
-                    self._next = self._find_first()
+                    self._next, self._append_start = self._find_first(), 0
 
     def _load_as_of(self):
         """Reads the cursor that was just created, because a deletion may already have overtaken it."""
@@ -141,7 +144,7 @@ class Consumer:
         if "closed" not in state:
             for record in pending:
                 yield record
-                if get_time() >= commit_at or "closed" in state:
+                if (not record.is_continued and get_time() >= commit_at) or "closed" in state:
                     return
 
     def _schedule_commit(self, duration):
@@ -150,8 +153,11 @@ class Consumer:
 
     def _commit_if_due(self, last):
         """Returns `last`, or the current end once a consumer that follows has passed `last`."""
+        if self._next == last + 1:  # An append ends there, whatever a member of an older version has said.
+            self._append_start = 0
+
         start = time.monotonic()
-        if self._next <= last and start < self._commit_at:
+        if self._append_start or (self._next <= last and start < self._commit_at):
             return last
 
         try:
@@ -168,15 +174,19 @@ class Consumer:
         """Returns action(). A consumer that follows the log repeats the action until an outage is over."""
         return self._log._retry(action) if self._follow else action()
 
+    def _get_target(self):
+        """Returns the position at which the next run is to start."""
+        return self._append_start if self._whole_appends and self._append_start else self._next
+
     def _commit(self, is_last=False):
-        """Advances the cursor to `_next` with compare-and-set. close() interrupts every commit but the last, which also
+        """Advances the cursor with compare-and-set. close() interrupts every commit but the last, which also
         works afterward, and whose requests share one timeout. Stopping a consumer therefore takes at most that long."""
         gateways = self._log._get_producer(allow_closed=True).gateways
-        while self._next > self._stored:
+        while self._get_target() > self._stored:
             if gateways.is_closed and not is_last:
                 raise ValueError("the Log is closed")
             deadline = Deadline(self._log._timeout, ends_on_close=not is_last)
-            target, earlier = self._next, set(self._unconfirmed)
+            target, earlier = self._get_target(), set(self._unconfirmed)
             self._unconfirmed.add(target)
 
             try:

@@ -388,11 +388,12 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     # Consumers and their cursors
 
     def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False) -> None:
+                skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False,
+                whole_appends: bool = False) -> None:
         """Calls `handler` for each record in order, at least once, and stores the progress in a cursor.
 
-        The cursor moves only past records for which `handler` has returned. It is updated about every 100 ms (at least
-        every second on a slow link), whenever the consumer has caught up, and when this method ends for any reason.
+        The cursor moves only past records for which `handler` has returned. It is updated at the end of an append about
+        every 100 ms (or every second on a slow link), on catching up, and when this method ends for any reason.
         After a crash, the records since the last update are delivered again. An exception from `handler` is propagated.
         If a topic has a tombstone age, a consumer that falls behind by more than that can miss deletions without an
         error.
@@ -409,6 +410,8 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             topic: If set, the consumer processes only this topic's records, and the cursor belongs to the topic. The
                 cursors of patterns and of the entire log share one set of names.
             allow_gaps: Without `topic`, whether to skip the LSNs whose records were deleted from their topics.
+            whole_appends: Whether the next run repeats an append within which this method ends. Set it if `handler`
+                collects records until one lacks `is_continued`.
 
         Raises:
             Refused: With the code `condition_failed` if another process moved the cursor, or `trimmed` if the next
@@ -421,7 +424,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             TimeoutError: `follow` is False, and the next record did not arrive within the Log's timeout. The
                 exception is also a Refused with the code `unavailable`.
         """
-        consumer = self._create_consumer(cursor, handler, follow, skip_trimmed, topic, allow_gaps)
+        consumer = self._create_consumer(cursor, handler, follow, skip_trimmed, topic, allow_gaps, whole_appends)
 
         try:
             for record in itertools.chain.from_iterable(consumer.batches):
@@ -436,12 +439,12 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             raise
         consumer.finish(None)
 
-    def _create_consumer(self, cursor, handler, follow, skip_trimmed, topic, allow_gaps):
+    def _create_consumer(self, cursor, handler, follow, skip_trimmed, topic, allow_gaps, whole_appends):
         check_text("the cursor name", cursor)
         topic_query(topic)  # checks the argument
         if not callable(handler):
             raise TypeError(f"handler must be callable, got {type(handler).__name__}")
-        return Consumer(self, cursor, follow, skip_trimmed, topic, allow_gaps)
+        return Consumer(self, cursor, follow, skip_trimmed, topic, allow_gaps, whole_appends)
 
     def cursors(self, *, topic: str | Topic | None = None) -> dict[str, int]:
         """Returns the LSN of each cursor that has no topic, or the position of each cursor of `topic`, by name.

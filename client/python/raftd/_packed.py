@@ -18,7 +18,7 @@ MEDIA_TYPE = "application/x-raftd-packed"
 Item = list[Record] | Document  # consecutive records, or a notice
 
 _HEADER = struct.Struct("<HHIIIQQQ")
-_NOTICE, _HAS_KEY, _TOMBSTONE = 1, 2, 4
+_NOTICE, _HAS_KEY, _TOMBSTONE, _CONTINUED = 1, 2, 4, 8
 _HEADERS_BYTES_MAX = 64 << 10  # Only a Kafka client can append more, which would take much more memory as tuples.
 
 _create_empty: Callable[[type[Record]], Record] = object.__new__
@@ -30,7 +30,7 @@ class Decoder:
 
     def __init__(self, topic: str | None) -> None:
         self._defaults = {"lsn": 0, "timestamp_ms": 0, "data": b"", "topic": topic, "position": None, "key": None,
-                          "headers": (), "is_tombstone": False}
+                          "headers": (), "is_tombstone": False, "is_continued": False}
         self._blocks: list[bytes] = []  # the start of an incomplete item
         self._missing_bytes = 0  # That item needs at least this many more bytes.
 
@@ -80,6 +80,8 @@ class Decoder:
                 fields["key"] = text[start + topic_bytes:data_at - headers_bytes]
             if flags & _TOMBSTONE:
                 fields["is_tombstone"] = True
+            if flags & _CONTINUED:
+                fields["is_continued"] = True
             if headers_bytes:
                 fields["headers"] = _decode_headers(text, data_at - headers_bytes, data_at)
         else:

@@ -35,6 +35,9 @@ class Record:
     A record of a topic also has the topic's name and a position in the topic. A deleted topic's name is None.
     NewRecord describes the other attributes. In the name of a header, a byte that is not UTF-8 is a surrogate.
     `headers` is None if they exceed 64 KiB.
+
+    `is_continued` is True if the next record of the read may belong to the same append, so that a state that is saved
+    now could have half of that append. It depends on the read, so comparisons ignore it.
     """
 
     lsn: int
@@ -45,6 +48,7 @@ class Record:
     key: bytes | None = None
     headers: tuple[tuple[str, bytes | None], ...] | None = ()
     is_tombstone: bool = False
+    is_continued: bool = dataclasses.field(default=False, compare=False, repr=False)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -49,14 +49,26 @@ TEST_F(PublicConsumer, FailedRecordIsProcessedAgain) {
     EXPECT_TRUE(seen.empty());
 }
 
-TEST_F(PublicConsumer, SavesByTimeAndNotByCount) {
+TEST_F(PublicConsumer, WholeAppendIsRepeatedOnRequest) {
+    ASSERT_TRUE(api->append({"debit", "credit"}));
+    const auto handler = [&](const Record& record) -> Result<void> {
+        EXPECT_EQ(record.is_continued, record.lsn != Lsn{kRecords} && record.data != "credit");
+        if (record.data == "credit") return error(Errc::io, "the job failed");
+        return {};
+    };
+    EXPECT_FALSE(api->consume("c", handler, {.follow = false, .whole_appends = true}));
+    EXPECT_EQ(position(), kRecords + 1);
+}
+
+TEST_F(PublicConsumer, SavesByTimeAndOnlyAtTheEndOfAnAppend) {
+    for (int i = 0; i < 3; ++i) ASSERT_TRUE(api->append({"debit", "credit"}));
     const auto handler = [&](const Record& record) {
-        if (record.lsn == Lsn{110}) run_for(seconds(1));
-        if (record.lsn == Lsn{120}) run_for(milliseconds(500));
-        if (record.lsn == Lsn{109} || record.lsn == Lsn{111} || record.lsn == Lsn{121}) seen.push_back(Lsn{position()});
+        if (record.lsn == Lsn{251}) run_for(seconds(1));
+        if (record.lsn == Lsn{254}) run_for(milliseconds(500));
+        if (record.lsn > Lsn{251} && record.lsn != Lsn{254}) seen.push_back(Lsn{position()});
     };
     ASSERT_TRUE(api->consume("c", handler, {.follow = false}));
-    EXPECT_EQ(seen, (std::vector{Lsn{1}, Lsn{111}, Lsn{121}}));
+    EXPECT_EQ(seen, (std::vector{Lsn{1}, Lsn{253}, Lsn{255}, Lsn{255}}));
 }
 
 TEST_F(PublicConsumer, FollowingConsumerSavesWhenCaughtUp) {

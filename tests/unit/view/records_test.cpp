@@ -126,6 +126,14 @@ TEST(RecordJson, ParsesWhatReadsPrint) {
     }
 }
 
+TEST(RecordJson, IgnoresThatARecordWasContinued) {
+    const std::string json =
+        format_record_json(1, 2, as_bytes("a"), DataEncoding::automatic, 9, {.is_continued = true});
+    EXPECT_EQ(json, R"({"schema":1,"lsn":1,"timestamp_ms":2,"data":"a","continued":true})");
+    EXPECT_EQ(parse_record_json(json).value().value().metadata, "");
+    EXPECT_FALSE(parse_record_json(R"({"data":"a","continued":1})"));
+}
+
 TEST(RecordJson, RejectsInputThatWouldLoseInformation) {
     for (const char* json : {"",
                              "[]",

@@ -114,19 +114,32 @@ TEST_F(AtomicRequestsTest, EveryDraftNeedsItsGrant) {
     EXPECT_EQ(code_of({batch_for(a), condition_on(c, 1)}), AppendCode::committed);
 }
 
-TEST_F(AtomicRequestsTest, LimitedReaderDoesNotSeeHowManyBatchesFollow) {
-    ASSERT_EQ(code_of({batch_for(a), batch_for(b), batch_for(c)}), AppendCode::committed);
-    ASSERT_TRUE(harness.wait_for_leadership());  // until the append is applied
-    for (const auto& [grants, count] : {std::pair("read", 2u), std::pair("read:a", 0u)}) {
-        connect_with(grants);
-        ASSERT_EQ(read(a, {}), through(1, 2));
+// A reader that is told of a batch that it never gets would wait for it, and would learn of hidden topics. The records
+// are so large that a read of files stops inside an append.
+TEST_F(AtomicRequestsTest, ReaderLearnsOnlyWhetherItGetsALaterBatch) {
+    const std::string large(100'000, 'x');
+    const AppendDraft in_a = batch_for(a, 0, large), in_b = batch_for(b, 0, large);
+    for (const DraftList& parts : {DraftList{in_a, in_b, in_b, in_a}, {in_a, in_b}, {in_b, in_a}, {in_a, in_a, in_b}})
+        ASSERT_EQ(code_of(parts), AppendCode::committed);
+    ASSERT_TRUE(harness.wait_for_leadership());  // until the appends are applied
+
+    const auto read_counts = [&](uint64_t to) {
+        EXPECT_EQ(read(a, {.to = to}).positions, range(1, to));
         std::vector<uint64_t> counts;
         for (const NodeHarness::SentFrame& sent : harness.unhandled) {
             const Slice payload = sent.payload();
             EntryCursor cursor(payload.view().subspan(proto::fixed_size(payload.view())));
             while (const EntryHeader* header = cursor.next()) counts.push_back(header->sequence);
         }
-        EXPECT_EQ(counts, std::vector<uint64_t>{count}) << grants;
+        return counts;
+    };
+    for (const bool is_from_files : {false, true}) {
+        if (is_from_files) restart();
+        for (const char* grants : {"read", "read:a"}) {
+            connect_with(grants);
+            EXPECT_EQ(read_counts(12), (std::vector<uint64_t>{1, 0, 0, 0, 1, 0})) << grants << is_from_files;
+            EXPECT_EQ(read_counts(2), std::vector<uint64_t>{1}) << grants << is_from_files;
+        }
     }
 }
 
