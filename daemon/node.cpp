@@ -189,6 +189,7 @@ Slice Node::log_entry(Index index) const {
     return entry.front();
 }
 const TopicSearchCounts& Node::topic_search_counts() const { return impl_->topic_index.counts; }
+KeyIndexReport Node::key_index_report() const { return impl_->key_index.report(); }
 Node::MemoryUsage Node::memory_usage() const {
     const LogBuffer& buffer = impl_->replica.buffer();
     raft::Status view = core().status();

@@ -10,6 +10,7 @@
 #include "base/result.h"
 #include "conf/reload.h"
 #include "conf/settings.h"
+#include "daemon/key_report.h"
 #include "io/world.h"
 #include "raftd/raft.h"
 #include "snapshot/snapshot_dir.h"
@@ -44,6 +45,9 @@ struct NodeOptions {
     /// io::kTurnEventsMax batches, or the state could fall behind the appends.
     uint64_t turn_work_max = 50'000;
     bool black_box = true;  // record the core's recent events; simulations can replay from a seed instead
+    KeyIndexLimits key_index{};
+    /// Random bits that nothing else reveals, for the secret of a new key index. If zero, only the seed determines it.
+    snapshot::KeySecret key_entropy{};
 };
 
 class ConfigHistory;
@@ -120,6 +124,7 @@ public:
     };
     RepairCounts repair_counts() const;
     const TopicSearchCounts& topic_search_counts() const;
+    KeyIndexReport key_index_report() const;
     /// Returns the text that `raftctl debug dump` prints.
     std::string dump() const;
     /// Returns the recording of the Raft core's recent events, or an empty vector if recording is disabled.

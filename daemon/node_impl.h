@@ -3,6 +3,7 @@
 
 #include "daemon/clients/revocations.h"
 #include "daemon/health.h"
+#include "daemon/keys/key_index.h"
 #include "daemon/log/end_recorder.h"
 #include "daemon/node.h"
 #include "daemon/peers/certificate_monitor.h"
@@ -37,6 +38,7 @@ struct Node::Impl {
     LogReader reader;
     DiskMonitor disk{context, *wal};
     Applier applier;
+    KeyIndex key_index{context, applier, reader};
     AgeClock ages{context, replica, applier.state()};
     EndRecorder end_recorder{context, *wal, applier.state()};
     Peers peers{context, applier.state()};

@@ -176,6 +176,7 @@ uint64_t Applier::apply(ByteView entries) {
 
         state::ApplyResult effects = state_.apply(*header, cursor.body());
         turn_work_ += effects.work;
+        if (indexer_ != nullptr) turn_work_ += indexer_->add_entry(*header, cursor.body());
         report_anomalies(*header, effects);
 
         if (effects.ends_archive) on_archive_end(*header, cursor.body());
@@ -369,6 +370,7 @@ void Applier::write_if_due() {
 void Applier::replace(state::State state) {
     CHECK_GE(state.applied(), state_.applied());
     state_ = std::move(state);
+    if (indexer_ != nullptr) indexer_->skip_to_state();
 
     // Everything that was read or encoded belongs to the old state.
     read_entries_.clear();

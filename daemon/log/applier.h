@@ -80,10 +80,24 @@ struct SavedState {
 ///   flushed.
 class Applier final : public Component {
 public:
+    /// Follows the state entry by entry. Unlike a LogListener, it sees the bodies, and its work counts toward the
+    /// budget.
+    class Indexer {
+    public:
+        /// Called for each entry, after the state and before the listeners. Returns an amount of ApplyResult::work.
+        virtual uint64_t add_entry(const EntryHeader& header, ByteView body) = 0;
+        /// Called after an installed snapshot has replaced the state.
+        virtual void skip_to_state() = 0;
+
+    protected:
+        ~Indexer() = default;
+    };
+
     Applier(Context& context, LogReader& reader, state::StoreFactory* factory, LoadedState loaded);
     ~Applier() override;
 
     const state::State& state() const { return state_; }
+    void set_indexer(Indexer& indexer) { indexer_ = &indexer; }
     /// Returns the digest of state(), or std::nullopt if the state is too large to hash within a turn.
     std::optional<uint64_t> state_digest() const;
     /// Returns how long the applier has made no progress on waiting entries, or how long outstanding segment
@@ -179,6 +193,7 @@ private:
     LogReader& reader_;
     state::StoreFactory* store_factory_;
     state::State state_;
+    Indexer* indexer_ = nullptr;
     std::vector<Slice> slices_;  // scratch
 
     Index target_{};

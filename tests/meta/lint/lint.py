@@ -56,8 +56,8 @@ LAYERS = {
 SUBDIRECTORIES = {
     "cli": ("framework files tls fsck local cluster backup records membership run commands", ""),
     "client": ("session", "batch types"),
-    "daemon": ("bootstrap peers log storage retention clients tails requests",
-               "component config_history context event_log log_clock"),
+    "daemon": ("bootstrap peers log storage keys retention clients tails requests",
+               "component config_history context event_log key_report log_clock"),
     "gateway": ("api backend http kafka", ""),
     "sim": ("history world checks actors monitors gateways", ""),
     "snapshot": ("datadir", "*"),
