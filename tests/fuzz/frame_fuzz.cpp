@@ -3,7 +3,9 @@
 #include "base/entry.h"
 #include "proto/client.h"
 #include "proto/frame.h"
+#include "proto/key_conditions.h"
 #include "proto/peer.h"
+#include "tests/fuzz/require.h"
 
 using namespace raftd;
 
@@ -21,6 +23,14 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
         proto::extract_message(payload);
         proto::AppendRequest append;
         if (!proto::read_fixed(payload, append)) continue;
+
+        // Key conditions have only one encoding, which unknown fields may follow.
+        const ByteView extension = payload.first(proto::fixed_size(payload)).subspan(sizeof append);
+        if (const auto conditions = proto::decode_key_conditions(extension)) {
+            const std::vector<std::byte> encoded = proto::encode_key_conditions(*conditions);
+            require(as_text(extension).starts_with(as_text(encoded)));
+        }
+
         const ByteView body = payload.subspan(proto::fixed_size(payload));
         if (append.draft.body_bytes != body.size() || check_header_format(append.draft) != EntryError::none) continue;
         if (check_body(append.draft, body) != EntryError::none) continue;

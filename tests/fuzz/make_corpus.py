@@ -331,6 +331,8 @@ def main():
         "restore/all": b"\x00" + saved_state(),
         "restore/up_to_record_3": b"\x03" + saved_state(),
         "frame/append": frame(32, struct.pack("<IIQ", 112, 0, 0) + draft),
+        "frame/key_conditions": frame(32, struct.pack("<IIQ", 137, 4, 0) + draft[:96]
+                                      + struct.pack("<IQQI", 1, 1024, 7, 1) + b"k" + draft[96:]),
         "frame/request": frame(40, struct.pack("<I", 6) + b"\x0a\x00"),
         "state/store": state_store(),
         "state/entries": b"\x01" + command(20, message(f1=b"jobs"), 1)

@@ -5,9 +5,11 @@
 #include <string>
 #include <vector>
 
+#include "base/codec.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
+#include "proto/key_conditions.h"
 #include "raftd/instant.h"
 
 namespace raftd::sim {
@@ -39,6 +41,7 @@ struct AppendDraft {
     std::vector<std::byte> body;
     uint64_t expect_lsn = 0;
     uint32_t flags = proto::kAppendResume;
+    std::vector<std::byte> extension{};  // follows the AppendRequest within the fixed part
 
     static AppendDraft of(const std::vector<std::string>& records) {
         std::vector<ByteView> views;
@@ -62,9 +65,16 @@ struct AppendDraft {
         header.topic = topic, header.position = Position{expected_position};
         return *this;
     }
+    AppendDraft& with_key_conditions(const std::vector<proto::KeyCondition>& conditions) {
+        flags |= proto::kAppendKeyConditions, extension = proto::encode_key_conditions(conditions);
+        return *this;
+    }
     Slice frame(uint32_t stream) const {
-        proto::AppendRequest fixed{sizeof fixed, flags, expect_lsn, header};
-        return proto::make_frame(proto::FrameType::append, stream, proto::fixed_bytes(fixed), body);
+        const auto size = static_cast<uint32_t>(sizeof(proto::AppendRequest) + extension.size());
+        ByteWriter fixed;
+        fixed.put(proto::AppendRequest{size, flags, expect_lsn, header});
+        fixed.put_bytes(extension);
+        return proto::make_frame(proto::FrameType::append, stream, fixed.view(), body);
     }
 };
 
