@@ -52,10 +52,13 @@ void Tail::on_sent(uint64_t bytes, bool is_caught_up) {
     is_announced_ = true;
     if (bytes != 0) idle_visits_ = 0;
     credit_ -= std::min(credit_, bytes);
-    // Only a tail that has caught up delays entries in order to batch them.
-    if (is_caught_up) linger_until_ = context_.now + linger_;
     ++context_.counters.tail_frames;
     context_.counters.tail_bytes += bytes;
+
+    // Only a tail that has caught up delays entries in order to batch them.
+    if (!is_caught_up) return;
+    if (follows_ && bytes != 0) paced_until_ = shared_.pace.on_caught_up(context_.now, key_.first, paced_until_);
+    linger_until_ = std::max(context_.now + linger_, paced_until_);
 }
 
 void Tail::put_topic_names(std::vector<TopicId> topics, ByteWriter& out) const {

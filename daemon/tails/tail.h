@@ -207,10 +207,11 @@ private:
     void on_read_done(const wal::ReadResult& result);
 
     const TailClaim claim_;
-    const Duration linger_;           // how long entries may be delayed for batching
-    Instant linger_until_{};          // no entries are sent before this time
-    uint64_t read_bytes_;             // the size limit of the next read
-    std::optional<Phase> resume_in_;  // see defer_read()
+    const Duration linger_;               // how long entries may be delayed for batching
+    Instant linger_until_{};              // no entries are sent before this time
+    Instant paced_until_ = kDistantPast;  // see FollowerPace
+    uint64_t read_bytes_;                 // the size limit of the next read
+    std::optional<Phase> resume_in_;      // see defer_read()
     uint32_t idle_visits_ = 0;
 };
 

@@ -9,6 +9,7 @@
 #include "daemon/log/log_reader.h"
 #include "daemon/log/topic_index.h"
 #include "daemon/tails/disk_queue.h"
+#include "daemon/tails/follower_pace.h"
 #include "state/state.h"
 
 namespace raftd::daemon {
@@ -45,6 +46,7 @@ struct TailContext {
     Clients& clients;
     const state::State& state;
     DiskQueue disk{context.delays()};
+    FollowerPace pace{};
     LogPoint committed{};       // the argument of the latest TailService::serve()
     Index last_applied{};       // the latest entry that TailService::on_applied() has seen
     Index last_floor_change{};  // the latest of those entries that may have changed a floor

@@ -148,5 +148,47 @@ TEST_F(KeptTails, TurnSendsToALimitedNumberOfReaders) {
     }));
 }
 
+/// Each reader follows the log on a connection of its own.
+struct PacedFollowers : KeptTails {
+    static constexpr uint64_t kAppends = 200;
+
+    void add_readers(uint64_t count) {
+        const proto::TailOpen open{sizeof open, proto::kTailFollow, Start::end, 0, 0, 0, kAmpleCredit};
+        const Slice frame = proto::make_frame(proto::FrameType::tail_open, 1, proto::fixed_bytes(open));
+        for (uint64_t i = 0; i < count; ++i) harness.deliver(harness.connect_client(), frame, false);
+        let_tails_park();
+    }
+    /// Appends `count` records, one after another. Returns the frames and the bytes that the readers have by then.
+    std::pair<uint64_t, uint64_t> append_each(uint64_t count) {
+        const uint64_t frames = dump_value("tail_frames"), bytes = dump_value("tail_bytes");
+        for (uint64_t i = 0; i < count; ++i) {
+            EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"record"})).code, proto::AppendCode::committed);
+            harness.run_for(milliseconds(1));
+        }
+        return {dump_value("tail_frames") - frames, dump_value("tail_bytes") - bytes};
+    }
+};
+
+TEST_F(PacedFollowers, FewReadersGetEachAppendAtOnce) {
+    add_readers(daemon::FollowerPace::kUnpacedMax);
+    EXPECT_EQ(append_each(kAppends).first, kAppends * daemon::FollowerPace::kUnpacedMax);
+}
+
+TEST_F(PacedFollowers, ManyReadersShareFramesOnlyWhileAppendsKeepArriving) {
+    constexpr uint64_t kReaders = 200;
+    add_readers(kReaders);
+    for (int round = 0; round < 2; ++round) {
+        const auto [frames, bytes] = append_each(3);
+        EXPECT_EQ(frames, 3 * kReaders);
+
+        // The last records arrive without another append.
+        const uint64_t bytes_before = dump_value("tail_bytes");
+        EXPECT_LT(append_each(kAppends).first, kAppends * kReaders / 4);
+        harness.run_for(daemon::FollowerPace::kIntervalMax);
+        EXPECT_EQ(dump_value("tail_bytes") - bytes_before, bytes / 3 * kAppends);
+        harness.run_for(seconds(1));
+    }
+}
+
 }  // namespace
 }  // namespace raftd::sim
