@@ -50,13 +50,6 @@ private:
     TailId id_{};
 };
 
-/// Returns the number of data bytes that one upload request may carry in a cluster with `limits`.
-uint64_t checkpoint_part_bytes_max(const Limits& limits) {
-    constexpr uint64_t kPartBytesMax = 256u << 10;
-    constexpr uint64_t kPartOverheadBytes = 192;  // upper bound on the encoding overhead of a part, with its name
-    return std::min<uint64_t>(kPartBytesMax, limits.batch_bytes_max - kPartOverheadBytes);
-}
-
 /// Converts a checkpoint's metadata from its wire format.
 Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
     Checkpoint checkpoint;
@@ -386,14 +379,18 @@ Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::strin
 }
 
 // An upload sends one part at a time and waits until it is committed, so that other clients' appends can interleave.
-Result<Checkpoint> send_checkpoint_parts(Leader& leader, Checkpoint upload, const ByteSource& read) {
+Result<Checkpoint> send_checkpoint_parts(Leader& leader, Checkpoint upload, uint64_t part_bytes,
+                                         const ByteSource& read) {
+    constexpr uint64_t kPartOverheadBytes = 192;  // upper bound on the encoding overhead of a part, with its name
+    const uint64_t batch_bytes_max = leader.borrow_session().pool().limits().batch_bytes_max;
+    const uint64_t part_bytes_max = std::min(part_bytes, batch_bytes_max - kPartOverheadBytes);
+
     pb::Request request;
     pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
     part.set_name(upload.name);
     part.set_upto(raw(upload.upto));
     part.set_size(upload.size);
     part.set_sha256(std::string(as_text(ByteView(upload.sha256))));
-    const uint64_t part_bytes_max = checkpoint_part_bytes_max(leader.borrow_session().pool().limits());
 
     // An upload needs at least one request to get its ID, even if it has no data.
     for (uint64_t offset = upload.received_bytes; offset < part.size() || upload.id == 0;) {

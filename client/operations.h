@@ -5,6 +5,7 @@
 // find_topic() and find_start(). Read next: client/leader.h.
 #pragma once
 
+#include <algorithm>
 #include <span>
 
 #include "client/admin.h"
@@ -131,9 +132,17 @@ struct CheckpointList {
 /// Lists the series `name`, or any series if `name` is not set.
 Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::string_view> name);
 
-/// Uploads the rest of `upload`, which is a result of find_progress(), and returns the checkpoint. `read` supplies the
-/// bytes that follow Checkpoint::received_bytes. The members do not check the hash; download_verified() does.
-Result<Checkpoint> send_checkpoint_parts(Leader& leader, Checkpoint upload, const ByteSource& read);
+inline constexpr uint64_t kCheckpointPartBytesMin = 256u << 10, kCheckpointPartBytesMax = 1u << 20;
+/// Returns the best size for the parts of a checkpoint of `size` bytes. Each part takes a round trip, but the sender
+/// holds several copies of the part, and appends wait behind it.
+inline uint64_t choose_checkpoint_part_bytes(uint64_t size) {
+    return std::clamp(size / 8 + 1, kCheckpointPartBytesMin, kCheckpointPartBytesMax);
+}
+/// Uploads the rest of `upload`, which is a result of find_progress(), in parts of at most `part_bytes`, and returns
+/// the checkpoint. `read` supplies the bytes that follow Checkpoint::received_bytes. The members do not check the hash;
+/// download_verified() does.
+Result<Checkpoint> send_checkpoint_parts(Leader& leader, Checkpoint upload, uint64_t part_bytes,
+                                         const ByteSource& read);
 /// Passes the stored parts of a checkpoint or an unfinished upload to `write`, up to the part that ends at byte
 /// `length`. Fails with `not_found` if the parts are removed meanwhile.
 Result<void> download_checkpoint(Leader& leader, const Checkpoint& checkpoint, uint64_t length, const ByteSink& write);

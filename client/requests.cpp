@@ -251,7 +251,7 @@ Result<Checkpoint> Client::put_checkpoint(std::string_view name, Lsn upto, uint6
     TRY(list, client::list_checkpoints(*impl_, name));
     const Checkpoint progress = list.find_progress(wanted);
     TRY_VOID(compare_stored(*impl_, progress, read));
-    return client::send_checkpoint_parts(*impl_, progress, read);
+    return client::send_checkpoint_parts(*impl_, progress, client::choose_checkpoint_part_bytes(size), read);
 }
 
 Result<std::vector<Checkpoint>> Client::checkpoints(std::optional<std::string_view> name) {

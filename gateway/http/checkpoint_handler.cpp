@@ -11,8 +11,8 @@
 namespace raftd::gateway {
 namespace {
 
-/// Covers the copies of the part that is in flight: the request, its frame and the connection's send buffer.
-constexpr uint64_t kPartCopiesBytes = 768u << 10;
+/// The copies of the part that is in flight: the request, its frame and the connection's send buffer.
+constexpr uint64_t kPartCopies = 3;
 /// An upload gives up after the leader has refused this many parts, although the list showed no reason to.
 constexpr uint32_t kPartRefusalsMax = 3;
 
@@ -178,16 +178,21 @@ private:
         if (!request.body_bytes || request.header("content-length").empty())
             return HttpError{411, error(Errc::bad_input, "a checkpoint upload requires a Content-Length header")};
 
-        const uint64_t size = *request.body_bytes, bytes = size + std::min(3 * size, kPartCopiesBytes);
-        const auto too_large = [&](std::string_view where, uint64_t limit, const char* hint) {
+        // A checkpoint that leaves little memory is sent in smaller parts.
+        const uint64_t size = *request.body_bytes, limit = context_.quotas.limit(Resource::upload_bytes);
+        part_bytes_ = std::clamp((limit - std::min(limit, size)) / kPartCopies, client::kCheckpointPartBytesMin,
+                                 client::choose_checkpoint_part_bytes(size));
+        const uint64_t bytes = size + kPartCopies * std::min(size, part_bytes_);
+
+        const auto too_large = [&](std::string_view where, uint64_t size_max, const char* hint) {
             const std::string message =
-                fmt::format("the checkpoint is too large{}: {} bytes, but the limit is {}", where, size, limit);
+                fmt::format("the checkpoint is too large{}: {} bytes, but the limit is {}", where, size, size_max);
             return HttpError{413, error(Errc::bad_input, Reason::too_large, message, hint)};
         };
         if (size > kCheckpointBytesMax)
             return too_large("", kCheckpointBytesMax, "raftctl checkpoint put has no size limit");
-        if (const uint64_t limit = context_.quotas.limit(Resource::upload_bytes); bytes > limit)
-            return too_large(" for this gateway's memory", limit - kPartCopiesBytes,
+        if (bytes > limit)
+            return too_large(" for this gateway's memory", limit - kPartCopies * part_bytes_,
                              "raise memory_bytes_max in gateway.toml, or use raftctl checkpoint put");
 
         // This only tests the quota. The middleware charges buffered_bytes() before any other request runs.
@@ -219,7 +224,7 @@ private:
 
             may_have_stored_ |= !progress.is_complete;
             uint64_t offset = progress.received_bytes;
-            const auto stored = client::send_checkpoint_parts(handler, progress, [&](MutableBytes part) {
+            const auto stored = client::send_checkpoint_parts(handler, progress, part_bytes_, [&](MutableBytes part) {
                 offset += body_.copy(reinterpret_cast<char*>(part.data()), part.size(), offset);
                 return Result<void>();
             });
@@ -248,7 +253,7 @@ private:
     Checkpoint wanted_;  // has an ID once it is stored
     std::string body_;
     Sha256Hasher hasher_;
-    uint64_t reserved_bytes_ = 0;
+    uint64_t reserved_bytes_ = 0, part_bytes_ = 0;
     Served received_;  // the outcome of accept() and on_body()
     bool needs_read_ = true, may_have_stored_ = false;
     std::optional<FiberHandler> storage_;  // runs serve() once the body is complete

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import unittest
+import urllib.request
 
 from tests.harness import wire
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, suspend, until
@@ -181,6 +182,28 @@ class Checkpoints(unittest.TestCase):
             load.finish()
         self.assertEqual(self.fetched(), data)
         self.assertEqual([c["complete"] for c in self.listed() if c["received"] == c["size"]], [True])
+
+
+class LargeCheckpoint(unittest.TestCase):
+    @long_tier
+    def test_eight_megabytes_take_eight_round_trips(self):
+        cluster = self.enterContext(Cluster(1))
+        cluster.run("append", "a", "b")
+        data = os.urandom(4_000_000).hex()
+
+        def put_over_http():
+            url = f"http://{cluster.http_address()}/v1/checkpoints/2?name=app"
+            urllib.request.urlopen(urllib.request.Request(url, data.encode(), method="PUT"), timeout=TIMEOUT).close()
+
+        def commit_index():
+            return json.loads(cluster.run("status", "-o", "json").stdout)["commit_index"]
+
+        for put in (lambda: cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", 1, stdin=data),
+                    put_over_http):
+            before = commit_index()
+            put()
+            self.assertLess(commit_index() - before, 12)  # each part is an entry, and the leader may add a few
+            self.assertEqual(cluster.run("checkpoint", "get", "--name", "app", "-").stdout, data)
 
 
 class DroppedCheckpoint(unittest.TestCase):
