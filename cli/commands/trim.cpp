@@ -30,7 +30,7 @@ struct TrimOptions {
 Result<TrimEffect> predict_trim_before(Client& client, Lsn before) {
     TRY(retention, client.retention());
     if (before > retention.next_lsn)
-        return error(Errc::not_found,
+        return error(Errc::not_found, Reason::beyond_end,
                      fmt::format("cannot trim before LSN {}: the log's next LSN is {}", before, retention.next_lsn));
 
     TRY(effect, predict_trim(client, ProposedTrim{before}));

@@ -9,6 +9,22 @@ namespace {
 
 constexpr uint64_t kTransferWindowBytes = 512u << 10;
 
+/// Completes a failure about a position beyond the end with the last position, which takes another request.
+Served add_last_position(FiberHandler& handler, Served served) {
+    if (served || served.error().status != 416 || !served.error().number_fields.empty()) return served;
+
+    HttpFailure failure = served.error();
+    if (const Scope scope = handler.topic.scope(); scope.is_topic()) {
+        const Result<TopicInfo> topic = client::find_topic(handler, scope);
+        if (topic) failure.number_fields.emplace_back("last_position", raw(topic->next_position) - 1);
+    } else {
+        const Result<client::LogState> log =
+            client::query_log(handler, client::LogDetail::none, client::Authority::program);
+        if (log) failure.number_fields.emplace_back("last_lsn", (*log)->last_lsn());
+    }
+    return failure;
+}
+
 }  // namespace
 
 HttpFailure::HttpFailure(const Error& cause)
@@ -85,7 +101,7 @@ Served FiberHandler::prepare() {
     }
 
     TRY_VOID(parse_precondition());
-    fiber_.emplace([this] { served_ = serve_(*this); });
+    fiber_.emplace([this] { served_ = add_last_position(*this, serve_(*this)); });
     return {};
 }
 

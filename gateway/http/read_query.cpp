@@ -111,8 +111,9 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
         return;
     }
 
-    if (!parsed.has("from"))
-        parse_error = bad_request("`to` requires `from`", "pass from=first to start at the oldest record");
+    if (!parsed.has("from") && !reads_all)
+        parse_error = bad_request("`to` requires `from` in a read that follows the log or has `last`",
+                                  "pass from=first to start at the oldest record");
     const Location to = *view::parse_location(parsed.text("to"), now_ms);
     if (to == Location::first())
         parse_error = bad_request("invalid value for `to`: expected a number, `end` or a time");

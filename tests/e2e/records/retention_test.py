@@ -39,7 +39,8 @@ class Retention(unittest.TestCase):
             self.assertIn("available LSN is 11", self.run_(*command, check=6).stderr)
         self.assertEqual(self.run_("get", 11).stdout, "11")
         self.assertEqual(self.run_("tail", "--from", "@2000-01-01T00:00:00Z").stdout, numbers(11, 20))
-        self.assertIn("next LSN is 21", self.run_("trim", "--yes", "--before", 22, check=6).stderr)
+        self.assertRegex(self.run_("trim", "--yes", "--before", 22, check=6).stderr,
+                         "next LSN is 21\nhint: .*status shows the last LSN")
         for name in self.cluster.names:
             self.run_("restart", name)
         self.run_("wait", "healthy")

@@ -437,6 +437,9 @@ TEST_F(SimGatewayTopics, ARuleKeepsItsTopicsThroughATrimOfTheLog) {
     gate.append("topic=debug&format=lines", "x\ny\n");
     gate.call("PUT", "/v1/cursors/slow?lsn=5&hold");
     EXPECT_EQ(outcome(gate.call("POST", "/v1/trim?before=7")), "416 beyond_end");
+    EXPECT_EQ(gate.call("POST", "/v1/trim?before=7").value("last_lsn"), "5");
+    EXPECT_EQ(gate.call("PUT", "/v1/cursors/k?lsn=7").value("last_lsn"), "5");
+    EXPECT_EQ(gate.call("PUT", "/v1/cursors/k?topic=debug&position=4").value("last_position"), "2");
     EXPECT_EQ(gate.call("POST", "/v1/trim?before=2").value("held_by"), "null");
     const FakeResponse& trim = gate.call("POST", "/v1/trim?before=end");
     EXPECT_EQ(outcome(trim) + " " + trim.value("first_lsn") + " " + trim.value("held_by"), "409 held 5 slow");

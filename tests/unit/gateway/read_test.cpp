@@ -51,8 +51,13 @@ TEST_F(GatewayReads, ReturnsRawBytesOfSingleRecord) {
     EXPECT_EQ(get("/v1/records?from=9").status, 416);
 }
 
+TEST_F(GatewayReads, ReadWithOnlyAnEndStartsAtTheFirstRecord) {
+    EXPECT_EQ(get("/v1/records?to=2&format=raw").body, "ab");
+}
+
 TEST_F(GatewayReads, RejectsConflictingParameters) {
-    for (const char* query : {"from=1&last=2", "from=3&to=2", "to=3", "from=1&to=end&follow", "from=1&max_lag=1s"})
+    for (const char* query :
+         {"from=1&last=2", "from=3&to=2", "to=3&follow", "to=3&last=2", "from=1&to=end&follow", "from=1&max_lag=1s"})
         EXPECT_EQ(get(std::string("/v1/records?") + query).status, 400) << query;
 }
 
