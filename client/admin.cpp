@@ -178,28 +178,4 @@ Lsn Admin::first_gap(const Tail& tail) {
 
 bool Admin::may_have_gaps(const Tail& tail) { return Internals::of(tail).stream->may_have_gaps(); }
 
-Result<void> Admin::check_time(uint64_t time_ms) {
-    pb::Request request;
-    request.mutable_retention();
-    request.set_located_time_ms(time_ms);
-    TRY_VOID(call_retention(*impl_, request));
-    return {};
-}
-
-Result<TrimEstimate> Admin::estimate_trim(Lsn before, uint64_t keep_bytes) {
-    pb::Request request;
-    request.mutable_retention()->set_before(raw(before));
-    request.mutable_retention()->set_keep_bytes(keep_bytes);
-    TRY(state, call_retention(*impl_, request));
-    return TrimEstimate{decode_retention(*state), state->below_bytes(), Lsn{state->keep_lsn()}, state->time_ms()};
-}
-
-Result<Lsn> Admin::estimate_hold_start(uint64_t hold_bytes_max) {
-    pb::Request request;
-    request.mutable_retention()->set_keep_bytes(hold_bytes_max);
-    request.mutable_retention()->set_counts_all(true);
-    TRY(state, call_retention(*impl_, request));
-    return Lsn{state->keep_lsn()};
-}
-
 }  // namespace raftd::client

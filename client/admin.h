@@ -49,14 +49,6 @@ struct RetentionChange {
     std::optional<uint64_t> bytes{}, age_ms{}, records{};
 };
 
-/// The result of Admin::estimate_trim().
-struct TrimEstimate {
-    RetentionInfo log;
-    uint64_t trimmable_bytes = 0;  // approximate size of the records below the requested `before`
-    Lsn keep_from{};               // approximate start of the newest `keep_bytes` of the log
-    uint64_t time_ms = 0;          // the log's clock (Unix milliseconds), which determines record ages
-};
-
 /// Identifies consecutive batches of one producer.
 struct BatchRange {
     std::string producer;          // an ID if it is a number, and otherwise a name
@@ -160,17 +152,6 @@ public:
     static Lsn first_gap(const Tail& tail);
     /// Returns false if `tail`, which reads the entire log and has returned a record, has met no gap and expects none.
     static bool may_have_gaps(const Tail& tail);
-
-    // Retention.
-
-    /// Estimates how many bytes Client::trim(before) would free, and where the log would start if only `keep_bytes`
-    /// were kept. Neither size counts the topics with their own age.
-    Result<TrimEstimate> estimate_trim(Lsn before, uint64_t keep_bytes = 0);
-    /// Estimates the lowest LSN at which a hold does not exceed the limit `hold_bytes_max`.
-    Result<Lsn> estimate_hold_start(uint64_t hold_bytes_max);
-    /// Fails with `conflict` if the timestamps around the Unix time `time_ms` are too unreliable to delete records by
-    /// them, because the members' clocks have jumped or disagreed.
-    Result<void> check_time(uint64_t time_ms);
 
 private:
     std::shared_ptr<Client::Impl> impl_;

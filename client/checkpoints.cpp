@@ -72,7 +72,7 @@ Result<std::optional<Checkpoint>> download_newest(Client& client, std::string_vi
     constexpr int kAttemptsMax = 5;  // each repetition means that a checkpoint was dropped during its download
     for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
         // A replica stores a checkpoint before it trims. In this order, a trim is never seen without its checkpoint.
-        TRY(log, query_log(leader_of(client), LogDetail::none));
+        TRY(log, query_log(leader_of(client)));
         TRY(checkpoints, client.checkpoints(name));
         const Checkpoint* newest = newest_checkpoint(checkpoints);
 

@@ -170,7 +170,7 @@ Result<Start> find_start(Leader& leader, const Location& location, const Scope& 
         found = info.scope();
         extent.end = info.next_position;
     } else {
-        TRY(log, query_log(leader, LogDetail::none, Authority::program));
+        TRY(log, query_log(leader, {}, Authority::program));
         extent = {Position{log->first_lsn()}, Position{log->last_lsn() + 1}};
     }
 
@@ -182,7 +182,7 @@ Result<Start> find_start(Leader& leader, const Location& location, const Scope& 
 }
 
 Result<Start> find_hold_start(Leader& leader) {
-    TRY(log, query_log(leader, LogDetail::none, Authority::program));
+    TRY(log, query_log(leader, {}, Authority::program));
     const Start start{Position{log->gapless_lsn()}};
     if (log->first_lsn() >= log->gapless_lsn()) return start;
 
@@ -310,10 +310,13 @@ Result<void> delete_cursor(Leader& leader, const Scope& scope, std::string_view 
 
 // Retention
 
-Result<LogState> query_log(Leader& leader, LogDetail detail, Authority authority) {
+Result<LogState> query_log(Leader& leader, const LogQuery& query, Authority authority) {
     pb::Request request;
-    request.mutable_retention()->set_with_rules(detail == LogDetail::rules);
-    if (detail == LogDetail::erasure) request.mutable_retention()->set_before(UINT64_MAX);
+    request.mutable_retention()->set_with_rules(query.with_rules);
+    request.mutable_retention()->set_before(raw(query.before));
+    request.mutable_retention()->set_keep_bytes(query.keep_bytes);
+    request.mutable_retention()->set_counts_all(query.counts_all);
+    if (query.checked_time_ms) request.set_located_time_ms(*query.checked_time_ms);
     return call_retention(leader, request, authority);
 }
 
@@ -367,14 +370,15 @@ Checkpoint CheckpointList::find_progress(const Checkpoint& wanted) const {
     return progress;
 }
 
-Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::string_view> name) {
+Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::string_view> name, std::optional<Lsn> upto) {
     if (name) TRY_VOID(proto::check_checkpoint_name(*name));
     pb::Request request;
     request.mutable_checkpoints()->set_name(std::string(name.value_or(proto::kAnyCheckpointName)));
     TRY(log, call_retention(leader, request, Authority::program));
 
     CheckpointList list{{}, log};
-    for (const pb::CheckpointInfo& entry : log->checkpoints()) list.checkpoints.push_back(decode_checkpoint(entry));
+    for (const pb::CheckpointInfo& entry : log->checkpoints())
+        if (!upto || Lsn{entry.upto()} == upto) list.checkpoints.push_back(decode_checkpoint(entry));
     return list;
 }
 

@@ -98,12 +98,18 @@ pb::Request make_cursor_change(const Scope& scope, std::string_view name, std::o
 // Retention
 
 /// What query_log() returns besides the log's extent, clock and policy.
-enum class LogDetail : uint8_t {
-    none,
-    rules,  // makes the leader visit the topics of all rules
-    erasure,
+struct LogQuery {
+    bool with_rules = false;  // makes the leader visit the topics of all rules
+    Lsn before{};             // for the size and the erasure of the earlier records
+    uint64_t keep_bytes = 0;  // for the LSN at which a suffix of this size starts
+    bool counts_all = false;  // `keep_bytes` is the limit of a hold, which also counts the topics with their own age
+    /// Makes the query fail with `conflict` if the timestamps around this Unix time are too unreliable to delete
+    /// records by them, because the members' clocks have jumped or disagreed.
+    std::optional<uint64_t> checked_time_ms = {};
 };
-Result<LogState> query_log(Leader& leader, LogDetail detail, Authority authority = Authority::caller);
+/// Asks about the erasure of all dead records.
+inline constexpr LogQuery kErasureQuery{.before = Lsn{UINT64_MAX}};
+Result<LogState> query_log(Leader& leader, const LogQuery& query = {}, Authority authority = Authority::caller);
 
 /// Trims the log or the topic `scope` before `before`. If that position stands for the time `time_ms`, the leader also
 /// checks that its clock can be trusted for that time. The caller must check the result with check_trim().
@@ -129,8 +135,9 @@ struct CheckpointList {
     /// the name of `wanted`.
     Checkpoint find_progress(const Checkpoint& wanted) const;
 };
-/// Lists the series `name`, or any series if `name` is not set.
-Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::string_view> name);
+/// Lists the series `name`, or any series if `name` is not set. If `upto` is set, lists only the entries for that LSN.
+Result<CheckpointList> list_checkpoints(Leader& leader, std::optional<std::string_view> name,
+                                        std::optional<Lsn> upto = {});
 
 inline constexpr uint64_t kCheckpointPartBytesMin = 256u << 10, kCheckpointPartBytesMax = 1u << 20;
 /// Returns the best size for the parts of a checkpoint of `size` bytes. Each part takes a round trip, but the sender

@@ -198,7 +198,7 @@ Result<client::TrimOutcome> client::request_trim(Client& client, Location before
     return decode_trim(*state, scope.is_log() ? as_lsn(position) : Lsn{});
 }
 
-Result<RetentionInfo> Client::retention() { return to_retention(client::query_log(*impl_, client::LogDetail::rules)); }
+Result<RetentionInfo> Client::retention() { return to_retention(client::query_log(*impl_, {.with_rules = true})); }
 
 Result<RetentionInfo> Client::set_retention(const RetentionPolicy& policy) {
     const bool has_invalid_age = policy.age && policy.age->count() <= 0;

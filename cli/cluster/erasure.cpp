@@ -17,14 +17,6 @@ namespace {
 
 constexpr int64_t kHoldWaitSecondsMin = 60;  // a saver holds the last record of an idle log for half of this time
 
-/// Returns the leader's view of the erasure of the records before the LSN `before`, without requesting it.
-Result<pb::RetentionInfo> query_leader(ClusterConnection& connection, uint64_t before) {
-    pb::Request request;
-    request.mutable_retention()->set_before(before);
-    TRY(info, client::call_retention(client::leader_of(connection.client), request));
-    return *info;
-}
-
 /// Returns the hint for a hold of the cursor `name` that has outlasted `timeout`. Waiting comes first, because a saver
 /// or a consumer that loses its hold can lose records.
 std::string format_hold_hint(const std::string& name, Duration timeout) {
@@ -53,14 +45,14 @@ std::string describe_erasure(const pb::RetentionInfo& info, const pb::Erasure& e
 }  // namespace
 
 Result<ErasureReport> query_erasure(ClusterConnection& connection) {
-    TRY(info, query_leader(connection, UINT64_MAX));
-    const pb::Erasure& erasure = info.erasure();
+    TRY(info, client::query_log(client::leader_of(connection.client), client::kErasureQuery));
+    const pb::Erasure& erasure = info->erasure();
 
     Json json = Json::object()
                     .add("complete", erasure.state() == pb::Erasure::DONE)
-                    .add("start_ms", null_if_empty(info.erase_start_ms()));
+                    .add("start_ms", null_if_empty(info->erase_start_ms()));
     view::add_erasure(json, erasure);
-    return ErasureReport{info.erase_index() == 0 ? "" : describe_erasure(info, erasure), json};
+    return ErasureReport{info->erase_index() == 0 ? "" : describe_erasure(*info, erasure), json};
 }
 
 std::vector<Error> find_erasure_obstacles(const pb::RetentionInfo& info) {
@@ -75,18 +67,18 @@ std::string describe_erasure_outlook(ClusterConnection& connection, Lsn before) 
     const std::string promise = "the records leave the disks within a day";
     if (before == Lsn{}) return promise;
 
-    const Result<pb::RetentionInfo> info = query_leader(connection, raw(before));
-    if (const auto obstacles = info ? find_erasure_obstacles(*info) : std::vector<Error>(); !obstacles.empty())
+    const auto info = client::query_log(client::leader_of(connection.client), {.before = before});
+    if (const auto obstacles = info ? find_erasure_obstacles(**info) : std::vector<Error>(); !obstacles.empty())
         return fmt::format("{} ({})", obstacles.front().message, obstacles.front().hint);
 
-    const bool are_obstacles_known = info && info->has_erasure();  // the leader hides them from limited clients
+    const bool are_obstacles_known = info && (*info)->has_erasure();  // the leader hides them from limited clients
     return are_obstacles_known ? promise : promise + ", unless a hold or a checkpoint keeps them";
 }
 
 Result<Lsn> find_unerased_end(ClusterConnection& connection) {
-    TRY(info, query_leader(connection, UINT64_MAX));
-    const bool is_pending = info.purged_before() < info.erase_before() || info.purged_at() < info.erase_index();
-    return info.has_plan() && is_pending ? Lsn{info.erase_before()} : Lsn{};
+    TRY(info, client::query_log(client::leader_of(connection.client), client::kErasureQuery));
+    const bool is_pending = info->purged_before() < info->erase_before() || info->purged_at() < info->erase_index();
+    return info->has_plan() && is_pending ? Lsn{info->erase_before()} : Lsn{};
 }
 
 Result<ErasureOutcome> erase_and_wait(const Context& context, ClusterConnection& connection,

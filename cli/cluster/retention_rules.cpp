@@ -8,7 +8,7 @@
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/query.h"
 #include "client/decode.h"
-#include "client/lookups.h"
+#include "client/operations.h"
 #include "client/retention.h"
 #include "conf/units.h"
 #include "state/topic_retention.h"
@@ -212,8 +212,8 @@ std::string format_policy_source(const TopicInfo& topic) {
 }
 
 Result<RetentionInfo> read_retention_without_rules(Client& client) {
-    TRY(estimate, client::Admin(client).estimate_trim({}));
-    return estimate.log;
+    TRY(log, client::query_log(client::leader_of(client)));
+    return client::decode_retention(*log);
 }
 
 Result<std::vector<std::string>> find_default_topics(Client& client) {

@@ -277,13 +277,6 @@ Result<Report> checkpoint_list(const Context& context) {
     return report;
 }
 
-/// Returns the checkpoint and the incomplete uploads for the LSN `upto`. An empty `name` accepts any series.
-Result<std::vector<Checkpoint>> find_checkpoints_for(Client& client, std::string_view name, Lsn upto) {
-    TRY(checkpoints, name.empty() ? client.checkpoints() : client.checkpoints(name));
-    std::erase_if(checkpoints, [&](const Checkpoint& checkpoint) { return checkpoint.upto != upto; });
-    return checkpoints;
-}
-
 Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions& options) {
     const auto location = parse_location_argument(options.upto);
     if (!location || !location->number())
@@ -292,7 +285,9 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
     const Lsn upto = as_lsn(*location->number());
 
     TRY(connection, connect(context));
-    TRY(selected, find_checkpoints_for(connection.client, options.name, upto));
+    client::Leader& leader = client::leader_of(connection.client);
+    TRY(list, client::list_checkpoints(leader, client::unless_zero(options.name), upto));
+    const std::vector<Checkpoint>& selected = list.checkpoints;
     if (selected.empty())
         return error(Errc::not_found, fmt::format("there is no checkpoint for LSN {}", upto),
                      "raftctl checkpoint list");
@@ -304,12 +299,12 @@ Result<Report> checkpoint_delete(const Context& context, const CheckpointOptions
         "the {} for LSN {}", newest_checkpoint(selected) != nullptr ? "checkpoint" : "incomplete upload", upto);
     if (auto end = confirm(context, connection.cluster, options.confirm, "delete " + subject)) return *end;
 
-    TRY_VOID(client::delete_checkpoints(client::leader_of(connection.client), selected));
+    TRY_VOID(client::delete_checkpoints(leader, selected));
 
     // Only the checkpoints that the user has confirmed were deleted, and an application may have stored another.
-    const auto remaining = find_checkpoints_for(connection.client, {}, upto);
+    const auto remaining = client::list_checkpoints(leader, std::nullopt, upto);
     if (!remaining) return explain_failure(remaining.error(), subject + " is gone, but ");
-    if (!remaining->empty())
+    if (!remaining->checkpoints.empty())
         return error(Errc::conflict, subject + " is gone, but that LSN has a new checkpoint or upload",
                      "raftctl checkpoint list");
 

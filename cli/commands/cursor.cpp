@@ -66,10 +66,8 @@ Result<std::optional<Lsn>> first_held_lsn(Client& client, const Cursor& cursor) 
     const Lsn lsn = as_lsn(cursor.position);
     if (!cursor.hold_bytes_max) return std::optional(lsn);
 
-    client::Admin admin(client);
-    TRY(estimate, admin.estimate_trim({}));
-    TRY(start, admin.estimate_hold_start(*cursor.hold_bytes_max));
-    const bool exceeds_limit = std::max(lsn, estimate.log.first_lsn) < start;
+    TRY(log, client::query_log(client::leader_of(client), {.keep_bytes = *cursor.hold_bytes_max, .counts_all = true}));
+    const bool exceeds_limit = std::max(raw(lsn), log->first_lsn()) < log->keep_lsn();
     return exceeds_limit ? std::nullopt : std::optional(lsn);
 }
 

@@ -133,13 +133,13 @@ std::string describe_shortening(const RetentionPolicy& current, const RetentionP
 /// Warns if the timestamps that decide about the age limit `age_ms` are unreliable. A limit of 0 stands for none.
 void warn_of_unreliable_ages(const Context& context, Client& client, uint64_t age_ms) {
     if (age_ms == 0) return;
-    client::Admin admin(client);
-    const auto log = admin.estimate_trim({});
+    const auto log = client::query_log(client::leader_of(client));
     if (!log) return;
 
     // Check the timestamps at the age limit. Only `conflict` means that they are unreliable, and any other error is
     // ignored.
-    const Result<void> reliable = admin.check_time(log->time_ms - std::min(log->time_ms, age_ms));
+    const uint64_t limit_ms = (*log)->time_ms() - std::min((*log)->time_ms(), age_ms);
+    const auto reliable = client::query_log(client::leader_of(client), {.checked_time_ms = limit_ms});
     if (reliable || reliable.error().code != Errc::conflict) return;
     print_warning(context,
                   "the members' clocks have jumped or disagreed, so a preview may name the wrong records, and "

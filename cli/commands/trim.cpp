@@ -7,8 +7,7 @@
 #include "cli/records/topic_lookups.h"
 #include "cli/records/topic_scope.h"
 #include "cli/records/trim_preview.h"
-#include "client/admin.h"
-#include "client/lookups.h"
+#include "client/operations.h"
 #include "conf/units.h"
 #include "view/erasure.h"
 
@@ -92,13 +91,14 @@ Result<Position> resolve_trim_point(const Context& context, Client& client, cons
     // A relative time counts back from the log's time if that is earlier, so that a fast clock on this machine does not
     // delete records that are too young.
     if (given.is_relative) {
-        TRY(estimate, client::Admin(client).estimate_trim({}));
-        location = limit_by_log_time(given, estimate.time_ms);
+        TRY(log, client::query_log(client::leader_of(client)));
+        location = limit_by_log_time(given, log->time_ms());
     }
 
     TRY(position, resolve_location(context, client, scope, location, text));
     // Never delete by a future time or by timestamps that are unreliable.
-    if (location.time_ms()) TRY_VOID(client::Admin(client).check_time(*location.time_ms()));
+    if (location.time_ms())
+        TRY_VOID(client::query_log(client::leader_of(client), {.checked_time_ms = location.time_ms()}));
     return position;
 }
 

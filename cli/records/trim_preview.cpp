@@ -9,7 +9,7 @@
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
 #include "cli/records/overtaken_cursors.h"
-#include "client/lookups.h"
+#include "client/operations.h"
 #include "view/records.h"
 
 namespace raftd::cli {
@@ -26,15 +26,15 @@ TrimEffect make_trim_effect(std::string loss, std::vector<Cursor> overtaken) {
 }  // namespace
 
 Result<Lsn> first_retained_lsn(Client& client, const RetentionPolicy& policy) {
-    TRY(estimate, client::Admin(client).estimate_trim({}, policy.bytes.value_or(0)));
+    TRY(estimate, client::query_log(client::leader_of(client), {.keep_bytes = policy.bytes.value_or(0)}));
     const state::RetentionPolicy limits{policy.bytes.value_or(0), age_limit_ms(policy), policy.records.value_or(0)};
 
-    state::LimitPositions log{.beyond_bytes = estimate.keep_from, .end = estimate.log.next_lsn};
-    if (limits.age_ms != 0 && limits.age_ms < estimate.time_ms) {
-        TRY(first_recent, client.locate(Location::unix_ms(estimate.time_ms - limits.age_ms)));
+    state::LimitPositions log{.beyond_bytes = Lsn{estimate->keep_lsn()}, .end = Lsn{estimate->last_lsn() + 1}};
+    if (limits.age_ms != 0 && limits.age_ms < estimate->time_ms()) {
+        TRY(first_recent, client.locate(Location::unix_ms(estimate->time_ms() - limits.age_ms)));
         log.beyond_age = as_lsn(first_recent);
     }
-    return std::max(estimate.log.first_lsn, limits.trim_target(log).before);
+    return std::max(Lsn{estimate->first_lsn()}, limits.trim_target(log).before);
 }
 
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
@@ -51,16 +51,15 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     // The records from `from` up to `before`, exclusive, would be removed.
     Lsn before = remaining.lsn;
     Lsn from = trim.released_cursor.empty() ? Lsn{} : released.lsn;
-    client::Admin admin(client);
-    TRY(estimate, admin.estimate_trim(before));
-    before = std::min(before, estimate.log.next_lsn);
-    from = std::max(from, estimate.log.first_lsn);
+    TRY(estimate, client::query_log(client::leader_of(client), {.before = before}));
+    before = std::min(before, Lsn{estimate->last_lsn() + 1});
+    from = std::max(from, Lsn{estimate->first_lsn()});
     if (before <= from) return TrimEffect{.loss = {}, .overtaken = {}, .hold = remaining};
 
-    uint64_t bytes = estimate.trimmable_bytes;
-    if (from > estimate.log.first_lsn) {
-        TRY(kept, admin.estimate_trim(from));
-        bytes -= std::min(bytes, kept.trimmable_bytes);
+    uint64_t bytes = estimate->below_bytes();
+    if (from > Lsn{estimate->first_lsn()}) {
+        TRY(kept, client::query_log(client::leader_of(client), {.before = from}));
+        bytes -= std::min(bytes, kept->below_bytes());
     }
     std::string loss = fmt::format("remove about {}, LSN {} to {}", format_bytes(bytes), from, raw(before) - 1);
 

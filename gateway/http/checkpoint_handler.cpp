@@ -27,9 +27,9 @@ view::Json checkpoint_json(const Checkpoint& checkpoint) {
         .add("time_ms", checkpoint.time_ms);
 }
 
-Result<client::CheckpointList> list_series(FiberHandler& handler) {
+Result<client::CheckpointList> list_series(FiberHandler& handler, std::optional<Lsn> upto = {}) {
     const std::string name = handler.request.text("name");
-    return client::list_checkpoints(handler, handler.request.has("name") ? std::optional(name) : std::nullopt);
+    return client::list_checkpoints(handler, handler.request.has("name") ? std::optional(name) : std::nullopt, upto);
 }
 
 Served serve_list(FiberHandler& handler) {
@@ -69,8 +69,7 @@ Served read_verified(FiberHandler& handler, const Checkpoint& checkpoint, const 
 boost::system::result<Checkpoint, HttpFailure> find_checkpoint(FiberHandler& handler) {
     const Lsn upto{parse_id(handler.request.path_param)};
     if (upto == Lsn{} && handler.request.path_param != "latest") return invalid_checkpoint_error(handler.request);
-    TRY(list, list_series(handler));
-    std::erase_if(list.checkpoints, [&](const Checkpoint& entry) { return upto != Lsn{} && entry.upto != upto; });
+    TRY(list, list_series(handler, client::unless_zero(upto)));
     if (const Checkpoint* newest = client::newest_checkpoint(list.checkpoints)) return *newest;
 
     const std::string suffix = upto == Lsn{} ? "" : fmt::format(" for LSN {}", raw(upto));

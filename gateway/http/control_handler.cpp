@@ -221,7 +221,7 @@ Served respond_to_cursor_change(FiberHandler& handler, const Result<void>& chang
         return HttpError{410, error(cause.code, cause.reason, cause.message,
                                     "read with the cursor's `as_of`, and pass `as_of` when advancing; or accept the "
                                     "loss by omitting `advance`")};
-    const Result<client::LogState> log = client::query_log(handler, client::LogDetail::none);
+    const Result<client::LogState> log = client::query_log(handler);
     HttpError http_error{410, cause};
     if (log) http_error.number_fields.emplace_back("first_lsn", (*log)->first_lsn());
     if (log && sets_hold) http_error.number_fields.emplace_back("gapless_lsn", (*log)->gapless_lsn());
@@ -273,11 +273,10 @@ Served serve_checkpoint_deletion(FiberHandler& handler) {
     const ParsedRequest& request = handler.request;
     const Lsn upto{parse_id(request.path_param)};
     if (upto == Lsn{}) return invalid_checkpoint_error(request);
-    TRY(list, client::list_checkpoints(handler, request.text("name")));
+    TRY(list, client::list_checkpoints(handler, request.text("name"), upto));
 
-    std::erase_if(list.checkpoints, [&](const Checkpoint& entry) {
-        return entry.upto != upto || (request.has("id") && entry.id != request.number("id"));
-    });
+    if (request.has("id"))
+        std::erase_if(list.checkpoints, [&](const Checkpoint& entry) { return entry.id != request.number("id"); });
     if (list.checkpoints.empty())
         return error(Errc::not_found, "there is no such checkpoint for LSN " + request.path_param,
                      "GET /v1/checkpoints lists all checkpoints");
@@ -295,7 +294,7 @@ Served serve_retention(FiberHandler& handler) {
     const client::RetentionChange policy{get_bytes(request, "bytes"), age_ms, request.number("records")};
     TRY(state, request.route->operation == Operation::set_retention
                    ? client::change_policy(handler, policy)
-                   : client::query_log(handler, client::LogDetail::erasure));
+                   : client::query_log(handler, client::kErasureQuery));
 
     view::Json json = view::Json::object();
     view::add_log_retention(json, client::decode_retention(*state));
@@ -317,7 +316,7 @@ Result<client::LogState> request_rules(FiberHandler& handler) {
         case Operation::set_rule: return client::change_rule(handler, pb::RuleChange::SET, rule);
         case Operation::delete_rule: return client::change_rule(handler, pb::RuleChange::REMOVE, rule);
         case Operation::resume_rules: return client::change_rule(handler, pb::RuleChange::RESUME, rule);
-        default: return client::query_log(handler, client::LogDetail::rules);
+        default: return client::query_log(handler, {.with_rules = true});
     }
 }
 
@@ -361,7 +360,7 @@ Served serve_trim(FiberHandler& handler, const view::ParsedLocation& given) {
 
     Location meant = given;
     if (given.is_relative) {
-        TRY(log, client::query_log(handler, client::LogDetail::none, client::Authority::program));
+        TRY(log, client::query_log(handler, {}, client::Authority::program));
         meant = view::limit_by_log_time(given, log->time_ms());
     }
 

@@ -18,8 +18,7 @@ Served add_last_position(FiberHandler& handler, Served served) {
         const Result<TopicInfo> topic = client::find_topic(handler, scope);
         if (topic) failure.number_fields.emplace_back("last_position", raw(topic->next_position) - 1);
     } else {
-        const Result<client::LogState> log =
-            client::query_log(handler, client::LogDetail::none, client::Authority::program);
+        const Result<client::LogState> log = client::query_log(handler, {}, client::Authority::program);
         if (log) failure.number_fields.emplace_back("last_lsn", (*log)->last_lsn());
     }
     return failure;

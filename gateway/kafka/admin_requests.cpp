@@ -36,7 +36,7 @@ ClusterFacts make_cluster_facts(const Exchange& exchange, const pb::RetentionInf
 }
 
 Result<ClusterFacts> query_cluster_facts(Task& task) {
-    TRY(log, client::query_log(task, client::LogDetail::none, client::Authority::program));
+    TRY(log, client::query_log(task, {}, client::Authority::program));
     return make_cluster_facts(task.exchange, *log);
 }
 

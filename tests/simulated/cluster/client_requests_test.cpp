@@ -2,6 +2,7 @@
 #include <gtest/gtest.h>
 
 #include "client/admin.h"
+#include "client/operations.h"
 #include "client/session/member_call.h"
 #include "tests/support/sim_runner.h"
 
@@ -83,7 +84,7 @@ TEST_F(SimClientRequestTest, FollowingTailEndsAtItsTimeOnAQuietLog) {
         TailOptions options;
         options.follow = true;
         options.topic = topic;
-        options.to = From::unix_ms(client::Admin(app).estimate_trim(Lsn{})->time_ms + 2000);
+        options.to = From::unix_ms(client::query_log(client::leader_of(app)).value()->time_ms() + 2000);
         Tail tail = app.tail(options);
         int received = 0;
         for (int polls = 0; polls < 10 && !tail.has_ended(); ++polls)
