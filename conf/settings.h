@@ -35,6 +35,7 @@ struct LogSettings {
     uint64_t disk_free_min = 256u << 20;
     uint64_t disk_free_reserve = 128u << 20;
     uint64_t scrub_rate = 8u << 20;  // bytes per second; 0 disables scrubbing
+    bool index_keys = true;
 };
 /// The `[snapshot]` section of raftd.toml: archiving and snapshot transfer.
 struct SnapshotSettings {

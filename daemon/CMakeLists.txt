@@ -7,6 +7,12 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         config_history.cpp
         event_log.cpp
         health.cpp
+        keys/key_builder.cpp
+        keys/key_index.cpp
+        keys/key_ranges.cpp
+        keys/key_scan.cpp
+        keys/key_verifier.cpp
+        keys/key_writer.cpp
         log/age_clock.cpp
         log/applier.cpp
         log/black_box.cpp

@@ -18,14 +18,40 @@ void HealthMonitor::on_entries_received(uint64_t bytes) {
     replica_.step(context_.now, reported_);
 }
 
-/// Returns true if a connected voter is caught up and last reported that it is able to lead.
-bool HealthMonitor::has_successor() const {
+void HealthMonitor::report_peer(NodeId peer, uint32_t flags) {
+    // Leadership must not move to another member with gaps, nor back to the member that has given it up, whatever its
+    // priority. Gaps exclude no member otherwise, so a cluster that uses no keys never notices them.
+    uint32_t unfit_flags = proto::kTrailerCannotLead;
+    if (is_handing_over_) unfit_flags |= proto::kTrailerKeyGaps;
+    if (!keys_.has_lasting_gaps()) unfit_flags |= proto::kTrailerRefusesKeys;
+
+    // The core assumes that a peer can lead until it is told otherwise.
+    const bool may_lead = (flags & unfit_flags) == 0;
+    bool& reported = peer_may_lead_.emplace(peer, true).first->second;
+    if (reported == may_lead) return;
+    reported = may_lead;
+    replica_.step(context_.now, raft::ev::PeerHealth{peer, may_lead});
+}
+
+void HealthMonitor::update_handover() {
+    const bool is_handing_over = keys_.is_refusing() && has_successor(proto::kTrailerKeyGaps);
+    if (is_handing_over == is_handing_over_) return;
+    is_handing_over_ = is_handing_over;
+    if (is_handing_over) ++keys_.counts.handovers;
+
+    // The core chooses the successor at once, so it cannot wait for the next trailers.
+    for (const auto& [id, member] : context_.members)
+        if (const auto& trailer = peers_.trailer(id)) report_peer(id, trailer->flags);
+}
+
+/// Returns true if a connected voter is caught up and last reported that it is able to lead, without `unfit_flags`.
+bool HealthMonitor::has_successor(uint32_t unfit_flags) const {
     for (const auto& follower : replica_.core().status().followers) {
         const auto member = context_.members.find(follower.id);
         const auto& trailer = peers_.trailer(follower.id);
         const bool is_voter = member != context_.members.end() && !member->second.learner;
         const bool is_up_to_date = follower.caught_up && peers_.is_connected(follower.id);
-        const bool can_lead = trailer && (trailer->flags & proto::kTrailerCannotLead) == 0;
+        const bool can_lead = trailer && (trailer->flags & (proto::kTrailerCannotLead | unfit_flags)) == 0;
         if (is_voter && is_up_to_date && can_lead) return true;
     }
     return false;
@@ -47,6 +73,8 @@ void HealthMonitor::update() {
     // only the full members have.
     const bool has_capacity = disk_.capacity() != 0;
     bool may_lead = !disk_.is_stalled() && !is_stuck && !is_leaving && (has_capacity || !has_successor());
+    update_handover();
+    if (is_handing_over_) may_lead = false;
 
     // Without space for the next segment, neither votes nor entries can become durable. An explicit rejection
     // is more useful to the sender than a missing response.
@@ -71,6 +99,8 @@ proto::Trailer HealthMonitor::trailer() const {
     if (snapshotter_.write_budget() == 0) flags |= proto::kTrailerPauseAppends;
     const CleanerReport cleaning = cleaner_.report();
     if (cleaning.is_blocked) flags |= proto::kTrailerCleaningBlocked;
+    if (keys_.has_lasting_gaps()) flags |= proto::kTrailerKeyGaps;
+    if (keys_.is_refusing()) flags |= proto::kTrailerRefusesKeys;
 
     proto::Trailer trailer{raw(context_.wall_time()), context_.dir.boots.own.number, 0, 0, disk_.capacity(), flags, 0};
     trailer.finished_round = cleaning.finished;

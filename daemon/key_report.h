@@ -18,7 +18,7 @@ inline constexpr uint32_t kKeyIndexLevel = 6;
 struct KeyIndexLimits {
     /// The rows in memory become a run when there are this many, or when their batches have this weight.
     uint64_t run_rows = 1u << 18, run_bytes = 256u << 20;
-    /// At most this many parts with rows wait in memory for the disk. Older ones become gaps.
+    /// At most this many parts with rows wait in memory for the disk. Further ones become gaps.
     size_t unwritten_max = 2;
     /// The gaps are *brief* while they have at most this weight and the builder is not blocked.
     uint64_t brief_gap_bytes = 512u << 20;
@@ -33,7 +33,7 @@ struct KeyIndexCounts {
 
 /// A copy of the key index's state, for tests and the simulator's checks.
 struct KeyIndexReport {
-    /// A range of the log that has its rows in memory, in a run or in both. Rows outside `lsns` are not in use.
+    /// A range of the log that has its rows in memory or in a run. Rows outside `lsns` are not in use.
     struct Source {
         state::LsnRange lsns;
         std::shared_ptr<const snapshot::KeyRows> rows;  // the last source's rows grow with the next applied entry

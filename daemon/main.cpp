@@ -11,6 +11,7 @@
 #include <cstdlib>
 #include <filesystem>
 #include <optional>
+#include <random>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -546,6 +547,8 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     }
 
     node_options.accepts_joins = arguments.accepts_joins;
+    std::random_device entropy("/dev/urandom");
+    for (uint64_t& word : node_options.key_entropy) word = std::uniform_int_distribution<uint64_t>()(entropy);
     node_options.disk_check_interval = seconds(1);
     node_options.wal_idle_time = seconds(20);
     node_options.version = RAFTD_VERSION;

@@ -74,13 +74,7 @@ bool Node::Impl::process_trailer(NodeId from, const PeerMessage& message) {
     const proto::Trailer& trailer = *message.trailer;
     context.log_clock.record_reading(from, WallTime{trailer.wall_ms}, context.now);
 
-    // The core assumes that a peer can lead until it is told otherwise.
-    bool may_lead = (trailer.flags & proto::kTrailerCannotLead) == 0;
-    auto [it, added] = peer_may_lead.emplace(from, true);
-    if (it->second != may_lead) {
-        it->second = may_lead;
-        replica.step(context.now, raft::ev::PeerHealth{from, may_lead});
-    }
+    health.report_peer(from, trailer.flags);
 
     Term term = std::visit([](const auto& what) { return what.term; }, message.message);
     return divergence.check_trailer(from, term, trailer, context.committed);

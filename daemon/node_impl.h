@@ -3,7 +3,7 @@
 
 #include "daemon/clients/revocations.h"
 #include "daemon/health.h"
-#include "daemon/keys/key_index.h"
+#include "daemon/keys/key_builder.h"
 #include "daemon/log/end_recorder.h"
 #include "daemon/node.h"
 #include "daemon/peers/certificate_monitor.h"
@@ -51,7 +51,8 @@ struct Node::Impl {
     Cleaner cleaner{context, applier, reader, snapshot_files, snapshotter, wal_limiter};
     DivergenceDetector divergence{context, replica, snapshotter, snapshot_files};
     CertificateMonitor certificates{context};
-    HealthMonitor health{context, replica, *wal, disk, applier, peers, divergence, snapshotter, cleaner, wal_limiter};
+    HealthMonitor health{context,    replica,     *wal,    disk,        applier,  peers,
+                         divergence, snapshotter, cleaner, wal_limiter, key_index};
     DiskAdmission disk_admission{context, replica, disk, peers, applier.state()};
     PendingRequests pending{context, replica, disk_admission, disk, applier.state(), clients};
     ProducerService producers{context, replica, applier.state(), ages, clients, pending};
@@ -72,12 +73,15 @@ struct Node::Impl {
     Repair repair{context, replica, *wal, reader, peers, snapshotter, snapshot_files, wal_limiter, installer};
     FileServer file_server{context, replica, peers, transfer_pin, reader, snapshot_files, repair};
     Scrubber scrubber{context, *wal, reader, snapshot_files, repair};
-    VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber};
+    KeyWriter key_writer{context, key_index, reader, disk};
+    KeyBuilder key_builder{context, key_index, reader, key_writer};
+    KeyVerifier key_verifier{context, key_index, reader};
+    VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber, key_verifier};
     AutoTrimmer auto_trimmer{context, replica, applier.state(), ages, peers, wal_limiter};
     TrimFinder trim_finder{context, applier.state(), reader, topic_index};
     Expirer expirer{context, replica, applier.state(), reader, ages, trim_finder};
     Planner planner{context, replica, applier.state(), peers, reader, ages, expirer, cleaner};
-    Eraser eraser{context, replica, applier, *wal, snapshot_files, wal_limiter, installer, repair};
+    Eraser eraser{context, replica, applier, *wal, snapshot_files, wal_limiter, installer, repair, key_builder};
     ErasureJudge erasure_judge{context, replica, applier.state(), peers, expirer, cleaner, planner};
     CursorLag cursor_lag{context, replica, applier.state(), reader, topic_index};
     RetentionRequests retention_requests{context,     replica, applier.state(), clients, pending, reader,
@@ -97,7 +101,7 @@ struct Node::Impl {
                                    applier,    snapshot_files, installer,
                                    disk,       appends,        follower_latencies,
                                    cursor_lag, limits,         backup_requests,
-                                   gateways,   tails};
+                                   gateways,   tails,          key_index};
     RequestRouter router{
         context,
         replica,
@@ -107,7 +111,6 @@ struct Node::Impl {
     ClientDispatcher dispatcher{context, replica, clients, appends, tails, router};
     Shutdown shutdown{context, replica, peers, pump, appends};
     bool closing = false, stopped = false;
-    std::map<NodeId, bool> peer_may_lead;
     std::vector<std::string> alarms;
     Instant alarm_check_at{};
     uint64_t config_version = 1;  // the version of replica.config_history() that was last activated

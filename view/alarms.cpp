@@ -99,6 +99,8 @@ constexpr AlarmInfo kAlarms[] = {
      nullptr, true},
     {AlarmKind::erasure_overdue, "still has records on disk that should have been erased by now",
      "raftctl retention show reports the progress; erasure needs a quorum, free disk space and no divergence"},
+    {AlarmKind::indexing, "has an incomplete key index, so as the leader it may refuse key conditions and IDs",
+     "the member builds the index automatically; raftctl why shows the progress"},
     {AlarmKind::backup_gap, "has been told that a trim removed records before the continuous backup had saved them",
      "raftctl snapshot inspect s3://BUCKET/PREFIX lists the restorable periods; add --hold to the saver, or keep more"},
     {AlarmKind::producers_full,

@@ -51,41 +51,41 @@ public:
     snapshot::KeyHash hash(snapshot::KeyKind kind, TopicId topic, std::string_view key) const {
         return snapshot::hash_key(secret_, kind, topic, key);
     }
-    /// Returns the result of `search`, or std::nullopt if the search has to read files.
-    std::optional<KeyMatches> find_in_memory(const KeySearch& search) const;
-    /// Runs `search` as one short job on io::WorkQueue::read, and calls `done` in a later turn. The caller should hold
+    /// Returns the result of `request`, or std::nullopt if the search has to read files.
+    std::optional<KeyMatches> find_in_memory(const KeySearch& request) const;
+    /// Runs `request` as one short job on io::WorkQueue::read, and calls `done` in a later turn. The caller should hold
     /// a slot of DiskQueue. A run that cannot be read becomes a gap.
-    void find(const KeySearch& search, std::function<void(KeyMatches)> done);
-    /// Searches for the newest row of `hash` among the records that were applied since a search whose result had
-    /// `applied_end`. Returns std::nullopt if some of those rows are not in memory. The result never has a gap.
-    std::optional<KeyMatches> find_since(const snapshot::KeyHash& hash, Lsn applied_end) const;
+    void find(const KeySearch& request, std::function<void(KeyMatches)> done);
     /// Returns true if a gap overlaps `lsns` now. To judge the result of a search, use KeyMatches::gap instead.
     bool has_gap(const state::LsnRange& lsns) const;
     /// Discards the rows around `lsn`, because they do not match the records. The builder computes them again.
     void report_wrong_row(Lsn lsn);
     /// Records that this leader has refused an append because of a lasting gap. Until its gaps are filled, the member
     /// raises the alarm `indexing`, and hands leadership to a voter without gaps if there is one.
-    void report_refusal();
+    void report_refusal() { has_refused_ = true; }
 
     /// Returns true if this member cannot check every key within the next seconds, although the feature level allows
     /// it.
     bool has_lasting_gaps() const;
     /// Returns true if report_refusal() was called and lasting gaps remain.
     bool is_refusing() const { return has_refused_ && has_lasting_gaps(); }
-    /// Estimates the weight of the batches in the gaps.
-    uint64_t unindexed_bytes() const;
+    /// Estimates the weight of the archived batches in the gaps. Returns std::nullopt if no gap has records.
+    std::optional<uint64_t> gap_weight() const;
     /// Estimates the weight of the batches that the archives and the kept files have in `range`.
     uint64_t stored_weight(const LogRange& range) const;
     KeyIndexReport report() const;
 
     // For KeyWriter, KeyBuilder and KeyVerifier.
     KeyRanges& ranges() { return ranges_; }
-    snapshot::KeptFiles kept_files() const { return {reader_.kept_files(), reader_.base().index}; }
+    snapshot::KeptFiles kept_files() const {
+        return {reader_.kept_files(), reader_.archives().empty() ? Index{} : reader_.base().index};
+    }
+    /// Returns true if keys/ had a file at startup that the index does not use.
+    bool has_leftovers() const { return has_leftovers_; }
+    uint64_t draw_salt() { return random_.next(); }
     /// Describes a new run for `range`, whose rows were read from `source`.
     snapshot::KeyRunInfo describe(const LogRange& range, const snapshot::KeptFiles& source);
     const snapshot::KeySecret& secret() const { return secret_; }
-    /// Returns the parts that have rows but no run yet, in log order.
-    std::vector<SharedKeyPart> unwritten_parts() const;
     /// Turns the rows of the entries after the last range into a part.
     void close_open_rows();
     /// Turns `part` into a gap because its run is corrupt, unless the part has already been replaced.
@@ -96,8 +96,6 @@ public:
     void add_alarms(std::vector<std::string>& alarms) const override;
     bool check_invariants() const override;
 
-    /// True if keys/ may have a file that no part uses.
-    bool has_unused_files = false;
     /// Why the builder cannot continue, or an empty string if it can.
     std::string obstacle;
     KeyIndexCounts counts;
@@ -108,6 +106,12 @@ private:
     uint64_t add_entry(const EntryHeader& header, ByteView body) override;
     void skip_to_state() override;
     void open_runs();
+    bool should_be_enabled() const;
+    snapshot::KeyRunOwner owner() const {
+        return {context_.dir.identity.cluster_id, context_.dir.identity.incarnation};
+    }
+    Search plan(const KeySearch& request) const;
+    void note_corruption(std::string_view message);
 
     const state::State& state_;
     const LogReader& reader_;
@@ -117,7 +121,8 @@ private:
     std::shared_ptr<snapshot::KeyRows> open_;  // the rows of `open_range_`; null while the index is disabled
     LogRange open_range_;
     bool has_refused_ = false, has_lost_rows_ = false;  // since the index last had no gaps
-    /// The result of unindexed_bytes() as of a version of the ranges, or std::nullopt if there was no gap.
+    bool has_leftovers_ = false;
+    /// The result of gap_weight() as of a version of the ranges.
     mutable std::optional<uint64_t> gap_weight_;
     mutable uint64_t gap_weight_version_ = 0;
 };

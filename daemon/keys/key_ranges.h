@@ -20,7 +20,7 @@ struct LogRange {
     bool has_records() const { return before.lsn_next < end.lsn_next; }
 };
 
-/// All rows of the entries that `info` names. Invariant: `rows` or `run` is set.
+/// All rows of the entries that `info` names. Invariant: exactly one of `rows` and `run` is set.
 struct KeyPart {
     /// Why the builder has to replace a part. The part serves lookups until then.
     enum class Rebuild : uint8_t { none, shrunk, erased };
@@ -30,6 +30,7 @@ struct KeyPart {
     snapshot::SharedKeyRun run{};
     Rebuild rebuild = Rebuild::none;
 
+    LogRange range() const { return {info.before, info.end}; }
     uint64_t row_count() const { return run ? run->rows.count : rows->size(); }
     /// Returns true if the part may have rows of records that have since left the files.
     bool is_stale(const snapshot::KeptFiles& kept) const {
@@ -57,8 +58,16 @@ public:
     void replace(const KeyRange& range);
     /// Covers the entries of `part` with that part.
     void add(KeyPart part);
+    /// Replaces the rows that `part` has in memory with their run.
+    void set_run(KeyPart& part, snapshot::SharedKeyRun run);
     /// Turns the ranges of `part` into gaps. Returns false if the part has already been replaced.
-    bool drop(SharedKeyPart part);
+    bool drop(const SharedKeyPart& part);
+
+    bool contains(const SharedKeyPart& part) const;
+    /// Returns the parts that are in use, in log order.
+    std::vector<SharedKeyPart> parts() const;
+    /// Returns the number of parts that have at least one row in memory.
+    size_t count_unwritten() const;
     bool check_invariants() const;
 
 private:

@@ -72,6 +72,7 @@ public:
 
     /// Sets the archives and the kept files of the current snapshot, and empties the cache.
     void set_files(SharedManifest manifest);
+    const SharedManifest& files() const { return files_; }
     const std::vector<snapshot::ArchiveInfo>& archives() const { return files_->archives; }
     uint64_t archive_bytes() const { return files_->archive_bytes; }  // total file size
     /// Returns the kept files in log order. They contain every live record up to base(), and no later entry.

@@ -178,7 +178,7 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
                                const SnapshotFiles& files, const SnapshotInstaller& installer, const DiskMonitor& disk,
                                const AppendService& appends, const FollowerLatencies& followers, CursorLag& cursor_lag,
                                const LimitMonitor& limits, const BackupRequests& backups,
-                               const GatewayService& gateways, const TailService& tails)
+                               const GatewayService& gateways, const TailService& tails, const KeyIndex& keys)
     : Component(context),
       replica_(replica),
       wal_(wal),
@@ -195,7 +195,8 @@ StatusRequests::StatusRequests(Context& context, Replica& replica, const wal::Wa
       limits_(limits),
       backups_(backups),
       gateways_(gateways),
-      tails_(tails) {}
+      tails_(tails),
+      keys_(keys) {}
 
 void StatusRequests::end_turn() {
     if (context_.now < next_sample_at_) return;
@@ -366,6 +367,15 @@ void StatusRequests::fill_status(pb::Status& status) const {
     fill_files(status);
     fill_members(status, view);
     fill_install(status);
+    fill_indexing(status);
+}
+
+void StatusRequests::fill_indexing(pb::Status& status) const {
+    if (!keys_.is_enabled() || !keys_.has_lasting_gaps()) return;
+    pb::Status::Indexing& indexing = *status.mutable_indexing();
+    indexing.set_bytes_left(keys_.gap_weight().value_or(0));
+    indexing.set_bytes_total(std::max(indexing.bytes_left(), keys_.stored_weight({{}, applier_.state().point()})));
+    indexing.set_obstacle(keys_.obstacle);
 }
 
 void StatusRequests::fill_disk(pb::Status& status) const {

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "daemon/clients/limit_monitor.h"
+#include "daemon/keys/key_index.h"
 #include "daemon/log/applier.h"
 #include "daemon/log/disk_forecast.h"
 #include "daemon/log/disk_monitor.h"
@@ -30,7 +31,8 @@ public:
                    const LogReader& reader, const Applier& applier, const SnapshotFiles& files,
                    const SnapshotInstaller& installer, const DiskMonitor& disk, const AppendService& appends,
                    const FollowerLatencies& followers, CursorLag& cursor_lag, const LimitMonitor& limits,
-                   const BackupRequests& backups, const GatewayService& gateways, const TailService& tails);
+                   const BackupRequests& backups, const GatewayService& gateways, const TailService& tails,
+                   const KeyIndex& keys);
     /// Responds with the leader and this member's progress, in constant time.
     void handle_ping(const Requester& from, const pb::Request& request);
     /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
@@ -54,6 +56,7 @@ private:
     void fill_disk(pb::Status& status) const;
     void fill_files(pb::Status& status) const;
     void fill_install(pb::Status& status) const;
+    void fill_indexing(pb::Status& status) const;
     void fill_members(pb::Status& status, const raft::Status& view) const;
 
     Replica& replica_;
@@ -72,6 +75,7 @@ private:
     const BackupRequests& backups_;
     const GatewayService& gateways_;
     const TailService& tails_;
+    const KeyIndex& keys_;
     DiskForecast forecast_;
     EarlierRecords earlier_records_;
     Instant earlier_records_expire_at_{};

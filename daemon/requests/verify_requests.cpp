@@ -15,7 +15,7 @@ bool is_target_after(const pb::ChainRequest& request, const LogPoint& point) {
 }  // namespace
 
 VerifyRequests::VerifyRequests(Context& context, Replica& replica, Clients& clients, wal::Wal& wal, LogReader& reader,
-                               const Applier& applier, Scrubber& scrubber)
+                               const Applier& applier, Scrubber& scrubber, KeyVerifier& keys)
     : context_(context),
       replica_(replica),
       clients_(clients),
@@ -23,6 +23,7 @@ VerifyRequests::VerifyRequests(Context& context, Replica& replica, Clients& clie
       reader_(reader),
       applier_(applier),
       scrubber_(scrubber),
+      keys_(keys),
       read_slots_({.name = "chain_reads", .limit = kReadsMax, .urgent_reserve = kUrgentReserve}, context.delays()) {}
 
 void VerifyRequests::handle_chain(const Requester& from, const pb::Request& control) {
@@ -153,7 +154,8 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     if (request.run() == 0)
         return send_error(clients_, from, error(Errc::bad_input, "a verification request requires a run number"));
     // A requested run may replace the background run, but not the run of another request.
-    if (scrubber_.is_running() && !scrubber_.is_background_run() && scrubber_.report().run != request.run())
+    const bool is_running = keys_.is_running() || (scrubber_.is_running() && !scrubber_.is_background_run());
+    if (is_running && keys_.run() != request.run())
         return send_error(clients_, from,
                           error(Errc::conflict, "another verification is running on this member",
                                 "run raftctl verify --deep again after it finishes"));
@@ -161,6 +163,7 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     // The client polls by repeating its request, so a known run number starts nothing.
     if (scrubber_.report().run != request.run())
         scrubber_.begin_verify(request.run(), Lsn{request.from_lsn()}, replica_.core().status().durable);
+    if (keys_.run() != request.run()) keys_.begin(request.run(), Lsn{request.from_lsn()});
 
     const Scrubber::Report& report = scrubber_.report();
     pb::Response response;
@@ -182,13 +185,31 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
         to.set_lsn(raw(corruption.lsn));
     }
 
+    add_key_index(verified);
+
     verified.set_state_index(raw(report.state_index));
     verified.set_state_digest(report.state_digest);
-    if (const std::optional<uint64_t> digest = report.done ? applier_.state_digest() : std::nullopt) {
+    if (const std::optional<uint64_t> digest = verified.done() ? applier_.state_digest() : std::nullopt) {
         verified.set_applied_index(raw(applier_.state().applied()));
         verified.set_applied_digest(*digest);
     }
     send_response(clients_, from, response);
+}
+
+void VerifyRequests::add_key_index(pb::VerifyProgress& verified) const {
+    // The client gives up if the number of entries stands still.
+    verified.set_entries(verified.entries() + keys_.steps());
+    verified.set_entries_total(verified.entries_total() + keys_.steps());
+    if (keys_.is_running()) verified.set_done(false);
+
+    for (const KeyVerifier::Corruption& corruption : keys_.corruptions()) {
+        pb::Corruption& to = *verified.add_corruptions();
+        to.set_file(corruption.file);
+        to.set_message(corruption.message + "; the member rebuilds this part of its key index");
+        to.set_first(raw(corruption.range.first()));
+        to.set_last(raw(corruption.range.last()));
+        to.set_lsn(raw(corruption.range.before.lsn_next));
+    }
 }
 
 }  // namespace raftd::daemon

@@ -4,6 +4,7 @@
 
 #include <map>
 
+#include "daemon/keys/key_verifier.h"
 #include "daemon/log/applier.h"
 #include "daemon/requests/responses.h"
 #include "daemon/storage/scrubber.h"
@@ -12,6 +13,7 @@ namespace raftd::pb {
 class Chain;
 class ChainRequest;
 class Request;
+class VerifyProgress;
 }  // namespace raftd::pb
 
 namespace raftd::daemon {
@@ -22,7 +24,7 @@ public:
     static constexpr size_t kReadsMax = 16;  // concurrent disk reads; further queries are refused
 
     VerifyRequests(Context& context, Replica& replica, Clients& clients, wal::Wal& wal, LogReader& reader,
-                   const Applier& applier, Scrubber& scrubber);
+                   const Applier& applier, Scrubber& scrubber, KeyVerifier& keys);
 
     /// Responds with the chain checksum at the requested index or LSN, which identifies the entire log up to
     /// that entry. If the entry is unavailable, the response gives the reason.
@@ -40,6 +42,7 @@ private:
     void on_read_done(uint64_t read_id, Index index, const wal::ReadResult& result);
     bool fill_from_memory(const pb::ChainRequest& request, pb::Chain& chain) const;
     void fill(pb::Chain& chain) const;
+    void add_key_index(pb::VerifyProgress& verified) const;
     void fill_entry(pb::Chain& chain, const EntryHeader& header) const;
     std::string file_of(Index index) const;
 
@@ -50,6 +53,7 @@ private:
     LogReader& reader_;
     const Applier& applier_;
     Scrubber& scrubber_;
+    KeyVerifier& keys_;
     Shares read_slots_;
     std::map<uint64_t, ChainRead> reads_;
     uint64_t last_read_id_ = 0;

@@ -65,7 +65,7 @@ struct Eraser::FinishJob {
 };
 
 Eraser::Eraser(Context& context, const Replica& replica, const Applier& applier, wal::Wal& wal, SnapshotFiles& files,
-               WalLimiter& wal_limiter, const SnapshotInstaller& installer, const Repair& repair)
+               WalLimiter& wal_limiter, const SnapshotInstaller& installer, const Repair& repair, KeyBuilder& keys)
     : Component(context),
       LogListener(context),
       replica_(replica),
@@ -76,6 +76,7 @@ Eraser::Eraser(Context& context, const Replica& replica, const Applier& applier,
       wal_limiter_(wal_limiter),
       installer_(installer),
       repair_(repair),
+      keys_(keys),
       erased_(Erased::read(context.world.files, context.dir.path)),
       catching_up_since_(context.now) {}
 
@@ -97,7 +98,7 @@ void Eraser::begin_turn() {
 
     // Both values go to the leader in this member's trailers.
     context_.erased_index = erased_.purged_at;
-    context_.erasure_progress = context_.counters.kept_bytes_written;
+    context_.erasure_progress = context_.counters.kept_bytes_written + keys_.erasure_progress();
     if (files_.current()) context_.erasure_progress += files_.current()->kept.size();
 
     // A purge that comes with a loaded or installed state may stand for earlier purges, whose time has run out.
@@ -116,7 +117,8 @@ void Eraser::begin_turn() {
 
 Instant Eraser::deadline() const {
     if (!purge_) return kNever;
-    return context_.now + (purge_->is_snapshot_dir_clean && !is_forced() ? kEraseWaitInterval : kErasePollInterval);
+    const bool is_waiting_for_log = purge_->is_snapshot_dir_clean && !is_forced() && wal_.has_stale_files();
+    return context_.now + (is_waiting_for_log ? kEraseWaitInterval : kErasePollInterval);
 }
 
 /// Begins the state's last purge, unless that purge is finished or another one is in progress.
@@ -142,8 +144,10 @@ void Eraser::advance() {
     if (is_job_running_ || context_.now < retry_at_) return;
     // The order of the steps ensures that a member that is stuck and restarts does not keep requesting snapshots.
     if (!purge_->is_snapshot_dir_clean) return list_snapshot_dir();
-    if (!wal_.has_stale_files()) return finish_purge();
-    if (is_forced()) force_log();
+    if (wal_.has_stale_files() && is_forced())
+        force_log();
+    else if (!wal_.has_stale_files() && !keys_.is_erasing())
+        finish_purge();
 }
 
 /// Returns true if another member's snapshot may have brought back the records of `purge`. They are on the disk from
@@ -179,7 +183,7 @@ void Eraser::on_list_done(const Result<SnapshotFiles::Strays>& strays) {
 
     const std::string remaining = files_.delete_strays(*strays);
     purge_->is_snapshot_dir_clean = remaining.empty();
-    if (remaining.empty()) return;
+    if (remaining.empty()) return keys_.begin_erasure();
     retry_later("snapshot/" + remaining + " is in use by a backup or a transfer, or cannot be removed");
 }
 

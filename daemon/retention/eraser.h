@@ -2,9 +2,10 @@
 // The member then takes these steps:
 //   1. Mark all files of the write-ahead log as stale, so that none of them is recycled.
 //   2. Wait for a snapshot after the purge, for the cleaner to finish the purge's round of cleaning, and until all
-//      other files with records have left `snapshot/`.
+//      other files with records have left `snapshot/`. From then on, the key index removes their rows.
 //   3. Continue the log in a new file, wait for a snapshot that covers the stale segments, and drop them.
-//   4. Record the purge in the file `erased`. After a crash before this step, the member starts again at step 1.
+//   4. Wait for the key index, and record the purge in the file `erased`. After a crash before this step, the member
+//      starts again at step 1.
 //
 // On a busy log, step 3 happens automatically. Forcing it costs a snapshot and makes lagging followers install a
 // snapshot, so a periodic purge waits for half of its remaining time first.
@@ -13,6 +14,7 @@
 #pragma once
 
 #include "base/backoff.h"
+#include "daemon/keys/key_builder.h"
 #include "daemon/storage/repair.h"
 #include "daemon/storage/snapshot_installer.h"
 
@@ -27,7 +29,7 @@ class Eraser final : public Component, public LogListener {
 public:
     /// Reads the file `erased`, which blocks. A missing or corrupt file only repeats the last purge.
     Eraser(Context& context, const Replica& replica, const Applier& applier, wal::Wal& wal, SnapshotFiles& files,
-           WalLimiter& wal_limiter, const SnapshotInstaller& installer, const Repair& repair);
+           WalLimiter& wal_limiter, const SnapshotInstaller& installer, const Repair& repair, KeyBuilder& keys);
 
     void begin_turn() override;
     Instant deadline() const override;
@@ -83,6 +85,7 @@ private:
     WalLimiter& wal_limiter_;
     const SnapshotInstaller& installer_;
     const Repair& repair_;
+    KeyBuilder& keys_;
     Erased erased_;
     std::optional<Purge> purge_;
     bool is_job_running_ = false;

@@ -35,6 +35,7 @@ enum class AlarmKind : uint8_t {
     cleaning_blocked,
     cleaning_diverged,
     erasure_overdue,
+    indexing,
     backup_gap,
     producers_full,
     limit_near,
@@ -77,6 +78,7 @@ constexpr std::string_view alarm_name(AlarmKind kind) {
         case AlarmKind::cleaning_blocked: return "cleaning_blocked";
         case AlarmKind::cleaning_diverged: return "cleaning_diverged";
         case AlarmKind::erasure_overdue: return "erasure_overdue";
+        case AlarmKind::indexing: return "indexing";
         case AlarmKind::backup_gap: return "backup_gap";
         case AlarmKind::producers_full: return "producers_full";
         case AlarmKind::limit_near: return "limit_near";

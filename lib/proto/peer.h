@@ -49,6 +49,9 @@ inline constexpr uint32_t kTrailerDiskFailed = 2048;
 inline constexpr uint32_t kTrailerInReserve = 4096;   // free space is below disk_free_reserve
 inline constexpr uint32_t kTrailerReserveLow = 8192;  // free space is below half of disk_free_reserve
 inline constexpr uint32_t kTrailerAdvancing = 16384;  // carries raft::msg::AppendAck::is_advancing
+/// Trailer flags: the sender's key index has lasting gaps, and the sender has refused an append because of them. They
+/// do not make the sender ineligible, because after a restore every member has gaps.
+inline constexpr uint32_t kTrailerKeyGaps = 32768, kTrailerRefusesKeys = 65536;
 /// The flags that make the sender ineligible for leadership.
 inline constexpr uint32_t kTrailerCannotLead = kTrailerDiskFull | kTrailerDiskFailed | kTrailerDiskStalled |
                                                kTrailerCorrupt | kTrailerStopping | kTrailerDirRemoved;
