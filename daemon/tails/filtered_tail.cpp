@@ -168,7 +168,8 @@ void FilteredTail::read_whole_append(IndexRange append) {
     phase_ = Phase::reading;
     after_empty_read_ = next_;
     is_reading_append_ = true;
-    read_files({wal::ReadRequest::By::index, raw(append.first), kAtomicBytesMax, append.last}, ReadFrom::any_file);
+    read_files({wal::ReadRequest::By::index, raw(append.first), kAtomicBytesMax, append.last}, ReadFrom::any_file,
+               kAtomicBytesMax);
 }
 
 /// Sends the requested batches among the first `bytes` of `result`.

@@ -84,9 +84,9 @@ bool Tail::defer_read(Phase resume_in) {
     return true;
 }
 
-void Tail::read_files(wal::ReadRequest request, ReadFrom from) {
+void Tail::read_files(wal::ReadRequest request, ReadFrom from, uint64_t bytes_min) {
     const uint64_t id = shared_.disk.on_started(client());
-    request.bytes_max = std::min({request.bytes_max, read_bytes_, shared_.disk.bytes_per_read()});
+    request.bytes_max = std::max(bytes_min, std::min({request.bytes_max, read_bytes_, shared_.disk.bytes_per_read()}));
     read_bytes_ = std::min(read_bytes_ * kReadGrowth, kReadBytesMax);
 
     // The tail may be closed during the read, but its client's share must be released in any case.

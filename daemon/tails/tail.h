@@ -178,8 +178,8 @@ protected:
     /// Returns true if the tail's client has used up its share of reads and searches. The tail then waits, and later
     /// continues in the phase `resume_in`. Call this before each read or search.
     bool defer_read(Phase resume_in);
-    /// Starts a read, whose size may be reduced. A later turn calls on_read() or on_unreadable().
-    void read_files(wal::ReadRequest request, ReadFrom from);
+    /// Starts a read, whose size may be reduced to `bytes_min`. A later turn calls on_read() or on_unreadable().
+    void read_files(wal::ReadRequest request, ReadFrom from, uint64_t bytes_min = 0);
     /// Handles the result of read_files(), whose code is `ok`, `past_end` or `discarded`.
     virtual void on_read(const wal::ReadResult& result) = 0;
     /// Handles a read_files() that has met a missing or corrupt file.
