@@ -73,16 +73,24 @@ Result<std::optional<Location>> count_back_over_gaps(Client& client, const TailO
     TailOptions search = options;
     search.follow = false;
     search.allow_gaps = true;  // the read itself reports them
-    search.to = client::in_scope(last, scope);
+    const auto find_start = [&](uint64_t span) { return last - std::min(span - 1, last - first); };
+    const auto open_tail = [&](Position start, Position stop) {
+        const Location from = client::in_scope(start, scope);
+        search.to = client::in_scope(stop, scope);
+        return omits_deleted(options) ? client.tail(from, search) : client::open_consumer_tail(client, from, search);
+    };
+
+    // In the entire log, one record shows whether a gap can follow. A longer tail would fetch its whole window in vain.
+    if (scope.is_log()) {
+        TRY(probed, collect_last(open_tail(find_start(count), find_start(count)), scope, 1, true));
+        if (!probed) return std::optional<Location>();
+    }
 
     // Read a span that ends at `last`, and keep the positions of its last `count` records. If there are too few, read a
     // span that is four times as long, until it reaches the first record.
     for (uint64_t span = count;; span *= 4) {
-        const Position start = last - std::min(span - 1, last - first);
-        const Location from = client::in_scope(start, scope);
-        Tail tail =
-            omits_deleted(options) ? client.tail(from, search) : client::open_consumer_tail(client, from, search);
-        TRY(found, collect_last(std::move(tail), scope, count, scope.is_log() && span == count));
+        const Position start = find_start(span);
+        TRY(found, collect_last(open_tail(start, last), scope, count, false));
 
         if (!found) return std::optional<Location>();
         if (found->size() == count) return std::optional<Location>(found->front());
