@@ -227,8 +227,11 @@ static std::string format_metadata_fields(ByteView encoded, DataEncoding encodin
 
 std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView data, DataEncoding encoding,
                                uint64_t bytes_max, const RecordExtras& extras) {
-    std::string json =
-        "{\"schema\":1,\"lsn\":" + std::to_string(lsn) + ",\"timestamp_ms\":" + std::to_string(timestamp_ms) + ",";
+    constexpr size_t kUsualFieldsBytes = 160;
+    std::string json;
+    json.reserve(std::min<uint64_t>(data.size(), bytes_max) + kUsualFieldsBytes);
+    json.append("{\"schema\":1,\"lsn\":").append(std::to_string(lsn));
+    json.append(",\"timestamp_ms\":").append(std::to_string(timestamp_ms)).append(",");
 
     if (extras.topic != kNoTopic)
         json += "\"topic\":" + (extras.topic_name.empty() ? "null" : quote_json(extras.topic_name)) +
@@ -239,7 +242,8 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
         json += "\"size\":" + std::to_string(data.size()) + ",";
         data = truncate_text(data, bytes_max);
     }
-    return json + format_data_field(data, encoding) + (extras.is_continued ? R"(,"continued":true})" : "}");
+    json.append(format_data_field(data, encoding)).append(extras.is_continued ? R"(,"continued":true})" : "}");
+    return json;
 }
 
 Json topic_to_json(std::string_view name, TopicId id, Position next_position) {

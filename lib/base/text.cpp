@@ -1,5 +1,8 @@
 #include "base/text.h"
 
+#include <cstdint>
+#include <cstring>
+
 namespace raftd {
 namespace {
 
@@ -53,6 +56,12 @@ size_t printable_length(std::string_view text) {
 }
 
 bool is_utf8(std::string_view text) {
+    // Most text is ASCII, which can be checked eight bytes at a time.
+    for (uint64_t word = 0; text.size() >= sizeof word; text.remove_prefix(sizeof word)) {
+        std::memcpy(&word, text.data(), sizeof word);
+        if ((word & 0x8080'8080'8080'8080) != 0) break;
+    }
+
     while (!text.empty()) {
         const size_t count = static_cast<unsigned char>(text.front()) < 0x80 ? 1 : utf8_sequence_length(text);
         if (count == 0) return false;

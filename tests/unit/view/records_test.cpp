@@ -99,6 +99,10 @@ TEST(Format, UsesBase64OnlyForInvalidUtf8ByDefault) {
         EXPECT_FALSE(is_utf8(bad)) << bad;
     for (const char* good : {"", "a", "\xc3\xa4", "\xe2\x82\xac", "\xf0\x9f\x98\x80", "\xed\x9f\xbf"})
         EXPECT_TRUE(is_utf8(good)) << good;
+    for (size_t at = 0; at <= 24; ++at) {
+        EXPECT_FALSE(is_utf8(std::string(24, 'a').insert(at, "\x80"))) << at;
+        EXPECT_TRUE(is_utf8(std::string(24, 'a').insert(at, "\xe2\x82\xac"))) << at;
+    }
 }
 
 TEST(Format, OmitsInvalidAndOversizedMetadata) {
