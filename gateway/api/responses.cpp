@@ -585,7 +585,7 @@ const std::vector<OperationSchema> kOperationSchemas{
 data: {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
 
 )"},
-      {200, "application/x-raftd-packed", "With `format=packed`, see `gateway/backend/packed_records.h`."},
+      {200, "application/x-raftd-packed", "With `format=packed`, binary data for the client libraries."},
       {200, kBytesType, "With any other `format`, the body contains only the records' data.", {}, "hello\n"},
       {204, {}, "`Last-Event-ID` belongs to a stream that has already ended."}},
      {404, 409, 410, 416}},
