@@ -38,10 +38,10 @@ class BlockingCallQueue(CallQueue):
         self._idle: collections.deque[threading.Lock] = collections.deque()
 
     def has_current_thread(self) -> bool:
-        if (thread := threading.get_ident()) in self._callers:
+        if threading.get_ident() in self._callers:
             return True
-        # Signal handlers run only in the main thread.
-        return thread == threading.main_thread().ident and any(is_held(each.lock) for each in self.producers)
+        # Checking the locks of all lanes would slow down every append.
+        return bool(self.producers[0].locking_calls) and any(is_held(each.lock) for each in self.producers)
 
     def run(self, append: Append) -> Any:
         """Returns the result of `append` or raises its error."""

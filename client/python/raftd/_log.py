@@ -196,12 +196,16 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         producer = next((each for each in self._list_producers() if unknown and each.is_waiting_for(unknown)), first)
         deadline = Deadline(self._timeout, producer.clock)
 
-        with producer.lock:
-            if producer.gateways.is_closed:
-                raise ValueError("the Log is closed")
-            if deadline.get_left() < 0:
-                raise make_timeout_error()
-            return action(producer, deadline)
+        first.locking_calls.add(deadline)  # An interrupt may leave it there, which only costs a check of the locks.
+        try:
+            with producer.lock:
+                if producer.gateways.is_closed:
+                    raise ValueError("the Log is closed")
+                if deadline.get_left() < 0:
+                    raise make_timeout_error()
+                return action(producer, deadline)
+        finally:
+            first.locking_calls.discard(deadline)
 
     # Appending
 

@@ -150,6 +150,8 @@ class Producer:
 
     def __init__(self, gateways, name, topic_ids):
         self.lock = threading.RLock()
+        # Only in the first lane: an object for each call other than an append that may hold the `lock` of any lane.
+        self.locking_calls = set()
         self.clock = Clock()  # for the deadlines of the calls that hold `lock` or wait for it
         self.gateways = gateways
         self._name = name

@@ -135,6 +135,12 @@ class Sharing(OneMember):
         self.assertEqual(outcomes, {raftd.Committed, RuntimeError})
         self.assertEqual(len(self.texts("handled")), 10)
 
+        log, outcomes = self.log(producer="handled"), set()
+        log.append("first")
+        for line in range(0, 150, 15):
+            self.run_with_callback(log.take_over, line, handler)
+        self.assertEqual(outcomes, {raftd.Committed, RuntimeError})
+
     def test_close_ends_a_tail(self):
         lsn = self.log().append("x").last_lsn
         for url in (self.url, "http://127.0.0.1:1"):
