@@ -22,10 +22,10 @@ class Api(OneMember):
         self.assertEqual(caught.exception.code, code)
         return caught.exception
 
-    def prepare(self, cursor, count):
-        """Appends `count` records and points `cursor` at the first one. Returns a Log and that record's LSN."""
+    def prepare(self, cursor, *counts):
+        """Makes appends of `counts` records, and points `cursor` at the first record. Returns a Log and that LSN."""
         log = self.log()
-        first = log.append(["job"] * count).first_lsn
+        first = min(log.append(["job"] * count).first_lsn for count in counts)
         log.set_cursor(cursor, first, hold=cursor == "held")
         return log, first
 
@@ -171,11 +171,19 @@ class Api(OneMember):
         log.set_cursor("kept", first, hold=False)
         self.assertFalse(log.cursor_info("kept").has_hold)
 
-    def test_a_slow_consumer_commits_between_records_that_arrived_together(self):
-        (log, first), cursors = self.prepare("slow", 3), []
+    def test_a_slow_consumer_commits_between_appends_that_arrived_together(self):
+        (log, first), cursors = self.prepare("slow", 1, 2, 1), []
         with unittest.mock.patch.object(raftd._consumer, "_COMMIT_S_MAX", 0):
             log.consume("slow", lambda _: cursors.append(log.cursor("slow")), follow=False)
-        self.assertEqual(cursors, [first, first + 1, first + 2])
+        self.assertEqual(cursors, [first, first + 1, first + 1, first + 3])
+
+    @long_tier
+    def test_a_consumer_repeats_a_whole_append_on_request(self):
+        log, first = self.prepare("whole", 1, 3)
+        for whole_appends, expected in (True, first + 1), (False, first + 3):
+            self.assertRaises(ZeroDivisionError, log.consume, "whole", lambda record: 1 / (first + 3 - record.lsn),
+                              whole_appends=whole_appends)
+            self.assertEqual(log.cursor("whole"), expected)
 
     @long_tier
     def test_a_consumer_commits_by_time_and_not_by_count(self):
@@ -183,7 +191,7 @@ class Api(OneMember):
             cursors.add(log.cursor("timed"))
             clock.monotonic.return_value += 2 * (record.lsn == first + 149)
 
-        (log, first), cursors = self.prepare("timed", 300), set()
+        (log, first), cursors = self.prepare("timed", 100, 50, 150), set()
         clock = self.enterContext(unittest.mock.patch.object(raftd._consumer, "time"))
         clock.monotonic.return_value = 0
         log.consume("timed", handle, follow=False)

@@ -2,6 +2,8 @@
 transfer as refused, or a condition could match a topic that was recreated."""
 
 import concurrent.futures
+import itertools
+import json
 
 from client.python import raftd
 from client.python.raftd import NewRecord
@@ -45,6 +47,34 @@ class Atomic(OneMember):
         self.assertEqual(log.append(b"y", topic="s/a", expect_position=3, expect={log.topic("s/b"): 3}),
                          raftd.Committed(lsn + 5, lsn + 5, 1, 3, 3))
         self.assertEqual(log.append(records("s/a", "s/b"), expect_lsn=lsn + 6).count, 2)
+
+    def test_every_read_tells_where_an_append_ends_for_it(self):
+        def flags(read):
+            return "".join("+" if record.is_continued else "." for record in read)
+
+        def append_all():
+            for topics in "aab", "aba", "bz", "za", "a":
+                log.append(records(*(f"e/{topic}" if topic != "z" else "outside" for topic in topics)))
+
+        log, expected = self.log(), {None: "++.++.+.+..", "e/*": "++.++....", "e/a": "+.+...", "e/b": "..."}
+        log.create_topic("e/a")
+        log.create_topic("e/b")
+        first = log.append("before").last_lsn + 1
+
+        # The second round finds the followers on the gateway's shared tail.
+        followers = {topic: log.tail("end", topic=topic, follow=True) for topic in expected}
+        for _ in range(2):
+            append_all()
+            for topic, text in expected.items():
+                self.assertEqual(flags(itertools.islice(followers[topic], len(text))), text, topic)
+
+        for topic, text in expected.items():
+            self.assertEqual(flags(log.tail(1 if topic else first, topic=topic)), 2 * text, topic)
+        lines = self.cluster.run("tail", "--topic", "e/*", "-o", "jsonl").stdout
+        self.assertEqual([json.loads(line).get("continued") for line in lines.splitlines()[:3]], [True, True, None])
+        self.cluster.run("append", "--format", "jsonl", "--topic", "copy", "--ignore-topics", stdin=lines)
+        self.assertEqual(self.cluster.run("tail", "--topic", "e/*", "--count", 3, "--with-topic").stdout,
+                         "e/a\t0\ne/a\t1\ne/b\t2\n")
 
     def test_invalid_arguments_send_nothing(self):
         log, topic = self.log("http://127.0.0.1:1"), raftd.Topic("a", 7, 1)

@@ -642,7 +642,7 @@ TEST_F(SimGatewayTopics, RecordsWithMetadataAreReadBackAndCanBeAppendedAgain) {
         std::istringstream lines(gate.get("/v1/records?from=1&topic=" + topic).body);
         std::string fields;
         for (std::string line; std::getline(lines, line);) fields += line.substr(line.find("\"position\":")) + "\n";
-        return fields;
+        return std::regex_replace(fields, std::regex(R"(,"continued":true)"), "");  // a copy has other batches
     };
     gate.append("topic=t&record_key=%FF&header=a=b=c&header=a&header=e=", "v");
     gate.append("topic=t&record_key=&tombstone", "");

@@ -167,8 +167,8 @@ $ curl --data-binary @- 'URL/v1/records?topic=users&format=jsonl' <<END
 END
 ```
 
-Each line has the fields that a read returns, so the output of a read is valid input. Only `lsn`, `position` and
-`timestamp_ms` are ignored, because the cluster assigns them. Lines, keys and headers have
+Each line has the fields that a read returns, so the output of a read is valid input. Only `lsn`, `position`,
+`timestamp_ms` and `continued` are ignored. Lines, keys and headers have
 [limits](settings.md#input-limits).
 
 A line with a `topic` goes to that topic, which is created if missing. Other lines go to the request's `topic`, if any.
