@@ -61,7 +61,7 @@ constexpr Setting kTable[] = {
      "bytes per second read in the background to detect corruption, reduced under load; 0 disables scrubbing",
      kReloadable},
     {"log", "index_keys", BoolField{[](S& s) -> bool& { return s.log.index_keys; }}, 0, 0, "", false,
-     "if false, reads by key scan the log, and key conditions and append IDs are refused"},
+     "if false, reads by key scan the log, and key conditions and IDs are refused"},
 
     {"snapshot", "wal_keep_bytes", BytesField{[](S& s) -> uint64_t& { return s.snapshot.wal_keep_bytes; }}, 0, kTiB, "",
      false,

@@ -190,6 +190,7 @@ Slice Node::log_entry(Index index) const {
 }
 const TopicSearchCounts& Node::topic_search_counts() const { return impl_->topic_index.counts; }
 KeyIndexReport Node::key_index_report() const { return impl_->key_index.report(); }
+KeyIndex& Node::key_index() { return impl_->key_index; }
 Node::MemoryUsage Node::memory_usage() const {
     const LogBuffer& buffer = impl_->replica.buffer();
     raft::Status view = core().status();

@@ -19,6 +19,7 @@
 namespace raftd::daemon {
 
 class FaultInjector;
+class KeyIndex;
 
 /// The settings and process-level inputs of a Node.
 struct NodeOptions {
@@ -125,6 +126,7 @@ public:
     RepairCounts repair_counts() const;
     const TopicSearchCounts& topic_search_counts() const;
     KeyIndexReport key_index_report() const;
+    KeyIndex& key_index();
     /// Returns the text that `raftctl debug dump` prints.
     std::string dump() const;
     /// Returns the recording of the Raft core's recent events, or an empty vector if recording is disabled.

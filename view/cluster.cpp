@@ -454,6 +454,13 @@ std::string to_string(const pb::InstallStatus& install) {
     return fmt::format("{}% of {}", install_percent(install), format_bytes(install.bytes_total()));
 }
 
+std::string to_string(const pb::Status::Indexing& indexing) {
+    // The sizes omit the records that are not archived yet, so the index is incomplete even if nothing seems left.
+    const uint64_t total = indexing.bytes_total(), done = total - std::min(total, indexing.bytes_left());
+    if (total == 0) return "incomplete";
+    return fmt::format("{}% of {}", std::min<uint64_t>(done * 100 / total, 99), format_bytes(total));
+}
+
 std::string describe_write_failures(const ClusterView& view, std::string_view alarm_filter) {
     std::map<std::string, std::vector<std::string>> names;  // keyed by AlarmInfo::write_failure
     for (const MemberView& member : view.members)
@@ -640,6 +647,11 @@ Json to_json(const ClusterView& view, const MemberView& member) {
         .add("certificates_expiry_s", null_if_empty(status == nullptr ? 0 : status->certificates_expiry_s()))
         .add("alarms", status == nullptr ? Json::array() : Json::string_array(status->alarms()))
         .add("error", null_if_empty(member.failure));
+    if (status != nullptr && status->has_indexing())
+        json.add("indexing", Json::object()
+                                 .add("bytes_left", status->indexing().bytes_left())
+                                 .add("bytes_total", status->indexing().bytes_total())
+                                 .add("obstacle", null_if_empty(status->indexing().obstacle())));
     return json;
 }
 

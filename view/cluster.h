@@ -175,5 +175,7 @@ Json to_json(const ClusterView& view);
 uint64_t install_percent(const pb::InstallStatus& install);
 /// Formats the progress of a snapshot download, such as "63% of 2 GiB".
 std::string to_string(const pb::InstallStatus& install);
+/// Formats the progress of a key index that is being built, such as "63% of 2 GiB".
+std::string to_string(const pb::Status::Indexing& indexing);
 
 }  // namespace raftd::view

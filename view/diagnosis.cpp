@@ -18,6 +18,15 @@
 namespace raftd::view {
 namespace {
 
+Finding describe_indexing(const MemberView& member) {
+    const pb::Status::Indexing& indexing = member.status->indexing();
+    Finding finding{std::string(alarm_name(AlarmKind::indexing)), member.name,
+                    fmt::format("{} is building its key index: {}", member.name, to_string(indexing)),
+                    "only key conditions, append IDs and reads of a key's newest records need the index"};
+    if (!indexing.obstacle().empty()) finding.message += "; waiting: " + indexing.obstacle();
+    return finding;
+}
+
 std::string format_millis(uint64_t ms) { return format_duration(milliseconds(static_cast<int64_t>(ms))); }
 
 bool prevents_voting(const std::string& alarm) {
@@ -358,12 +367,14 @@ private:
             diagnose_silent_link(member);
         if (!member.is_silent && !member.is_connected && view_.leader != nullptr) diagnose_disconnected(member);
         if (member.status->has_install()) diagnose_snapshot_install(member);
+        if (member.status->has_indexing()) add(describe_indexing(member));
 
         // Other write failures also raise disk_stalled, so report that alarm only if it comes first.
         const AlarmInfo* first = find_write_alarm(member);
         for (const std::string& alarm : member.status->alarms()) {
             if (is_limit_alarm(alarm)) continue;  // reported by run()
             const AlarmInfo* info = find_alarm(alarm);
+            if (info != nullptr && info->kind == AlarmKind::indexing && member.status->has_indexing()) continue;
             if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first)
                 diagnose_alarm(member, alarm);
         }

@@ -46,6 +46,7 @@ StatusRow member_status_row(const MemberView& member) {
 
     const pb::Status& status = *member.status;
     if (status.has_install()) add("snapshot: " + view::to_string(status.install()));
+    if (status.has_indexing()) add("key index: " + view::to_string(status.indexing()));
     for (const std::string& alarm : status.alarms()) add(alarm);
     return {member.name,
             status.role(),

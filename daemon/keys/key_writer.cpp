@@ -35,8 +35,8 @@ MergeChoice choose_key_merge(std::span<const snapshot::SharedKeyRun> runs, const
             size += size_in_full_runs(*run, limits);
             largest = std::max(largest, size_in_full_runs(*run, limits));
 
-            // A merge at least triples the size of each row's run. The smallest merge goes first.
-            if (count < kMergeRunsMin || 3 * largest > size || size > best_size) continue;
+            // A merge at least doubles the size of each row's run. The smallest merge goes first.
+            if (count < kMergeRunsMin || 2 * largest > size || size > best_size) continue;
             if (!snapshot::can_merge_key_runs(runs.subspan(first, count))) break;
             best = {first, count};
             best_size = size;

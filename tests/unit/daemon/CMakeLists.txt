@@ -7,6 +7,7 @@ raftd_add_unit_tests(daemon ci
         command_test.cpp
         events_test.cpp
         int64_boundary_test.cpp
+        keys/key_index_test.cpp
         log/applier_test.cpp
         log/black_box_test.cpp
         log/clock_jump_test.cpp
