@@ -1,4 +1,4 @@
-"""Transfers money between accounts that each have a topic, with one atomic append (docs/recipes/transfers.md).
+"""Transfers money between accounts, which are the keys of one topic, with one atomic append (docs/recipes/transfers.md).
 
 Money enters through the account `bank`, which is the only one that may be overdrawn.
 
@@ -12,39 +12,36 @@ import sys
 
 import raftd
 
+NEVER = 10**15  # a version that no key has
+
 
 def transfer(log, transfer_id, source, target, amount):
-    debit = raftd.NewRecord(str(-amount), key=transfer_id, topic=source)
-    credit = raftd.NewRecord(str(amount), key=transfer_id, topic=target)
+    debit, credit = raftd.NewRecord(str(-amount), key=source), raftd.NewRecord(str(amount), key=target)
     while True:
-        log.create_topic(source)
-        ledger = list(log.tail(topic="account/*"))
-        if earlier := [(record.topic, int(record.data)) for record in ledger if record.key == transfer_id.encode()]:
-            if earlier != [(source, -amount), (target, amount)]:
-                sys.exit(f"{transfer_id} is the ID of another transfer")
-            return  # An earlier attempt succeeded.
-        records = [record for record in ledger if record.topic == source]
-        if source != "account/bank" and sum(int(record.data) for record in records) < amount:
-            sys.exit(f"{source} has insufficient funds")
+        history = list(log.tail(topic="accounts", key=source))
+        is_covered = source == "bank" or sum(int(record.data) for record in history) >= amount
+        version = history[-1].lsn if history else 0
         try:
-            log.append(debit, credit, expect={source: len(records) + 1})
-            return
+            return log.append(debit, credit, topic="accounts", id=transfer_id,
+                              expect={("accounts", source): version if is_covered else NEVER})
         except raftd.Refused as refusal:
-            if refusal.code != "condition_failed":
+            if refusal.code != "key_changed":
                 raise
+            if not is_covered:
+                sys.exit(f"{source} has insufficient funds")
 
 
 def read_balances(log):
     balances = collections.Counter()
-    for record in log.tail(topic="account/*"):  # Separate reads of the topics could see half of a transfer.
-        balances[record.topic.removeprefix("account/")] += int(record.data)
+    for record in log.tail(topic="accounts"):  # Separate reads of the keys could see half of a transfer.
+        balances[record.key.decode()] += int(record.data)
     return balances
 
 
 match sys.argv[1:]:
     case [url, "transfer", transfer_id, source, target, amount] if amount.isdecimal():
         with raftd.Log(url) as log:
-            transfer(log, transfer_id, f"account/{source}", f"account/{target}", int(amount))
+            transfer(log, transfer_id, source, target, int(amount))
     case [url, "balances"]:
         with raftd.Log(url) as log:
             print(json.dumps(read_balances(log), sort_keys=True))

@@ -94,7 +94,7 @@ class Copy(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = cluster = cls.enterClassContext(Cluster(1))
-        cluster.run("append", "--topic", "order/1", "placed")
+        cluster.run("append", "--topic", "orders", "placed")
         cluster.run("snapshot", "save", "../backup.tar")
         cluster.run("snapshot", "restore", "../backup.tar", "../copy")
         cls.copy = ("--cluster", cluster.work / "copy")
@@ -106,7 +106,7 @@ class Copy(unittest.TestCase):
     def tearDown(self):
         self.assertEqual(raftctl(*self.copy, "tail", "-n", "all").stdout, "placed\n")
         topics = json.loads(ask_gateway(self.copy_url, "GET", "/v1/topics")[2])["topics"]
-        self.assertEqual([topic["name"] for topic in topics], ["order/1"])
+        self.assertEqual([topic["name"] for topic in topics], ["orders"])
 
     def relay(self, target, hides_cluster=False, is_late=False):
         server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Relay))
@@ -211,7 +211,7 @@ class Copy(unittest.TestCase):
 
             def responds(url=url, expected=expected):
                 with contextlib.suppress(ConnectionError):
-                    response = ask_gateway(url, "PUT", "/v1/topics/order%2F1", {"Raftd-Cluster": self.own_id})
+                    response = ask_gateway(url, "PUT", "/v1/topics/orders", {"Raftd-Cluster": self.own_id})
                     return response[:2] == expected
 
             with subprocess.Popen(command, env=ENVIRONMENT, stderr=subprocess.DEVNULL) as gateway:

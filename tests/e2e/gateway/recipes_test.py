@@ -120,17 +120,16 @@ class Recipes(unittest.TestCase):
         for page in ROOT.glob("docs/recipes/*.md"):
             for command in re.findall(r"^\$ raftctl (retention set .*)", page.read_text(encoding="utf-8"), re.M):
                 cls.cluster.run(*shlex.split(command))
+        cls.cluster.run("topic", "create", "accounts", "orders")
 
-    def start(self, command, url=None, stdin=None, fatal_statement=0, timeout=TIMEOUT):
+    def start(self, command, url=None, fatal_statement=0, timeout=TIMEOUT):
         """Starts `command`, which is the name of an example followed by its arguments after the URL."""
         program, *arguments = shlex.split(command)
         python = [sys.executable, "-B", "-c", LAUNCHER, str(fatal_statement), str(timeout)]
-        interpreter = ["sh"] if program.endswith(".sh") else python
         variables = {**ENVIRONMENT, "PYTHONPATH": str(ROOT / "client/python"), "no_proxy": "127.0.0.1"}
         process = self.enterContext(subprocess.Popen(
-            [*interpreter, ROOT / "examples" / program, url or self.cluster.url(), *arguments], cwd=self.cluster.work,
-            env=variables, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            stdin=self.enterContext(stdin.open()) if stdin else subprocess.PIPE))
+            [*python, ROOT / "examples" / program, url or self.cluster.url(), *arguments], cwd=self.cluster.work,
+            env=variables, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE, stdin=subprocess.PIPE))
         self.addCleanup(process.kill)
         return process
 
@@ -217,11 +216,15 @@ class Recipes(unittest.TestCase):
         self.crash(f"{change} 1 placed")
         self.run_example(f"{change} 1 placed")
         self.run_through_leader_kill(f"{change} 1 paid")
-        self.race(f"{change} 1 shipped", f"{change} 1 canceled", "is canceled, so it cannot be shipped")
-        self.assertEqual(self.read("order/1"), ["placed", "paid", "canceled"])
+        self.race(f"{change} 1 shipped", f"{change} 1 canceled", "raftd.")
+        self.finish(self.start(f"{change} 1 shipped"), "Refused")
+        self.finish(self.start(f"{change} 2 shipped"), "is new, so it cannot be shipped")
+        self.run_example(f"{change} 1 paid")
+        self.assertEqual(self.read("orders"), ["placed", "paid", "canceled"])
 
         for order in range(2, 12):
-            self.log.append("placed", "paid", "shipped", topic=f"order/{order}")
+            self.log.append([raftd.NewRecord(event, str(order)) for event in ("placed", "paid", "shipped")],
+                            topic="orders")
         self.trim_log()
         for statement in range(11, 15):  # Each run dies at another of a transaction's four statements.
             process = self.start(report, fatal_statement=statement)
@@ -238,9 +241,9 @@ class Recipes(unittest.TestCase):
         self.trim_log()
         self.run_example(f"{transfer} t2 ann bob 30")
         for terms in ("ann bob 31", "ann eve 30", "bob ann 30", "bank eve 30"):
-            self.finish(self.start(f"{transfer} t2 {terms}"), "t2 is the ID of another transfer")
+            self.finish(self.start(f"{transfer} t2 {terms}"), "Refused")
         self.race(f"{transfer} t3 ann bob 40", f"{transfer} t4 ann eve 40", "insufficient funds")
-        self.finish(self.start(f"{transfer} t5 ann no//topic 1"), "no//topic")
+        self.run_example(f"{transfer} t4 ann eve 40")  # although the account no longer covers it
         self.assertEqual(json.loads(self.run_example("ledger.py balances")),
                          {"ann": 30, "bank": -100, "bob": 30, "eve": 40})
 
@@ -399,23 +402,6 @@ class Recipes(unittest.TestCase):
         self.assertEqual(self.read("customer/18"), [kept])
         self.assertEqual(sorted(self.read("audit")),
                          ["erase 17"] * 3 + ["register 17", "register 18", "store 17", "store 17", "store 18"])
-
-    def test_retry(self):
-        lines = ["one", "@two  \\n %s", "", "-four", "five", "six", "seven"]
-        command, file = "append_lines.sh import", self.cluster.work / "input.txt"
-        first_lsn = self.log.retention().last_lsn + 1
-        file.write_text("\n".join(lines[:2]) + "\n")
-        self.run_through_leader_kill(command, stdin=file)
-        file.write_text("\n".join(lines[:4]) + "\n")
-        self.crash(command, stdin=file)
-        file.write_text("\n".join(lines[:4]) + "\nfi")
-        self.finish(self.start(command, stdin=file), "may be unfinished")
-        file.write_text("\n".join(lines) + "\n")
-        self.race(command, command, '"fenced"', stdin=file)
-        self.assertEqual(self.run_example(command, stdin=file), "appended 0 of 7 lines\n")
-        self.assertEqual([record.data.decode() for record in self.log.tail(first_lsn)], lines)
-        file.write_text("one\n")
-        self.finish(self.start(command, stdin=file), "the input has 1 lines")
 
 
 if __name__ == "__main__":
