@@ -18,6 +18,7 @@ raftd_add_library(raftd_client PCH raftd_std_pch
         retention.cpp
         session/appender.cpp
         session/atomic_topics.cpp
+        session/checked_appends.cpp
         session/connection_pool.cpp
         session/endpoint_comparison.cpp
         session/leader_call.cpp

@@ -4,6 +4,7 @@
 // are known, so each attempt writes the IDs and the conditions into the drafts' headers.
 #include "base/atomic_append.h"
 #include "client/batch.h"
+#include "proto/key_conditions.h"
 
 namespace raftd::client {
 namespace {
@@ -11,6 +12,14 @@ namespace {
 std::string describe_topic(const std::string& name, TopicId id) {
     if (!name.empty()) return "topic " + name;
     return id == kNoTopic ? "no topic" : "the topic with the ID " + std::to_string(raw(id));
+}
+
+/// Returns the first `bytes_max` bytes of `text`, with a question mark for each byte that is not printable.
+std::string printable_start(const std::string& text, size_t bytes_max) {
+    std::string shown = text.substr(0, bytes_max);
+    std::ranges::replace_if(
+        shown, [](char byte) { return byte < ' ' || byte > '~'; }, '?');
+    return shown;
 }
 
 /// Returns the error for the batch with `number`, from 1, at which an append exceeds `bytes_max`.
@@ -43,12 +52,38 @@ Result<void> merge_value(const AtomicTopic& topic, const char* what, T& known, T
     return {};
 }
 
+/// Returns the error for the condition on `subject`, which is one too many.
+Error excess_condition_error(const std::string& subject) {
+    return error(Errc::bad_input, Reason::too_large,
+                 "an atomic append can have " + std::to_string(kAtomicConditionsMax) + " conditions, but that of " +
+                     subject + " is number " + std::to_string(kAtomicConditionsMax + 1));
+}
+
+/// Adds `added` to `topic` unless it is already there. Fails if the key already has another expected version.
+Result<void> merge_key_condition(AtomicTopic& topic, const KeyVersion& added) {
+    const auto known = std::ranges::find(topic.key_conditions, added.key, &KeyVersion::key);
+    if (known != topic.key_conditions.end()) {
+        if (known->lsn == added.lsn) return {};
+        return error(Errc::bad_input, added.describe() + " in " + topic.describe() + " has two expected LSNs: " +
+                                          std::to_string(raw(known->lsn)) + " and " + std::to_string(raw(added.lsn)));
+    }
+
+    // Searching a longer list would take quadratic time.
+    if (topic.key_conditions.size() == kAtomicConditionsMax)
+        return excess_condition_error(added.describe() + " in " + topic.describe());
+    topic.key_conditions.push_back(added);
+    return {};
+}
+
 /// Adds what `part` says about its topic to `topics`.
 Result<void> add_topic(std::vector<AtomicTopic>& topics, const EncodedBatch& part) {
     if (!has_topic(part)) {
         if (part.expected_topic_id != kNoTopic) return error(Errc::bad_input, "a topic ID requires a topic");
         if (part.expected_position != Position{})
             return error(Errc::bad_input, "an expected position requires a topic");
+        if (!part.key_conditions.empty())
+            return error(Errc::bad_input,
+                         "the condition on " + part.key_conditions.front().describe() + " requires a topic");
         return {};
     }
 
@@ -57,9 +92,12 @@ Result<void> add_topic(std::vector<AtomicTopic>& topics, const EncodedBatch& par
     topic->is_written |= part.count != 0;
 
     // The lookup must see a bare name if any key was sent to it.
-    if (part.has_keys && (!topic->has_keys || is_bare_name(part.topic))) topic->name = part.topic;
-    topic->has_keys |= part.has_keys;
+    const bool has_keys = part.has_keys || !part.key_conditions.empty();
+    if (has_keys && (!topic->has_keys || is_bare_name(part.topic))) topic->name = part.topic;
+    topic->has_keys |= has_keys;
 
+    for (const KeyVersion& condition : part.key_conditions)
+        if (Result<void> merged = merge_key_condition(*topic, condition); !merged) return merged;
     if (Result<void> merged = merge_value(*topic, "IDs", topic->id, part.topic_id); !merged) return merged;
     if (Result<void> merged = merge_value(*topic, "IDs", topic->expected_id, part.expected_topic_id); !merged)
         return merged;
@@ -69,20 +107,41 @@ Result<void> add_topic(std::vector<AtomicTopic>& topics, const EncodedBatch& par
 Result<void> check_topic(const AtomicTopic& topic, Lsn expected_lsn) {
     // The lookups would find an invalid name too, but only after they have created the other topics.
     if (Result<void> valid = topic.name.empty() ? Result<void>() : check_topic_text(topic.name); !valid) {
-        std::string shown = topic.name.substr(0, kTopicNameBytesMax);
-        std::ranges::replace_if(
-            shown, [](char byte) { return byte < ' ' || byte > '~'; }, '?');
         Error cause = valid.error();
-        cause.message = "cannot use topic " + shown + ": " + cause.message;
+        cause.message = "cannot use topic " + printable_start(topic.name, kTopicNameBytesMax) + ": " + cause.message;
         return cause;
     }
 
     const bool has_condition = topic.expected_position != Position{};
-    if (!topic.is_written && !has_condition)
+    if (!topic.is_written && !has_condition && topic.key_conditions.empty())
         return error(Errc::bad_input, topic.describe() + " has neither records nor an expected position");
     if (has_condition && expected_lsn != Lsn{})
         return error(Errc::bad_input,
                      "the expected position of " + topic.describe() + " cannot be combined with an expected LSN");
+    return {};
+}
+
+/// Checks the number and the size of the conditions of all `topics`.
+Result<void> check_conditions(std::span<const AtomicTopic> topics) {
+    constexpr size_t kKeyOverheadBytes = 20;  // see proto/key_conditions.h
+    size_t count = 0;
+    size_t key_bytes = sizeof(uint32_t);
+    for (const AtomicTopic& topic : topics) {
+        count += topic.expected_position != Position{} ? 1u : 0u;
+        if (count > kAtomicConditionsMax) return excess_condition_error(topic.describe());
+
+        for (const KeyVersion& condition : topic.key_conditions) {
+            ++count;
+            key_bytes += kKeyOverheadBytes + condition.key.size();
+            if (count <= kAtomicConditionsMax && key_bytes <= proto::kKeyConditionsBytesMax) continue;
+
+            const std::string subject = condition.describe().append(" in ").append(topic.describe());
+            if (count > kAtomicConditionsMax) return excess_condition_error(subject);
+            return error(Errc::bad_input, Reason::too_large,
+                         "the key conditions are too large: they have " + std::to_string(key_bytes) + " bytes up to " +
+                             subject + ", but the limit is " + std::to_string(proto::kKeyConditionsBytesMax));
+        }
+    }
     return {};
 }
 
@@ -110,24 +169,19 @@ Result<std::vector<AtomicTopic>> collect_topics(std::span<const EncodedBatch> pa
         if (topics.size() > kAtomicBatchesMax + kAtomicConditionsMax) break;
     }
 
-    size_t condition_count = 0;
-    for (const AtomicTopic& topic : topics) {
+    for (const AtomicTopic& topic : topics)
         if (Result<void> valid = check_topic(topic, expected_lsn); !valid) return valid.error();
-        condition_count += topic.expected_position != Position{} ? 1u : 0u;
-        if (condition_count > kAtomicConditionsMax)
-            return error(Errc::bad_input, Reason::too_large,
-                         "an atomic append can have " + std::to_string(kAtomicConditionsMax) +
-                             " conditions, but that of " + topic.describe() + " is number " +
-                             std::to_string(condition_count));
-    }
+    if (Result<void> valid = check_conditions(topics); !valid) return valid.error();
     return topics;
 }
 
-/// Encodes the conditions of the unwritten topics of `batch` and then `parts`, which all have records, into `batch`.
+/// Encodes the expected positions of the unwritten topics of `batch` and then `parts`, which all have records, into
+/// `batch`.
 Result<void> encode_drafts(std::span<const EncodedBatch> parts, EncodedBatch& batch) {
     uint32_t condition_count = 0;
     for (AtomicTopic& topic : batch.topics)
-        if (!topic.is_written) topic.drafts.push_back(++condition_count);
+        if (!topic.is_written && topic.expected_position != Position{}) topic.drafts.push_back(++condition_count);
+    batch.draft_count = static_cast<uint8_t>(condition_count + parts.size());
 
     uint64_t bytes = uint64_t{condition_count} * kEntryHeaderBytes;
     for (uint32_t number = 1; number <= parts.size(); ++number) {
@@ -182,17 +236,31 @@ std::string describe_draft(const EncodedBatch& batch, uint32_t number) {
 
 std::string AtomicTopic::describe() const { return describe_topic(name, id); }
 
-Result<EncodedBatch> EncodedBatch::join(std::vector<EncodedBatch> parts, Lsn expected_lsn) {
+std::string KeyVersion::describe() const {
+    constexpr size_t kShownBytesMax = 64;
+    return "key \"" + printable_start(key, kShownBytesMax) + (key.size() > kShownBytesMax ? "...\"" : "\"");
+}
+
+Result<EncodedBatch> EncodedBatch::join(std::vector<EncodedBatch> parts, Lsn expected_lsn,
+                                        std::optional<std::string_view> id) {
+    // Like a key, an ID belongs to one partition, which is that of the first record.
+    const auto first = std::ranges::find_if(parts, [](const EncodedBatch& part) { return part.count != 0; });
+    if (id && first != parts.end()) first->has_keys = true;
+
     Result<std::vector<AtomicTopic>> topics = collect_topics(parts, expected_lsn);
     if (!topics) return topics.error();
     std::erase_if(parts, [](const EncodedBatch& part) { return part.count == 0; });
     if (parts.empty()) return error(Errc::bad_input, "an atomic append needs at least one record");
+    if (Result<void> added = id ? add_id_header(parts, *id) : Result<void>(); !added) return added.error();
 
     // An ordinary request has higher limits, and works at every feature level.
     if (parts.size() == 1 && std::ranges::all_of(*topics, &AtomicTopic::is_written)) {
         EncodedBatch& only = parts.front();
         only.expected_lsn = expected_lsn;
-        for (const AtomicTopic& topic : *topics) {
+        for (AtomicTopic& topic : *topics) {
+            if (topic.has_keys) only.topic = topic.name;
+            only.has_keys = topic.has_keys;
+            only.key_conditions = std::move(topic.key_conditions);
             only.topic_id = topic.id;
             only.expected_topic_id = topic.expected_id;
             only.expected_position = topic.expected_position;
@@ -202,6 +270,7 @@ Result<EncodedBatch> EncodedBatch::join(std::vector<EncodedBatch> parts, Lsn exp
 
     EncodedBatch batch;
     batch.is_atomic = true;
+    batch.has_id = id.has_value();
     batch.expected_lsn = expected_lsn;
     batch.topics = std::move(*topics);
     if (Result<void> encoded = encode_drafts(parts, batch); !encoded) return encoded.error();

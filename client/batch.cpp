@@ -2,7 +2,9 @@
 
 #include <algorithm>
 
+#include "base/append_id.h"
 #include "base/record_metadata.h"
+#include "proto/key_conditions.h"
 
 namespace raftd::client {
 namespace {
@@ -37,6 +39,52 @@ void write_draft(EncodedBatch& batch) {
     append.draft = make_batch_header(batch.count, batch.frame.view().subspan(EncodedBatch::kHeaderBytes));
     append.draft.flags = batch.has_metadata ? kEntryHasMetadata : 0;
     std::memcpy(batch.frame.data() + proto::kFrameHeaderBytes, &append, sizeof append);
+}
+
+/// The arguments of EncodedBatch::encode(), with one item for each record. The views refer to the batch.
+struct DecodedBatch {
+    std::vector<ByteView> records, items;
+    std::optional<int64_t> base_time_ms;
+};
+
+DecodedBatch decode_batch(const EncodedBatch& batch) {
+    proto::AppendRequest append;
+    std::memcpy(&append, batch.frame.data() + proto::kFrameHeaderBytes, sizeof append);
+    const ByteView body = batch.frame.view().subspan(EncodedBatch::kHeaderBytes);
+    RecordReader records(append.draft, body);
+    std::optional<MetadataReader> items = MetadataReader::open(append.draft, body);
+
+    DecodedBatch decoded;
+    if (items && batch.has_producer_times) decoded.base_time_ms = items->base_time_ms();
+    while (const std::optional<ByteView> record = records.next()) {
+        decoded.records.push_back(*record);
+        decoded.items.push_back(items ? items->next().value_or(ByteView()) : ByteView());
+    }
+    return decoded;
+}
+
+/// Returns the key conditions of `batch` in wire format, with the current IDs of their topics.
+std::vector<std::byte> encode_conditions(const EncodedBatch& batch) {
+    std::vector<proto::KeyCondition> conditions;
+    for (const KeyVersion& key : batch.key_conditions) conditions.push_back({batch.topic_id, key.lsn, key.key});
+    for (const AtomicTopic& topic : batch.topics)
+        for (const KeyVersion& key : topic.key_conditions) conditions.push_back({topic.id, key.lsn, key.key});
+    return proto::encode_key_conditions(conditions);
+}
+
+/// Returns the start of a frame, up to its body, for a request whose fixed part also has the key conditions of `batch`.
+Slice make_prefix_with_conditions(const EncodedBatch& batch, proto::AppendRequest append, uint32_t stream) {
+    const std::vector<std::byte> conditions = encode_conditions(batch);
+    append.size = static_cast<uint32_t>(sizeof append + conditions.size());
+    append.flags |= proto::kAppendKeyConditions;
+
+    Slice prefix = Chunk::allocate(proto::kFrameHeaderBytes + append.size);
+    copy_bytes(conditions, copy_bytes(proto::fixed_bytes(append), prefix.data() + proto::kFrameHeaderBytes));
+    const proto::FrameHeader header =
+        proto::make_header(proto::FrameType::append, stream, prefix.view().subspan(proto::kFrameHeaderBytes),
+                           append.size + batch.body_bytes());
+    std::memcpy(prefix.data(), &header, sizeof header);
+    return prefix;
 }
 
 }  // namespace
@@ -124,6 +172,32 @@ EncodedBatch EncodedBatch::concatenate(std::span<const EncodedBatch> parts) {
     return batch;
 }
 
+Result<void> add_id_header(std::span<EncodedBatch> parts, std::string_view id) {
+    // An empty string usually comes from a missing value, and would give unrelated appends the same ID.
+    if (id.empty()) return error(Errc::bad_input, "the ID of an append must not be empty");
+
+    AppendIdHasher hasher(id);
+    for (const EncodedBatch& part : parts) {
+        if (part.topic.empty() && part.topic_id != kNoTopic)
+            return error(Errc::bad_input, "an append with an ID needs the names of its topics");
+        const Scope topic(part.topic);  // `t` and `t@0` have the same name
+        const DecodedBatch decoded = decode_batch(part);
+        for (size_t i = 0; i < part.count; ++i) hasher.add(topic.name(), decoded.records[i], decoded.items[i]);
+    }
+
+    EncodedBatch& first = parts.front();
+    DecodedBatch decoded = decode_batch(first);
+    const std::string item = with_stored_id(decoded.items.front(), hasher.finish());
+    decoded.items.front() = as_bytes(item);
+    EncodedBatch encoded = EncodedBatch::encode(decoded.records, decoded.items, decoded.base_time_ms);
+    if (encoded.count == 0) return error(Errc::bad_input, Reason::too_large, "a batch must be smaller than 4 GiB");
+
+    first.frame = std::move(encoded.frame);
+    first.has_metadata = true;
+    first.has_id = true;
+    return {};
+}
+
 uint64_t EncodedBatch::body_checksum() const {
     if (is_atomic) return batch_fingerprint(complete_drafts(*this));
 
@@ -142,7 +216,7 @@ void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& p
 
     proto::AppendRequest append;
     std::memcpy(&append, frame.data() + proto::kFrameHeaderBytes, sizeof append);
-    append.flags = params.flags;
+    append.flags = params.flags | (has_id ? proto::kAppendId : 0);
     append.expect_lsn = raw(expected_lsn);
     append.draft.topic = topic_id;
     append.draft.position = expected_position;
@@ -153,6 +227,13 @@ void EncodedBatch::append_frame(std::vector<Slice>& buffers, const SendParams& p
     append.draft.producer = params.producer;
     append.draft.producer_epoch = params.epoch;
     append.draft.sequence = params.sequence;
+
+    // The key conditions lie between the request and the body, where `frame` has no space for them.
+    if (has_key_conditions()) {
+        buffers.push_back(make_prefix_with_conditions(*this, append, params.stream));
+        buffers.push_back((is_atomic ? prefix : frame).suffix(kHeaderBytes));
+        return;
+    }
 
     const proto::FrameHeader header = proto::make_header(
         proto::FrameType::append, params.stream, proto::fixed_bytes(append), frame.size() - proto::kFrameHeaderBytes);

@@ -22,6 +22,10 @@ Reason reason_of_refusal(client::Refusal refusal) {
         case client::Refusal::disk_failed: return Reason::disk_failed;
         case client::Refusal::too_large: return Reason::too_large;
         case client::Refusal::condition: return Reason::condition_failed;
+        case client::Refusal::key_changed: return Reason::key_changed;
+        case client::Refusal::id_reused: return Reason::id_reused;
+        case client::Refusal::indexing: return Reason::indexing;
+        case client::Refusal::topic_compacted: return Reason::topic_compacted;
         case client::Refusal::fenced: return Reason::fenced;
         case client::Refusal::expired: return Reason::producer_expired;
         case client::Refusal::out_of_order: return Reason::out_of_order;
@@ -39,6 +43,7 @@ AppendResult make_append_result(const AppendReceipt& source) {
     if (source.outcome == Outcome::committed) {
         result.first_lsn = unless_zero(source.first_lsn);
         result.first_position = unless_zero(source.first_position);
+        result.is_repeated = source.is_repeated_id;
         return result;
     }
 
@@ -48,6 +53,10 @@ AppendResult make_append_result(const AppendReceipt& source) {
     if (source.outcome != Outcome::refused || source.refusal == client::Refusal::other) return result;
     result.error->reason = reason_of_refusal(source.refusal);
 
+    if (source.refusal == client::Refusal::key_changed) {
+        result.refused_key = source.refused_key;
+        result.key_lsn = source.key_lsn;
+    }
     if (source.refusal != client::Refusal::condition) return result;
     if (source.has_topic_condition)
         result.next_position = source.next_position;
@@ -84,12 +93,16 @@ void apply_options(const AppendOptions& options, client::EncodedBatch& batch) {
         batch.expected_lsn = as_lsn(expected);
 }
 
-/// Encodes an append that may involve several topics.
+/// Encodes an append that may involve several topics, key conditions or an ID.
 client::EncodedBatch encode_atomic(const Batch& records, const AppendOptions& options) {
     std::vector<client::EncodedBatch> parts = client::Internals::encode_parts(records, options.topic);
     for (const ExpectedPosition& condition : options.expected_positions) {
         apply_topic(condition.topic, parts.emplace_back());
         parts.back().expected_position = as_condition(condition.position);
+    }
+    for (const ExpectedKey& condition : options.expected_keys) {
+        apply_topic(condition.topic, parts.emplace_back());
+        parts.back().key_conditions = {{condition.key, condition.lsn}};
     }
 
     // The topic of the options is only a default, which no record needs to use, unless it comes with a condition.
@@ -98,7 +111,7 @@ client::EncodedBatch encode_atomic(const Batch& records, const AppendOptions& op
     const Lsn expected_lsn = std::exchange(common.expected_lsn, {});
     if (common.is_conditional() || common.problem) parts.push_back(std::move(common));
 
-    Result<client::EncodedBatch> joined = client::EncodedBatch::join(std::move(parts), expected_lsn);
+    Result<client::EncodedBatch> joined = client::EncodedBatch::join(std::move(parts), expected_lsn, options.id);
     if (joined) return std::move(*joined);
 
     // The refusal still needs a ticket, so that the outcomes stay in the order of submission.
@@ -109,7 +122,9 @@ client::EncodedBatch encode_atomic(const Batch& records, const AppendOptions& op
 }
 
 client::EncodedBatch encode_append(const Batch& records, const AppendOptions& options) {
-    const bool is_plain = options.expected_positions.empty() && !client::Internals::has_own_topics(records);
+    const bool is_checked = options.id || !options.expected_keys.empty();
+    const bool is_plain =
+        !is_checked && options.expected_positions.empty() && !client::Internals::has_own_topics(records);
     client::EncodedBatch batch = is_plain ? client::Internals::encode(records) : encode_atomic(records, options);
     if (is_plain) apply_options(options, batch);
 

@@ -106,7 +106,11 @@ enum class Refusal : uint8_t {
     out_of_order,     // the sequence number is not the next one
     sequence_reused,  // the sequence number was already used for different data
     no_topic,         // the topic does not exist, and the append may not create it
-    needs_feature,    // the cluster's feature level or a member's version does not allow atomic appends
+    needs_feature,    // the cluster's feature level or a member's version does not allow this kind of append
+    key_changed,      // a key does not have the expected version
+    id_reused,        // the append's ID was already used for different records
+    indexing,         // the leader cannot check key conditions and IDs, because its index is incomplete
+    topic_compacted,  // the append has a new ID, but its topic is or was compacted
 };
 
 /// The result of one append. Appends that were combined into one batch share its outcome and sequence number.
@@ -126,6 +130,7 @@ struct AppendReceipt {
     /// several batches, only the first has this value and the others have 0.
     Duration leader_latency{};
     bool is_duplicate = false;           // an earlier attempt had already committed the batch
+    bool is_repeated_id = false;         // an earlier append had the same ID and records, and this is its result
     uint64_t producer = 0;               // ID of the producer that sent the batch; 0 if none
     uint64_t sequence = 0;               // the batch's sequence number within the producer
     uint32_t epoch = 0;                  // the only epoch that can commit the batch; 0 unless the producer is named
@@ -138,6 +143,8 @@ struct AppendReceipt {
     /// committed as a single batch. Appender also lists the topic of an ordinary batch if that is `refused_topic`.
     std::vector<Scope> topics = {};
     std::optional<uint32_t> refused_topic = {};  // the index in `topics` of the topic that caused a refusal
+    std::string refused_key = {};                // after Refusal::key_changed, the key
+    Lsn key_lsn{};                               // after Refusal::key_changed, the key's version
     /// Returns the position of the first record of a committed append in `scope`, or 0 if it is no longer known.
     Position position_in(const Scope& scope) const { return scope.position_of(first_lsn, first_position); }
     /// Returns the LSN of the last record. Meaningful only if `first_lsn` is not 0.

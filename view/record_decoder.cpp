@@ -32,7 +32,8 @@ bool has_only_separators(const RecordDecoder::Options& options) {
 
 /// Spares the JSON documents that are meant as data from being parsed.
 bool may_have_condition(std::string_view input) {
-    return input.find("expect_position\"") != input.npos || input.find("topic_id\"") != input.npos;
+    return input.find("expect_position\"") != input.npos || input.find("topic_id\"") != input.npos ||
+           input.find("expect_key_lsn\"") != input.npos;
 }
 
 /// Returns the record in `input`, whose separator is at `key_end`. Encodes its key and `headers` into `metadata`.
@@ -215,7 +216,9 @@ Result<bool> RecordDecoder::decode_json(std::string_view line) {
         if (options_.ignores_topics)
             return error(Errc::bad_input,
                          fmt::format("a condition names a topic, so it cannot be used with {}", names.ignore_topics));
-        record_ = {{}, {}, storage_.topic, storage_.topic_id, storage_.expected_position};
+        record_ = {
+            {},          {}, storage_.topic, storage_.topic_id, storage_.expected_position, storage_.expected_key_lsn,
+            storage_.key};
         return true;
     }
 

@@ -50,8 +50,10 @@ struct DecodedRecord {
     std::string_view topic = {};  // where the record goes; empty for no topic
     TopicId topic_id = kNoTopic;
     Position expected_position{};
+    std::optional<Lsn> expected_key_lsn = {};
+    std::string_view key = {};
 
-    bool is_condition() const { return topic_id != kNoTopic || expected_position != Position{}; }
+    bool is_condition() const { return topic_id != kNoTopic || expected_position != Position{} || expected_key_lsn; }
 };
 
 /// Decodes a series of inputs, each of which arrives in chunks. The result does not depend on the sizes of the chunks.
@@ -64,7 +66,7 @@ public:
         /// format, because the conditions of a forgotten `jsonl` would be stored as data.
         bool refuses_json_records = false;
         /// Like `refuses_json_records`, but only for conditions. Is set if the append is atomic as a side effect, and
-        /// its input is therefore more likely to be one JSON document. Requires Framing::raw.
+        /// its input is therefore more likely to be JSON data. Finds only conditions that lie within one record.
         bool refuses_json_conditions = false;
         bool is_atomic = false;       // allows conditions and, for a conditional append, several topics
         bool is_conditional = false;  // the options of the append have a condition

@@ -32,6 +32,7 @@ enum class Role : uint8_t {
     assigned,   // by the cluster, like `position`
     continued,  // by a read, and ignored as well
     expect_position,
+    expect_key_lsn,
     topic_id,
     gap,
     gap_bound,
@@ -65,6 +66,7 @@ constexpr RecordField kRecordFields[] = {
     {"value_base64", Place::header, Role::header_value, true},
     {"tombstone", Place::record, Role::tombstone},
     {"expect_position", Place::record, Role::expect_position},
+    {"expect_key_lsn", Place::record, Role::expect_key_lsn},
     {"topic_id", Place::record, Role::topic_id},
     {"gap", Place::record, Role::gap},
     {"first_lsn", Place::gap, Role::gap_bound},
@@ -86,6 +88,7 @@ constexpr FieldSet kGapField = fields_with(Role::gap), kSchemaField = fields_wit
 constexpr FieldSet kPositionField = fields_with(Role::position);
 constexpr FieldSet kConditionFields =
     kSchemaField | fields_with(Role::topic) | fields_with(Role::topic_id) | fields_with(Role::expect_position);
+constexpr FieldSet kKeyConditionFields = kConditionFields | fields_with(Role::key) | fields_with(Role::expect_key_lsn);
 
 /// Receives the events of boost::json::basic_parser. A handler returns false to stop the parser.
 class RecordHandler {
@@ -184,6 +187,7 @@ private:
     std::optional<std::string> bytes_[static_cast<size_t>(Role::header_value) + 1];
     TopicId topic_id_ = kNoTopic;
     Position expected_position_{};
+    std::optional<Lsn> expected_key_lsn_;
     bool is_tombstone_ = false;
 };
 
@@ -227,6 +231,7 @@ bool RecordHandler::on_uint64(uint64_t value, Text, Code& code) {
         case Role::schema: return value == 1 || stop(fmt::format("schema {} is not supported", value), code);
         case Role::topic_id: topic_id_ = TopicId{value}; return value != 0 || reject(code);
         case Role::expect_position: expected_position_ = Position{value}; return value != 0 || reject(code);
+        case Role::expect_key_lsn: expected_key_lsn_ = Lsn{value}; return true;
         default: return ignore(code);
     }
 }
@@ -252,6 +257,7 @@ bool RecordHandler::reject(Code& code) {
         case Role::truncation: return stop("the record was truncated when it was read", code);
         case Role::topic_id:
         case Role::expect_position: return stop_at(field_->name, "must be a positive integer", code);
+        case Role::expect_key_lsn: return stop_at(field_->name, "must be an LSN or 0", code);
         case Role::headers:
             return stop_at(field_->name, R"(must be an array such as [{"name":"a","value":"b"}])", code);
         default: return stop_at(field_->name, kUnknownField, code);
@@ -266,7 +272,7 @@ Result<std::optional<InputRecord>> RecordHandler::finish() {
             return error(Errc::bad_input, "a gap cannot have the fields of a record");
         return std::optional<InputRecord>();
     }
-    if (topic_id_ != kNoTopic || expected_position_ != Position{}) return finish_condition();
+    if (topic_id_ != kNoTopic || expected_position_ != Position{} || expected_key_lsn_) return finish_condition();
 
     std::optional<std::string>&data = bytes_of(Role::data), &topic = bytes_of(Role::topic);
     if (is_tombstone_ && data && !data->empty()) return error(Errc::bad_input, "a tombstone cannot have data");
@@ -287,15 +293,21 @@ Result<std::optional<InputRecord>> RecordHandler::finish() {
 
 Result<std::optional<InputRecord>> RecordHandler::finish_condition() {
     // A condition refers to the time before the append. On a record, it would seem to refer to that record.
-    if (const FieldSet others = record_fields_ & ~kConditionFields; others != 0)
+    const FieldSet others = record_fields_ & ~(expected_key_lsn_ ? kKeyConditionFields : kConditionFields);
+    const char* const rule = expected_key_lsn_ ? R"("expect_key_lsn" needs a line of its own)"
+                                               : R"("expect_position" and "topic_id" need a line of their own)";
+    if (others != 0)
         return error(Errc::bad_input,
-                     fmt::format(R"("expect_position" and "topic_id" need a line of their own, without {})",
-                                 quote_json(kRecordFields[std::countr_zero(others)].name)));
+                     fmt::format("{}, without {}", rule, quote_json(kRecordFields[std::countr_zero(others)].name)));
+
+    const std::optional<std::string>& key = bytes_of(Role::key);
+    if (expected_key_lsn_ && !key) return error(Errc::bad_input, R"("expect_key_lsn" needs "key" or "key_base64")");
 
     std::optional<std::string>& topic = bytes_of(Role::topic);
     if (!topic) return error(Errc::bad_input, R"(a condition needs "topic")");
     TRY_VOID(check_topic_text(*topic));
-    return std::optional(InputRecord{"", "", std::move(*topic), topic_id_, expected_position_});
+    return std::optional(
+        InputRecord{"", "", std::move(*topic), topic_id_, expected_position_, expected_key_lsn_, key.value_or("")});
 }
 
 }  // namespace

@@ -75,16 +75,18 @@ struct InputRecord {
     std::string topic = {};        // a valid name, or empty if the record names no topic
     TopicId topic_id = kNoTopic;   // in a condition, the ID that the topic must have, or kNoTopic for any
     Position expected_position{};  // in a condition, the topic's next position before the append, or 0 for any
+    std::optional<Lsn> expected_key_lsn = {};  // in a condition, the version that `key` must have before the append
+    std::string key = {};                      // only with `expected_key_lsn`
 
-    bool is_condition() const { return topic_id != kNoTopic || expected_position != Position{}; }
+    bool is_condition() const { return topic_id != kNoTopic || expected_position != Position{} || expected_key_lsn; }
 };
 /// Parses a JSON object in the format of format_record_json(). Ignores only the fields that the cluster assigns:
 /// `lsn`, `position`, `timestamp_ms` and `continued`. Fails with Errc::bad_input if the object is malformed, has an
 /// unknown or repeated field, was truncated for output, or does not have either data or `"tombstone":true`. Needs at
 /// most a few times the memory of `line`. Returns std::nullopt for the line with which an HTTP read reports a gap.
 ///
-/// An object that has only `topic` with `expect_position`, `topic_id` or both is a condition, which the caller must not
-/// append as a record.
+/// An object that has only `topic` with any of `expect_position`, `topic_id`, and `key` with `expect_key_lsn` is a
+/// condition, which the caller must not append as a record.
 Result<std::optional<InputRecord>> parse_record_json(std::string_view line);
 
 /// Decides to which topic each JSON line of one append goes. An empty name stands for no topic.

@@ -1,7 +1,7 @@
 // `raftctl append` appends records from arguments, files or standard input, in order, and prints their LSNs
 // or positions as they are committed. It uses an idempotent producer, so a batch that is resent after a lost connection
 // is committed only once. If the outcome of a batch is still unknown, `--resolve` looks it up later.
-// With `--atomic`, it reads the entire input first, and sends it as one append.
+// With `--atomic`, `--id` or `--expect-key-lsn`, it reads the entire input first, and sends it as one append.
 // The parts of the command are in cli/records/: input_files.h, named_producer.h and append_outcomes.h.
 #include <unistd.h>
 
@@ -32,7 +32,8 @@ constexpr Duration kQuietFileTime = seconds(1);
 RecordDecoder::Options make_decoder_options(const AppendFlags& options, const client::Limits& limits) {
     return {.format = options.format(),
             .refuses_json_records = options.atomic && !options.named_format,
-            .is_atomic = options.atomic,
+            .refuses_json_conditions = options.is_one_append() && !options.named_format,
+            .is_atomic = options.is_one_append(),
             .is_conditional = options.expected().has_value(),
             .topic = options.topic,
             .ignores_topics = options.ignore_topics,
@@ -225,7 +226,7 @@ private:
             return outcomes_.on_input_error(unfinished_record_error(path, options_.format().framing));
 
         // No delimiter shows whether a raw record or an atomic append is complete, and neither can be continued.
-        const bool is_one_unit = options_.atomic || options_.format().framing == Framing::raw;
+        const bool is_one_unit = options_.is_one_append() || options_.format().framing == Framing::raw;
         const bool is_new_file = !options_.producer.empty() && !is_only_compared && is_regular_input(path);
         if (is_one_unit && is_new_file && file.is_being_written())
             return outcomes_.on_input_error(error(Errc::bad_input,
@@ -366,13 +367,16 @@ void warn_if_tombstone_removes_nothing(Client& client, const std::string& name) 
         print_important_warning(fmt::format("the tombstone removes nothing, because topic {} is not compacted", name));
 }
 
-/// Returns the start of the input of --atomic, which has the conditions of the flags. `expected` are those of --expect.
+/// Returns the start of an atomic input, which has the conditions of the flags. `expected` are those of --expect.
 Result<std::optional<AtomicInput>> start_atomic_input(const AppendFlags& options,
                                                       const std::vector<ExpectedPosition>& expected,
                                                       const client::Limits& limits) {
-    if (!options.atomic) return std::optional<AtomicInput>();
+    if (!options.is_one_append()) return std::optional<AtomicInput>();
 
-    AtomicInput input(limits, options.expect_lsn);
+    AtomicInput input(limits, options.expect_lsn, null_if_empty(options.id));
+    if (options.expect_key_lsn)
+        TRY_VOID(input.add(
+            {.data = {}, .topic = options.topic, .expected_key_lsn = options.expect_key_lsn, .key = options.key}));
     TRY_VOID(input.add_condition(named_scope(options.topic, options.topic_id), options.expect_position));
     for (const ExpectedPosition& condition : expected)
         TRY_VOID(input.add_condition(condition.topic, condition.position));
@@ -402,6 +406,8 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     if (options.no_producer && !options.producer.empty())
         return error(Errc::bad_input, "--producer and --no-producer cannot be used together",
                      "specify one or the other");
+    if (!options.id.empty() && !options.producer.empty())
+        return error(Errc::bad_input, "--id and --producer cannot be used together", "specify one or the other");
     if (options.in_flight == 0) return error(Errc::bad_input, "--in-flight must be at least 1");
 
     std::vector<ExpectedPosition> expected;
@@ -432,8 +438,8 @@ Result<ExitCode> run_append(const Context& context, const AppendFlags& given) {
     return exit;
 }
 
-/// Declares the flags that determine how the input becomes records.
-void add_format_flags(Command& command, AppendFlags& options) {
+/// Declares the flags that determine how the input becomes records. Returns --key.
+Flag add_format_flags(Command& command, AppendFlags& options) {
     std::vector<std::pair<std::string, std::optional<InputFormat>>> formats{{"jsonl", InputFormat{.is_json = true}}};
     for (const auto& [name, framing] : framing_names()) formats.push_back({name, InputFormat{framing}});
     command.add_choice("--format", options.named_format, formats,
@@ -448,25 +454,40 @@ void add_format_flags(Command& command, AppendFlags& options) {
     command.add_string("--header NAME=VALUE", options.headers, "give each record this header; may be repeated");
     command.add_flag("--tombstone", options.tombstone, "append a record that deletes --key in a compacted topic")
         .needs(key);
+    return key;
 }
 
 /// Declares the flags that determine how the records become appends. Returns --atomic.
-Flag add_batching_flags(Command& command, AppendFlags& options) {
+Flag add_batching_flags(Command& command, AppendFlags& options, Flag topic, Flag key) {
     const Flag atomic = command.add_flag(
         "--atomic", options.atomic,
         "append the entire input or nothing; with --format jsonl, the lines may have different topics, and a line "
-        "with only topic and expect_position or topic_id is a condition");
+        "with only topic and expect_position, topic_id, or key and expect_key_lsn is a condition");
+    Flag expect_key_lsn = command.add_number(
+        "--expect-key-lsn LSN", options.expect_key_lsn,
+        "append the entire input only if this is the LSN of the newest record of --key, or 0 and the key "
+        "has no value (otherwise exit code 7); prints LSNs");
+    expect_key_lsn.needs(topic).needs(key);
+    const Flag id = command.add_string("--id ID", options.id,
+                                       "append the entire input at most once; a repeated ID prints the first result, "
+                                       "or gives exit code 7 if the records differ");
 
     command
         .add_number("--batch N", options.batch,
                     "maximum number of records per batch; default: all records from a single read")
-        .excludes(atomic);
+        .excludes(atomic)
+        .excludes(expect_key_lsn)
+        .excludes(id);
     command.add_duration("--linger DUR", options.linger, "how long a batch waits for more records; default 0")
-        .excludes(atomic);
+        .excludes(atomic)
+        .excludes(expect_key_lsn)
+        .excludes(id);
     command
         .add_number("--in-flight N", options.in_flight, "maximum number of unacknowledged batches; default 1024",
                     {1, 65536})
-        .excludes(atomic);
+        .excludes(atomic)
+        .excludes(expect_key_lsn)
+        .excludes(id);
     return atomic;
 }
 
@@ -487,8 +508,8 @@ void add_append(Command& raftctl) {
     Flag topic = add_topic_flag(command, options.topic,
                                 "append to this topic and print positions instead of LSNs; creates a missing topic");
     command.add_string("--file F", options.files, "read records from this file");
-    add_format_flags(command, options);
-    const Flag atomic = add_batching_flags(command, options);
+    const Flag key = add_format_flags(command, options);
+    const Flag atomic = add_batching_flags(command, options, topic, key);
 
     command.add_string("--producer NAME", options.producer,
                        "producer name; a newer process with the same name fences this one. With --file, a name that "

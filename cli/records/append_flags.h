@@ -27,6 +27,8 @@ struct AppendFlags {
     TopicId topic_id = kNoTopic;              // --topic-id
     bool ignore_topics = false;               // --ignore-topics
     Position expect_position{};               // --expect-position: required position of the first record
+    std::optional<Lsn> expect_key_lsn;        // --expect-key-lsn: required version of --key
+    std::string id;                           // --id
     bool atomic = false;                      // --atomic
     std::vector<std::string> expect;          // --expect TOPIC=POSITION
     std::string resolve;                      // --resolve PRODUCER:SEQUENCE
@@ -35,6 +37,8 @@ struct AppendFlags {
     std::vector<std::string> headers;         // --header
     bool tombstone = false;                   // --tombstone
 
+    /// Returns true if the entire input becomes one append, as with --atomic.
+    bool is_one_append() const { return atomic || expect_key_lsn || !id.empty(); }
     InputFormat format() const { return named_format.value_or(InputFormat{}); }
     InputMetadata metadata() const { return {null_if_empty(key), key_separator, headers, tombstone}; }
     /// Returns the files to read, where "-" is standard input. There are none if the records are arguments.

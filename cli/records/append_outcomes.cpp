@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "cli/framework/report.h"
 #include "cli/records/topic_scope.h"
 
@@ -100,6 +101,10 @@ void AppendOutcomes::on_failed(const AppendResult& result) {
     const bool is_worse = result.outcome == Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
     if (!failure_ || is_worse) failure_ = result.error;
 
+    if (result.refused_key && result.refused_topic && is_utf8(*result.refused_key))
+        failure_->hint =
+            fmt::format("raftctl tail{} --key={}", topic_flag(*result.refused_topic), shell_quote(*result.refused_key));
+
     // Any topic of an atomic append may have the failed condition, so the message always names it.
     if (atomic_ == nullptr || !result.next_position) return;
     const std::string name = result.refused_topic.value_or("");
@@ -119,10 +124,12 @@ void AppendOutcomes::on_committed(const AppendResult& result) {
     committed_ += result.count;
     ++batches_;
     producer_ = result.id ? result.id->producer : 0;
+    is_repeated_ = result.is_repeated;
 
-    // Text output has one line for each record: its LSN or position, or `?` if that is unknown.
+    // Text output has one line for each record: its LSN or position, or `?` if that is unknown. The next key condition
+    // needs the LSN.
     if (context_.output != Output::text) return;
-    const Position first = scope_.position_of(lsn, position);
+    const Position first = has_key_conditions() ? as_position(lsn) : scope_.position_of(lsn, position);
     for (uint64_t i = 0; i < result.count; ++i)
         output_ += (first != Position{} ? std::to_string(raw(first + i)) : std::string("?")) + "\n";
 }
@@ -141,6 +148,8 @@ std::string AppendOutcomes::result_to_json_line(const client::AppendReceipt& res
     if (options_.atomic) line.add("topics", topics_to_json(atomic_topics_));
     if (result.producer != 0)
         line.add("producer", result.producer).add("sequence", result.sequence).add("repeated", result.is_duplicate);
+    else if (!options_.id.empty())
+        line.add("repeated", result.is_repeated_id);
     return line.to_line();
 }
 
@@ -163,6 +172,7 @@ void AppendOutcomes::on_input_error(Error failure, uint64_t record_number) {
 
 std::string AppendOutcomes::describe_committed() const {
     if (committed_ == 0) return "nothing was appended";
+    if (is_repeated_) return "these records were already appended with this ID";
     std::string text = std::to_string(committed_) + (committed_ == 1 ? " record was" : " records were") + " appended";
     return last_number() == Position{} ? text : fmt::format("{}, ending at {} {}", text, scope_.unit(), last_number());
 }
@@ -192,7 +202,8 @@ ExitCode AppendOutcomes::finish() {
     if (input_error_) return fail_input();
 
     if (context_.output == Output::json) print_summary_json();
-    if (committed_ >= kSummaryRecordsMin && is_progress_enabled(context_)) print_note(context_, describe_committed());
+    if (is_repeated_ || (committed_ >= kSummaryRecordsMin && is_progress_enabled(context_)))
+        print_note(context_, describe_committed());
     ExitCode exit = finish_output(ExitCode::success);
     // A failure to print the results does not undo the appends, and the user must not repeat them.
     if (exit != ExitCode::success) print_note(context_, "despite this error, " + describe_committed());
@@ -211,11 +222,13 @@ ExitCode AppendOutcomes::fail_unknown() {
     failure.message =
         is_interrupted() ? "interrupted: " + failure.message : failure.message + " (" + failure_->message + ")";
 
-    // Suggest the most reliable way to learn the outcome: resuming a named producer, else looking up the batches,
-    // else reading the log.
+    // Suggest the most reliable way to learn the outcome: repeating an ID or resuming a named producer, else looking up
+    // the batches, else reading the log.
     std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_number() + 1));
     failure.hint = fmt::format("raftctl tail{} {}", topic_flag(scope_), from);
-    if (const std::optional<std::string> command = named_producer_.resume_command()) {
+    if (!options_.id.empty()) {
+        failure.hint = command_line(context_);
+    } else if (const std::optional<std::string> command = named_producer_.resume_command()) {
         failure.hint = *command;  // resumes after the committed records
     } else if (first != 0) {
         // The last epoch also resolves the batches of earlier ones, because those are committed.
@@ -245,7 +258,8 @@ ExitCode AppendOutcomes::fail_input() {
 }
 
 void AppendOutcomes::print_resume_hint() {
-    const bool is_unconditional = !options_.atomic && (committed_ != 0 || !options_.expected());  // for the rest
+    const bool is_unconditional =
+        !options_.is_one_append() && (committed_ != 0 || !options_.expected());  // for the rest
     if (const std::optional<std::string> command = named_producer_.resume_command())
         print_hint(context_, *command);
     else if (options_.has_plain_lines() && options_.files.size() == 1 && is_unconditional)
@@ -265,6 +279,7 @@ void AppendOutcomes::print_summary_json() {
             .add("first_position", null_if_empty(first_position_))
             .add("last_position", null_if_empty(last_position_));
     if (options_.atomic) document.add("topics", topics_to_json(atomic_topics_));
+    if (!options_.id.empty()) document.add("repeated", is_repeated_);
     if (is_interrupted()) document.add("interrupted", true);
     if (producer_ != 0) document.add("producer", producer_);
     output_failed_ |= !print_json(document);

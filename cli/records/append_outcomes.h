@@ -48,6 +48,7 @@ private:
     void on_failed(const AppendResult& result);
     void on_committed(const AppendResult& result);
     std::string result_to_json_line(const client::AppendReceipt& result) const;
+    bool has_key_conditions() const { return atomic_ != nullptr && atomic_->has_key_conditions(); }
     std::string describe_committed() const;
     Position last_number() const { return scope_.position_of(last_, last_position_); }
     ExitCode fail_unknown();
@@ -64,6 +65,7 @@ private:
     const AtomicInput* atomic_ = nullptr;
     std::vector<Scope> atomic_topics_;
     std::string output_;
+    bool is_repeated_ = false;    // an earlier append had the same --id
     bool output_failed_ = false;  // cannot print LSNs; appending continues anyway
     Instant last_progress_at_ = admin_.now();
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;

@@ -31,6 +31,7 @@ Result<ExpectedPosition> parse_expected_position(const std::string& text) {
 }
 
 Result<void> AtomicInput::add(const DecodedRecord& line) {
+    if (line.expected_key_lsn) TRY_VOID(add_key_condition(line));
     if (line.is_condition()) return add_condition({line.topic, line.topic_id}, line.expected_position);
 
     // The exact limit depends on the number of topics, so prepare() checks it. This check bounds the memory.
@@ -49,6 +50,18 @@ Result<void> AtomicInput::add(const DecodedRecord& line) {
     }
     series_.back().end = records_.size();
     return check_counts();
+}
+
+Result<void> AtomicInput::add_key_condition(const DecodedRecord& line) {
+    // The part keeps the name as it is written, because a key needs `NAME@0` in a partitioned topic.
+    client::EncodedBatch& part = key_conditions_.emplace_back();
+    part.topic = line.topic;
+    part.key_conditions = {{std::string(line.key), *line.expected_key_lsn}};
+    topics_[Scope(line.topic).name()].needs_record |= *line.expected_key_lsn != Lsn{};
+
+    if (key_conditions_.size() <= kAtomicConditionsMax) return {};
+    return error(Errc::bad_input, Reason::too_large,
+                 fmt::format("an atomic append can have only {} conditions", kAtomicConditionsMax));
 }
 
 /// Keeps endless input from exhausting the memory. encode() checks the exact limits.
@@ -100,6 +113,7 @@ Result<client::EncodedBatch> AtomicInput::encode() const {
             rest = rest.subspan(sizes.data + sizes.metadata);
         }
     std::vector<client::EncodedBatch> parts = encoder.finish();
+    parts.insert(parts.end(), key_conditions_.begin(), key_conditions_.end());
 
     for (const auto& [name, topic] : topics_) {
         client::EncodedBatch& condition = parts.emplace_back();
@@ -109,7 +123,7 @@ Result<client::EncodedBatch> AtomicInput::encode() const {
         condition.expected_position = topic.expected;
     }
 
-    TRY(batch, client::EncodedBatch::join(std::move(parts), expected_lsn_));
+    TRY(batch, client::EncodedBatch::join(std::move(parts), expected_lsn_, id_));
     if (batch.is_atomic) TRY_VOID(client::check_atomic_size(batch, limits_.record_bytes_max, limits_.batch_bytes_max));
     return batch;
 }
@@ -122,7 +136,8 @@ Result<client::EncodedBatch> AtomicInput::resolve_topics(Client& client, TopicId
     std::deque<std::string> creatable, required;
     for (const auto& [name, topic] : topics_) {
         // A new topic starts at position 1 and gets a new ID, so it cannot meet a condition that expects anything else.
-        const bool may_create = topic.is_written && topic.id == kNoTopic && topic.expected <= Position{1};
+        const bool fits_new_topic = topic.id == kNoTopic && topic.expected <= Position{1} && !topic.needs_record;
+        const bool may_create = topic.is_written && fits_new_topic;
         (may_create ? creatable : required).push_back(name);
     }
 

@@ -1,4 +1,4 @@
-// Collects the input of `raftctl append --atomic`, which becomes one append.
+// Collects the input of `raftctl append` with --atomic, --id or --expect-key-lsn, which becomes one append.
 //
 // Nothing is sent or created before the input is complete and valid. Like the rest of the command, the append uses the
 // IDs that its topics have when it looks them up, so it never continues in a newer topic of the same name.
@@ -23,8 +23,9 @@ Result<ExpectedPosition> parse_expected_position(const std::string& text);
 /// The records and conditions of one atomic append.
 class AtomicInput {
 public:
-    /// `expected_lsn` is the LSN that the first record must get, or 0 for any.
-    AtomicInput(const client::Limits& limits, Lsn expected_lsn) : limits_(limits), expected_lsn_(expected_lsn) {}
+    /// `expected_lsn` is the LSN that the first record must get, or 0 for any. `id` is that of the append, if any.
+    AtomicInput(const client::Limits& limits, Lsn expected_lsn, std::optional<std::string> id = {})
+        : limits_(limits), expected_lsn_(expected_lsn), id_(std::move(id)) {}
 
     /// Adds a copy of a record or a condition. Fails with `bad_input` if the input cannot fit into one append anymore,
     /// or if it contradicts an earlier condition.
@@ -33,8 +34,9 @@ public:
     Result<void> add_condition(const Scope& topic, Position position);
     /// Keeps the append from using a newer topic than `topic`, unless the input has given that name an ID.
     void pin(const Scope& topic);
-    /// Returns true if there is neither a record nor a condition.
-    bool empty() const { return records_.empty() && topics_.empty() && expected_lsn_ == Lsn{}; }
+    /// Returns true if there is no record, no condition and no ID.
+    bool empty() const { return records_.empty() && topics_.empty() && expected_lsn_ == Lsn{} && !id_; }
+    bool has_key_conditions() const { return !key_conditions_.empty(); }
     /// Returns the expected position of the topic `name`, or 0 if it has none.
     Position expected_position(const std::string& name) const;
 
@@ -49,6 +51,7 @@ private:
         TopicId id = kNoTopic;  // from a condition or a lookup
         Position expected{};
         bool is_written = false;
+        bool needs_record = false;  // a key condition expects a version other than 0
     };
 
     // A million empty records fit into one append, so a record must take little memory.
@@ -61,12 +64,15 @@ private:
         size_t end = 0;
     };
 
+    Result<void> add_key_condition(const DecodedRecord& line);
     Result<void> check_counts() const;
     Result<client::EncodedBatch> encode() const;
 
     client::Limits limits_;
     Lsn expected_lsn_;
-    std::string contents_;  // the data and the metadata of each record in turn
+    std::optional<std::string> id_;
+    std::vector<client::EncodedBatch> key_conditions_;  // as parts for EncodedBatch::join()
+    std::string contents_;                              // the data and the metadata of each record in turn
     std::vector<RecordSizes> records_;
     std::vector<Series> series_;
     std::map<std::string, Topic, std::less<>> topics_;

@@ -112,7 +112,7 @@ Result<void> validate_file(const AppendFlags& options, const std::string& path, 
 
 Result<void> validate_input(const AppendFlags& options, RecordDecoder decoder, Client& client) {
     // An atomic append sends nothing before it has decoded all of its input.
-    if (options.atomic) return {};
+    if (options.is_one_append()) return {};
 
     for (const std::string& record : options.records) decoder.add_argument(as_bytes(record));
     if (const Result<void> valid = decoder.check(); !valid) return with_prefix("nothing was appended: ", valid.error());

@@ -58,7 +58,7 @@ Result<void> NamedProducer::resume(const ProducerInfo& info, const Scope& topic)
     }
 
     // An atomic append is compared as a whole, once the input is complete.
-    if (options_.atomic) {
+    if (options_.is_one_append()) {
         resumed_records_ = info.records;
         resumed_batches_ = std::move(batches);
         return {};

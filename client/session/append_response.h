@@ -81,11 +81,11 @@ constexpr AppendCodeInfo classify_append_code(proto::AppendCode code) {
         case Code::expired: return {refused, always, Errc::conflict, Refusal::expired, true};
         case Code::out_of_order: return {refused, always, Errc::conflict, Refusal::out_of_order, true};
         case Code::sequence_reused: return {refused, always, Errc::conflict, Refusal::sequence_reused, true};
-        case Code::key_changed:
-        case Code::repeated_id:
-        case Code::id_reused:
-        case Code::indexing:
-        case Code::topic_compacted:
+        case Code::key_changed: return {refused, always, Errc::conflict, Refusal::key_changed};
+        case Code::repeated_id: return {committed, always};
+        case Code::id_reused: return {refused, always, Errc::conflict, Refusal::id_reused};
+        case Code::indexing: return {refused, always, Errc::unavailable, Refusal::indexing};
+        case Code::topic_compacted: return {refused, always, Errc::conflict, Refusal::topic_compacted};
         case Code::unknown: break;
     }
     return {unknown, never};

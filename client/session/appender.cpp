@@ -37,17 +37,29 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
     }
 }
 
+/// Adds what the refusal `item` of `batch` states to `receipt`, and returns the error.
+std::shared_ptr<const Error> record_refusal(const proto::AppendResponseItem& item, const EncodedBatch& batch,
+                                            AppendReceipt& receipt) {
+    receipt.refusal = classify_append_code(item.code).refusal;
+    if (item.code == AppendCode::condition_failed) receipt.next_position = Position{item.lsn_first};
+    std::optional<Error> specific = explain_refusal(batch, item, receipt);
+    return specific ? std::make_shared<const Error>(std::move(*specific)) : make_refusal_error(item, batch);
+}
+
 /// Names the topic of an ordinary batch if it has caused the refusal in `receipt`. The caller may have asked for an
 /// atomic append, and should not need to know that EncodedBatch::join() has made it an ordinary one.
 void report_refused_topic(const EncodedBatch& batch, AppendReceipt& receipt) {
-    const bool has_failed_condition = receipt.refusal == Refusal::condition && receipt.has_topic_condition;
+    const bool has_failed_condition = receipt.refusal == Refusal::key_changed ||
+                                      (receipt.refusal == Refusal::condition && receipt.has_topic_condition);
     if (!has_failed_condition && receipt.refusal != Refusal::no_topic) return;
     receipt.topics = {Scope(batch.topic, batch.topic_id)};
     receipt.refused_topic = 0;
 }
 
-/// Returns the reason why no cluster can accept `batch`, or nullptr if the batch is well formed.
-const char* find_problem(const EncodedBatch& batch) {
+/// Returns the reason why a session with `options` cannot send `batch`, or nullptr if the batch is well formed.
+const char* find_problem(const EncodedBatch& batch, const SessionOptions& options) {
+    // A name resumes its input by the number of its records, which would omit those of a repeated ID.
+    if (batch.has_id && !options.producer.empty()) return "an append with an ID cannot use a named producer";
     if (batch.count == 0) return "a batch must have at least one record and be smaller than 4 GiB";
     if (batch.topic.ends_with('*')) return "an append needs the name of one topic, not a pattern";
     if (batch.expected_topic_id != kNoTopic && batch.topic.empty()) return "a topic ID requires a topic";
@@ -120,7 +132,7 @@ uint64_t Appender::submit(EncodedBatch&& batch, Instant now) {
         if (cause->reason == Reason::too_large) pending.result.refusal = Refusal::too_large;
         refuse(pending, cause, now);
         skip_done();
-    } else if (const char* problem = find_problem(pending.batch)) {
+    } else if (const char* problem = find_problem(pending.batch, options_)) {
         refuse(pending, make_shared_error(Errc::bad_input, problem), now);
         skip_done();
     } else if (pending.batch.is_atomic) {
@@ -293,13 +305,16 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
     if (info.ends_run == EndsRun::always || (info.ends_run == EndsRun::if_sequenced && is_sequenced))
         run_.first_refused_ticket = std::min(run_.first_refused_ticket, pending.result.ticket);
 
-    switch (info.is_sequenced_only && !is_sequenced ? AttemptOutcome::unknown : info.outcome) {
+    const bool is_known_id = item.code == AppendCode::repeated_id;
+    const bool is_invalid = (info.is_sequenced_only && !is_sequenced) || (is_known_id && !pending.batch.has_id);
+    switch (is_invalid ? AttemptOutcome::unknown : info.outcome) {
         case AttemptOutcome::committed:
+            if (is_known_id) return finish_without_append(pending, item, now);
             if (item.code == AppendCode::committed || pending.is_in_doubt) return on_committed(pending, item, now);
             // No earlier attempt can be in a log, so the committed batch belongs to another sender.
-            return refuse_permanently(pending, {item.stream, AppendCode::sequence_reused, 0, 0, 0}, now);
+            return finish_without_append(pending, {item.stream, AppendCode::sequence_reused, 0, 0, 0}, now);
         case AttemptOutcome::deferred:
-            if (item.code == AppendCode::refused && !is_sequenced) return refuse_permanently(pending, item, now);
+            if (item.code == AppendCode::refused && !is_sequenced) return finish_without_append(pending, item, now);
             return defer(pending, item, leader, now);
         case AttemptOutcome::refused: return on_refusal(pending, item, now);
         case AttemptOutcome::unknown: break;
@@ -327,11 +342,15 @@ void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& ite
             return back_off(now, {});
         case AppendCode::no_topic:
         case AppendCode::condition_failed:
+        case AppendCode::key_changed:
+        case AppendCode::id_reused:
+        case AppendCode::indexing:
+        case AppendCode::topic_compacted:
             // The later batches of the run were rejected only because of this batch, so they need not wait.
             retry_ = {.redirects = retry_.redirects};
             return item.code == AppendCode::no_topic ? on_no_topic(pending, item, now)
-                                                     : refuse_permanently(pending, item, now);
-        default: return refuse_permanently(pending, item, now);
+                                                     : finish_without_append(pending, item, now);
+        default: return finish_without_append(pending, item, now);
     }
 }
 
@@ -346,7 +365,7 @@ void Appender::on_no_topic(Pending& pending, const proto::AppendResponseItem& it
     topics_.forget(part ? part->name : batch.topic, deleted_topic_);
 
     const bool may_create = part ? part->may_create() : batch.may_create_topic();
-    if (!may_create) return refuse_permanently(pending, item, now);
+    if (!may_create) return finish_without_append(pending, item, now);
     pending.is_in_doubt = false;
     stall(pending);
 }
@@ -357,6 +376,7 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
     pending.result.term = Term{item.term};
     pending.result.timestamp_ms = item.timestamp_ms;
     pending.result.is_duplicate = item.code != AppendCode::committed;
+    pending.result.is_repeated_id = item.code == AppendCode::repeated_id;
     pool_.record_commit(raw(pending.result.first_lsn));
     finish(pending, Outcome::committed, now);
 
@@ -364,27 +384,33 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
     retry_ = {.until = retry_.until};
 }
 
-/// Handles a rejection that retrying cannot fix. The next batch reuses the sequence number. If an earlier
-/// attempt could still commit this batch under that number, the producer is reopened first.
-void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
-    auto cause = make_refusal_error(item, pending.batch);
-    uint64_t sequence = pending.sequence();
-    pending.result.refusal = classify_append_code(item.code).refusal;
-    if (item.code == AppendCode::condition_failed) pending.result.next_position = Position{item.lsn_first};
-    if (std::optional<Error> specific = explain_atomic_refusal(pending.batch, item, pending.result))
-        cause = std::make_shared<const Error>(std::move(*specific));
-    if (sequence == 0) return refuse(pending, std::move(cause), now);
+/// Handles a rejection that retrying cannot fix, or a known ID. The next batch reuses the sequence number. If an
+/// earlier attempt could still commit this batch under that number, the producer is reopened first. A batch with a
+/// known ID is then sent again.
+void Appender::finish_without_append(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
+    const bool is_known_id = item.code == AppendCode::repeated_id;
+    auto cause = is_known_id ? nullptr : record_refusal(item, pending.batch, pending.result);
+    const uint64_t sequence = pending.sequence();
 
     // The sequence number is free for the next batch only if no earlier attempt of this batch can be committed. That is
     // certain if other data has taken the number. Otherwise reopening the producer settles the doubt.
     bool is_reused = item.code == AppendCode::sequence_reused;
-    if (!is_reused && (pending.is_in_doubt || producer_.is_in_doubt(sequence))) {
+    if (sequence != 0 && !is_reused && (pending.is_in_doubt || producer_.is_in_doubt(sequence))) {
         pending.deferred_error = std::move(cause);
         producer_.require_reopen();
         return stall(pending);
     }
 
-    refuse(pending, std::move(cause), now);
+    if (is_known_id) {
+        // The number will identify another batch.
+        pending.result.sequence = 0;
+        pending.result.producer = 0;
+        on_committed(pending, item, now);
+    } else {
+        refuse(pending, std::move(cause), now);
+    }
+
+    if (sequence == 0) return;
     if (is_reused) producer_.require_reopen();
     uint64_t& renumber_from = drain().renumber_from;
     if (renumber_from == 0 || sequence < renumber_from) renumber_from = sequence;
@@ -441,10 +467,11 @@ void Appender::rewind(Instant now) {
     // A batch without a sequence number must not be resent once a later one may be in the log, because the batches
     // would be committed out of order.
     size_t rewind_limit = 0;  // just past the last unsequenced batch that may be in the log
-    for (size_t i = 0; i < next_unsent_; ++i)
-        if (window_[i].state == State::done && window_[i].sequence() == 0 &&
-            window_[i].result.outcome != Outcome::refused)
-            rewind_limit = i + 1;
+    for (size_t i = 0; i < next_unsent_; ++i) {
+        const AppendReceipt& result = window_[i].result;
+        const bool may_be_appended = result.outcome != Outcome::refused && !result.is_repeated_id;
+        if (window_[i].state == State::done && result.sequence == 0 && may_be_appended) rewind_limit = i + 1;
+    }
 
     for (size_t i = 0; i < next_unsent_; ++i) {
         if (window_[i].state != State::deferred) continue;
@@ -693,7 +720,7 @@ bool Appender::check_topic(Pending& pending, Instant now) {
 bool Appender::can_combine(const Pending& pending, const EncodedBatch& first) const {
     const EncodedBatch& batch = pending.batch;
     const TopicId topic = pending.lookup ? pending.lookup->id : batch.topic_id;
-    if (topic != first.topic_id || batch.topic != first.topic) return false;
+    if (topic != first.topic_id || batch.topic != first.topic || batch.is_checked()) return false;
     if (batch.is_atomic || batch.has_metadata != first.has_metadata || batch.has_producer_times) return false;
     return pending.state == State::queued && !pending.was_sent && !batch.is_conditional() && !batch.series &&
            batch.record_bytes_max <= pool_.lowest_limits().record_bytes_max;

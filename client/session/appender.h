@@ -10,7 +10,8 @@
 //
 // Automatic batching (docs/internals/design.md#batching): just before a batch is first sent, it absorbs
 // the batches that wait after it. The absorbed batches keep their slots in the window, and receive their share of
-// the result when the caller collects it. An atomic append counts as one batch, and is never combined.
+// the result when the caller collects it. An atomic append counts as one batch. It is never combined, and neither is a
+// batch with a condition or an ID.
 #pragma once
 
 #include <deque>
@@ -165,7 +166,7 @@ private:
     void on_refusal(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void on_no_topic(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now);
-    void refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now);
+    void finish_without_append(Pending& pending, const proto::AppendResponseItem& item, Instant now);
     void defer(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
     Drain& drain();
     void stall(Pending& pending);

@@ -2,6 +2,7 @@
 
 #include "base/atomic_append.h"
 #include "client/session/append_response.h"
+#include "client/session/checked_appends.h"
 
 namespace raftd::client {
 
@@ -54,13 +55,16 @@ std::shared_ptr<const Error> AtomicLookups::finish(EncodedBatch& batch, AppendRe
 }
 
 std::optional<uint32_t> find_refused_topic(const EncodedBatch& batch, const proto::AppendResponseItem& item) {
+    if (const std::optional<RefusedKey> key = find_refused_key(batch, item); key && batch.is_atomic) return key->topic;
     for (uint32_t index = 0; index < batch.topics.size(); ++index)
         if (std::ranges::count(batch.topics[index].drafts, item.term) != 0) return index;
     return std::nullopt;
 }
 
-std::optional<Error> explain_atomic_refusal(const EncodedBatch& batch, const proto::AppendResponseItem& item,
-                                            AppendReceipt& receipt) {
+std::optional<Error> explain_refusal(const EncodedBatch& batch, const proto::AppendResponseItem& item,
+                                     AppendReceipt& receipt) {
+    receipt.refused_topic = find_refused_topic(batch, item);
+    if (std::optional<Error> cause = explain_checked_refusal(batch, item, receipt)) return cause;
     if (!batch.is_atomic) return std::nullopt;
 
     if (item.code == AppendCode::needs_feature) {
@@ -71,7 +75,6 @@ std::optional<Error> explain_atomic_refusal(const EncodedBatch& batch, const pro
                      "raftctl feature raise");
     }
 
-    receipt.refused_topic = find_refused_topic(batch, item);
     if (!receipt.refused_topic) return std::nullopt;
 
     const AtomicTopic& topic = batch.topics[*receipt.refused_topic];

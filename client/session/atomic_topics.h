@@ -38,10 +38,10 @@ private:
 /// Returns the index in EncodedBatch::topics of the topic that the refusal `item` names, if there is one.
 std::optional<uint32_t> find_refused_topic(const EncodedBatch& batch, const proto::AppendResponseItem& item);
 
-/// Adds to `receipt` what the refusal `item` means for an atomic append, and returns the error. Returns std::nullopt
-/// if `batch` is not atomic, or if the error for an ordinary batch applies.
-std::optional<Error> explain_atomic_refusal(const EncodedBatch& batch, const proto::AppendResponseItem& item,
-                                            AppendReceipt& receipt);
+/// Adds to `receipt` what the refusal `item` means for an append that is atomic or has key conditions or an ID, and
+/// returns the error. Returns std::nullopt if the error for a plain batch applies.
+std::optional<Error> explain_refusal(const EncodedBatch& batch, const proto::AppendResponseItem& item,
+                                     AppendReceipt& receipt);
 
 /// Adds the topics of the atomic append `batch` to `receipt`, which must have its outcome.
 void report_atomic_topics(const EncodedBatch& batch, AppendReceipt& receipt);

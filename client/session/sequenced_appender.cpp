@@ -116,6 +116,7 @@ void SequencedAppender::on_result(Channel& channel, const proto::AppendResponseI
     switch (info.outcome) {
         case AttemptOutcome::committed:
             if (item.code != AppendCode::committed) result.is_duplicate = !pending.is_in_doubt;
+            result.is_repeated_id = item.code == AppendCode::repeated_id;
             result.first_lsn = Lsn{item.code == AppendCode::repeated_forgotten ? 0 : item.lsn_first};
             result.first_position = position;
             result.term = Term{item.term};
@@ -145,10 +146,12 @@ void SequencedAppender::on_result(Channel& channel, const proto::AppendResponseI
         if (!is_final) return defer(pending, "the preceding batch was not committed", now);
     }
 
-    // No earlier attempt can be committed if the sequence number belongs to other bytes or the topic is gone.
-    if (item.code == AppendCode::sequence_reused || item.code == AppendCode::no_topic) pending.is_in_doubt = false;
+    // No earlier attempt can be committed if the sequence number or the ID belongs to other bytes. A deleted topic
+    // proves the same only with a producer, whose duplicates the leader recognizes before it looks for the topic.
+    const bool is_reused = item.code == AppendCode::sequence_reused || item.code == AppendCode::id_reused;
+    if (is_reused || (item.code == AppendCode::no_topic && pending.id.producer != 0)) pending.is_in_doubt = false;
     result.refusal = info.refusal;
-    const std::optional<Error> specific = explain_atomic_refusal(pending.batch, item, result);
+    const std::optional<Error> specific = explain_refusal(pending.batch, item, result);
     refuse(it, specific.value_or(error(info.errc, describe_response(item, pending.id.producer, pending.batch))));
 }
 

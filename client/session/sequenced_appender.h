@@ -16,6 +16,7 @@ namespace raftd::client {
 enum class Traffic : uint8_t { bulk, small };
 
 /// Resends each batch until its outcome is known or the timeout expires. A batch is committed at most once.
+/// A batch with an append ID (EncodedBatch::has_id) needs no producer, and then has an empty BatchId.
 /// Never opens a producer and therefore never fences one. Single-threaded and sans-I/O.
 class SequencedAppender {
 public:

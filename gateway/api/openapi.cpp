@@ -30,7 +30,7 @@ const std::map<int, std::string_view> kErrorDescriptions{
     {415, "The body's encoding or type is not supported."},
     {416, "The LSN or position is beyond the end of the log or topic."},
     {421, "The Host header is not allowed."},
-    {422, "Only the first `committed` records of the body were appended."},
+    {422, "Only the first `committed` records of the body were appended, or the ID was used for other records."},
     {424, "The request may have taken effect, and repeating it is not safe."},
     {429, "The gateway or the cluster is busy. The request had no effect."},
     {431, "The request headers are too large."},

@@ -35,7 +35,7 @@ const ObjectSchema kAppendResultSchema{
      {"last_position", kInteger, "", "The last record's position.", kOptionalNullable},
      {"topics", kObjects, "", "The topics of an atomic append that involves several. A retry lists only written ones.",
       kOptional, &kAppendedTopicSchema},
-     {"repeated", kBoolean, "", "True if an earlier request committed this sequence number.", kOptional},
+     {"repeated", kBoolean, "", "True if an earlier request committed this ID or sequence number.", kOptional},
      {"batches", kInteger, "", "The number of batches, if the body was split.", kOptional},
      {"interleaved", kBoolean, "", "True if other records were committed between the batches.", kOptional}}};
 
@@ -505,6 +505,9 @@ const ObjectSchema kErrorDetailsSchema{
      {"first_position", kInteger, "", "The topic's oldest available position.", kOptional},
      {"last_position", kInteger, "", "The topic's newest position.", kOptional},
      {"next_position", kInteger, "", "The position that the topic's next record will be assigned.", kOptional},
+     {"key", kString, "", "The key whose condition is false, as text.", kOptional},
+     {"key_base64", kString, "", "That key in Base64, if it is not UTF-8.", kOptional},
+     {"key_lsn", kInteger, "", "The LSN of that key's newest record, or 0 if the key has no value.", kOptional},
      {"topic", kString, "", "The topic because of which an append has failed.", kOptional},
      {"accepted_loss", kInteger, "", "The value with which the read of a pattern can continue.", kOptional},
      {"epoch", kInteger, "", "The producer's current epoch.", kOptional},

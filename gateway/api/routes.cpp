@@ -69,6 +69,9 @@ const std::vector<Route> kRoutes{
        "with `format=jsonl`, disregard the `topic` of each line, to copy records elsewhere"},
       {"expect_position", ParamType::number,
        "append only if the first record would be assigned this position in the topic"},
+      {"expect_key_lsn", ParamType::lsn_or_zero,
+       "append only if this is the LSN of the newest record of `record_key` in the topic; 0 if it has no value"},
+      {"id", ParamType::opaque, "makes [retries](#retrying-with-an-id) safe, like the header `Idempotency-Key`"},
       {"atomic", ParamType::flag, "commit all records or none, even in [several topics](#atomic-appends)"},
       kProducer,
       kKey,
@@ -636,6 +639,9 @@ std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
     if (parsed.flag("ignore_topics") && parsed.text("format") != "jsonl")
         return bad_request("`ignore_topics` requires format=jsonl");
     if (parsed.flag("tombstone") && !parsed.has("record_key")) return bad_request("`tombstone` requires `record_key`");
+    if (parsed.has("expect_key_lsn") && !(parsed.has("record_key") && parsed.has("topic")))
+        return bad_request("`expect_key_lsn` requires `topic` and `record_key`",
+                           R"(with format=jsonl and `atomic`, send a line with "topic", "key" and "expect_key_lsn")");
 
     if (parsed.route->operation != Operation::set_rule) return std::nullopt;
     if (parsed.flag("compact")) return std::nullopt;

@@ -3,6 +3,7 @@
 #include <set>
 
 #include "base/check.h"
+#include "base/checksum.h"
 #include "base/format.h"
 
 namespace raftd::gateway {
@@ -21,14 +22,28 @@ client::SessionOptions without_byte_limit(client::SessionOptions options) {
     return options;
 }
 
-/// Returns the topic whose position `batch` expects, kNoTopic if it expects an LSN, or std::nullopt if it has no
-/// condition. For an atomic append, returns the topic of the first condition.
-std::optional<TopicId> find_subject(const client::EncodedBatch& batch) {
-    for (const client::AtomicTopic& topic : batch.topics)
-        if (topic.expected_position != Position{}) return topic.id;
-    if (!batch.is_conditional()) return std::nullopt;
-    return batch.condition_scope().id();
+using Subject = std::pair<TopicId, uint64_t>;  // see AppendQueue::conditions_
+
+/// Keys with the same hash only take turns. The hash is never 0, which stands for the position.
+Subject subject_of_key(TopicId topic, const client::KeyVersion& condition) {
+    return {topic, checksum(as_bytes(condition.key)) | 1};
 }
+
+/// Returns the subject of the first condition of `batch`, or std::nullopt if it has no condition.
+std::optional<Subject> find_subject(const client::EncodedBatch& batch) {
+    for (const client::AtomicTopic& topic : batch.topics) {
+        if (topic.expected_position != Position{}) return Subject{topic.id, 0};
+        if (!topic.key_conditions.empty()) return subject_of_key(topic.id, topic.key_conditions.front());
+    }
+    if (batch.is_conditional()) return Subject{batch.condition_scope().id(), 0};
+    if (batch.key_conditions.empty()) return std::nullopt;
+    return subject_of_key(batch.topic_id, batch.key_conditions.front());
+}
+
+/// Returns true if `batch` neither decides nor is decided by other conditional batches. The outcome of an atomic append
+/// may concern any of its topics, and a deleted topic, a low feature level or a key may take precedence over a
+/// position.
+bool is_independent(const client::EncodedBatch& batch) { return batch.is_atomic || batch.is_checked(); }
 
 }  // namespace
 
@@ -115,12 +130,15 @@ uint64_t AppendQueue::submit(client::EncodedBatch batch,
     const uint64_t ticket = ++last_ticket_;
     const Traffic traffic = add_undecided(ticket, batch.frame.size(), origin);
     Shares::Claim backlog(backlog_, {.name = origin.caller});
-    if (!batch_id) backlog.set(batch.frame.size());
+    // An ID makes a batch as safe to resend as a sequence number does, and in that lane no refusal stalls other
+    // batches.
+    const bool is_sequenced = batch_id || batch.has_id;
+    if (!is_sequenced) backlog.set(batch.frame.size());
 
     QueuedBatch queued{ticket, std::move(batch), batch_id.value_or(client::SequencedAppender::BatchId{}),
                        clock_.now() + options_.timeout, std::move(backlog)};
 
-    if (batch_id)
+    if (is_sequenced)
         sequenced_.queue.push_back(std::move(queued));
     else if (find_subject(queued.batch))
         insert_fairly(conditional_.queue, std::move(queued));
@@ -189,14 +207,14 @@ void AppendQueue::send_plain(Lane& lane, uint64_t window_bytes) {
 }
 
 /// Sends one conditional batch at a time for each topic, and one with an expected LSN. The outcome of such a batch
-/// reveals the next position or LSN, which decides most of the batches that wait for it. An atomic append
-/// takes turns in the same way, because every failed condition stalls all other batches of the session.
+/// reveals the next position or LSN, which decides most of the batches that wait for it. Atomic appends and the appends
+/// for one key take turns in the same way, because every failed condition stalls all other batches of the session.
 void AppendQueue::send_conditional() {
     if (conditional_.retired) return;
     for (auto next = conditional_.queue.begin(); next != conditional_.queue.end();) {
         const auto queued = next++;
-        const TopicId subject = *find_subject(queued->batch);
-        const ConditionInFlight in_flight{queued->ticket, last_ticket_, queued->batch.is_atomic};
+        const Subject subject = *find_subject(queued->batch);
+        const ConditionInFlight in_flight{queued->ticket, last_ticket_, is_independent(queued->batch)};
         if (conditions_.contains(subject)) continue;
         if (!send(conditional_, queued, std::min(kConditionalBytesMax, window_bytes_))) return;
         conditions_.emplace(subject, in_flight);
@@ -223,13 +241,15 @@ bool AppendQueue::send_sequenced(Queue::iterator queued) {
     return true;
 }
 
-/// Sends the sequenced batches that fit. A batch that has to wait delays only later batches of its producer.
+/// Sends the sequenced batches that fit. A batch that has to wait delays only later batches of its producer. Without a
+/// producer, it delays the later batches with an ID of its caller.
 void AppendQueue::send_sequenced() {
-    std::set<uint64_t> blocked_producers;
+    std::set<std::pair<uint64_t, std::string>> blocked;
     for (auto next = sequenced_.queue.begin(); next != sequenced_.queue.end();) {
         const auto queued = next++;
         const uint64_t producer = queued->batch_id.producer;
-        if (!blocked_producers.contains(producer) && !send_sequenced(queued)) blocked_producers.insert(producer);
+        std::pair writer(producer, producer == 0 ? queued->caller().name : std::string());
+        if (!blocked.contains(writer) && !send_sequenced(queued)) blocked.insert(std::move(writer));
     }
 }
 
@@ -264,15 +284,13 @@ void AppendQueue::expire(Queue& queue, Instant now) {
 void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::AppendReceipt& result) {
     // The receipt names the subject only if that is the topic of an ordinary batch.
     const auto has_ticket = [&](const auto& entry) { return entry.second.ticket == ticket; };
-    auto in_flight = conditions_.find(result.topic);
+    auto in_flight = conditions_.find({result.topic, 0});
     if (in_flight == conditions_.end() || !has_ticket(*in_flight))
         in_flight = std::ranges::find_if(conditions_, has_ticket);
-    const auto [subject, decided] = *in_flight;
+    const TopicId subject = in_flight->first.first;
+    const ConditionInFlight decided = in_flight->second;
     conditions_.erase(in_flight);
-
-    // An atomic append neither decides nor is decided. Its outcome may concern any of its topics, and a deleted topic
-    // or a low feature level takes precedence over its conditions.
-    if (decided.is_atomic) return;
+    if (decided.is_independent) return;
 
     // A commit or a failed condition reveals the next position or LSN. Any other outcome reveals nothing.
     const Scope scope(subject);
@@ -285,7 +303,7 @@ void AppendQueue::refuse_failed_conditions(uint64_t ticket, const client::Append
     Queue& queue = conditional_.queue;
     for (auto next = queue.begin(); next != queue.end();) {
         const auto queued = next++;
-        if (queued->batch.is_atomic) continue;
+        if (is_independent(queued->batch)) continue;
         if (queued->ticket > decided.last_ticket || queued->batch.condition_scope().id() != subject) continue;
         const Position expected = queued->batch.expected();
         // After a commit, later numbers are left to the leader, because a caller may have pipelined its appends.

@@ -1,6 +1,6 @@
 // Queues and sends the batches of all append requests, and stores each outcome until its request collects it.
 //
-// A sequenced batch has a producer and a sequence number from the HTTP caller. Any other batch goes through a
+// A sequenced batch has a sequence number or an append ID from the HTTP caller. Any other batch goes through a
 // client session, which assigns the sequence number and combines small batches. A session that reports an unknown
 // outcome is retired, so that later batches do not displace the result that the caller may resolve. A failed condition
 // stalls a session for a round trip, so conditional batches have their own session. Batches address topics by
@@ -38,7 +38,7 @@ namespace raftd::gateway {
 ///
 /// Invariants, which check_invariants() verifies after each turn:
 /// - A lane sends nothing while it has a retired session, and keeps that session only while it has batches in flight.
-/// - Each conditional batch in flight has an entry in `conditions_`, so at most one is in flight for each topic.
+/// - Each conditional batch in flight has an entry in `conditions_`, so at most one is in flight for each subject.
 /// - Each sequenced batch in flight is in the appender and holds one of `sequenced_.slots`.
 /// - The sequenced queue is sorted by ticket, and the other queues by rank.
 /// - `backlog_` holds the size of the queued batches that are not sequenced.
@@ -126,7 +126,7 @@ private:
     struct ConditionInFlight {
         uint64_t ticket;
         uint64_t last_ticket;  // the last ticket that was issued before the batch was sent
-        bool is_atomic;
+        bool is_independent;   // see is_independent() in append_queue.cpp
     };
     using Queue = std::list<QueuedBatch>;
     using TicketMap = std::map<uint64_t, uint64_t>;  // maps a sender's ticket to the ticket from submit()
@@ -140,7 +140,7 @@ private:
         LaneSession current;
         std::optional<LaneSession> retired;  // the previous session, which has reported an unknown outcome
     };
-    /// The batches that have their caller's sequence numbers.
+    /// The batches that have their caller's sequence numbers or IDs.
     struct SequencedLane {
         client::SequencedAppender appender;
         Shares small_bytes, large_bytes;  // separate windows, so that small batches do not wait for large ones
@@ -183,9 +183,9 @@ private:
     std::map<uint64_t, WriterLoad> writers_;
     RecentWriters written_;
     uint64_t last_writer_ = UINT64_MAX;  // counts down, because producer IDs count up
-    /// The conditional batches in flight, by the topic whose position they expect. The key for an expected LSN is
-    /// kNoTopic. An atomic append has only the key of its first condition.
-    std::map<TopicId, ConditionInFlight> conditions_;
+    /// The conditional batches in flight, by the subject of their first condition. That is a topic and 0 for a
+    /// position, kNoTopic and 0 for an LSN, and a topic and a hash for a key.
+    std::map<std::pair<TopicId, uint64_t>, ConditionInFlight> conditions_;
     SequencedLane sequenced_;
     std::string signing_secret_;
     std::optional<Signer> signer_;  // set once a member has responded

@@ -3,7 +3,8 @@
 // prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
 // retry. The batches of one topic go to the same topic ID, which is looked up before they are queued. The batches of
 // several topics are pipelined like those of one (upload_queue.h).
-// With `atomic` or `sequence`, the entire body is instead submitted like one batch (atomic_append.h).
+// With `atomic`, `sequence`, an ID or a key condition, the entire body is instead submitted like one batch
+// (atomic_append.h).
 #include <deque>
 
 #include "base/check.h"
@@ -35,7 +36,9 @@ constexpr view::OptionNames kParameterNames{.format = "format=",
                                             .keep_as_data = "format=lines or format=length to store it as data"};
 
 /// Returns what the parameters say about the body. The limits are still missing.
-view::RecordDecoder::Options parse_decoder_options(const ParsedRequest& parsed) {
+view::RecordDecoder::Options parse_decoder_options(const ParsedRequest& parsed, const io::HttpRequest& request) {
+    const bool has_id = parsed.has("id") || !request.header("idempotency-key").empty();
+    const bool is_one_append = parsed.has("producer") || has_id || parsed.has("expect_key_lsn");
     const bool is_json = parsed.text("format") == "jsonl";
     const Framing framing = is_json ? Framing::lines : view::find_framing(parsed.text("format")).value_or(Framing::raw);
 
@@ -43,8 +46,8 @@ view::RecordDecoder::Options parse_decoder_options(const ParsedRequest& parsed) 
     if (parsed.has("record_key")) metadata.key = parsed.text("record_key");
     return {.format = {framing, is_json},
             .refuses_json_records = parsed.flag("atomic") && !parsed.has("format"),
-            .refuses_json_conditions = parsed.has("producer") && !parsed.has("format"),
-            .is_atomic = parsed.flag("atomic") || parsed.has("producer"),
+            .refuses_json_conditions = is_one_append && !parsed.has("format"),
+            .is_atomic = parsed.flag("atomic") || is_one_append,
             .is_conditional = parsed.has("expect_lsn") || parsed.has("expect_position"),
             .topic = parsed.text("topic"),
             .ignores_topics = parsed.flag("ignore_topics"),
@@ -84,6 +87,13 @@ HttpError to_append_error(const AppendReceipt& result, const Scope& scope) {
         case Refusal::expired: http_error.error.reason = Reason::producer_expired; break;
         case Refusal::sequence_reused: http_error.error.reason = Reason::sequence_reused; break;
         case Refusal::needs_feature: http_error.status = 409; break;
+        case Refusal::id_reused:
+            http_error.status = 422;
+            http_error.error.reason = Reason::id_reused;
+            break;
+        case Refusal::indexing: http_error.error.reason = Reason::indexing; break;
+        case Refusal::topic_compacted: http_error.error.reason = Reason::topic_compacted; break;
+        case Refusal::key_changed:  // see key_changed_error()
         case Refusal::no_topic:
         case Refusal::other: break;
     }
@@ -105,7 +115,7 @@ public:
         : RequestHandler(context, id),
           caller_(std::move(caller)),
           principal_(parsed.caller),
-          input_(parse_decoder_options(parsed)),
+          input_(parse_decoder_options(parsed, request)),
           body_bytes_(request.body_bytes),
           topic_(context.session, parsed, caller_),
           expected_lsn_{parsed.number("expect_lsn")},
@@ -129,6 +139,7 @@ public:
                          parsed.number("sequence")};
         // A retry of a committed batch must succeed even if its topic has been deleted since.
         if (batch_id_) topic_.trust_required_id();
+        if (!error_) error_ = add_checks(parsed, request);
 
         // A request without a body would append an empty record, which is rarely intended.
         if (body_bytes_ && request.header("content-length").empty())
@@ -203,7 +214,7 @@ public:
     bool check_invariants() const override {
         CHECK_IMPLIES(has_sealed_, decoder_.has_value());
         CHECK_IMPLIES(!has_sealed_, unsubmitted_.empty() && in_flight_.empty());
-        CHECK_IMPLIES(parts_.has_value(), !has_sealed_);
+        CHECK_IMPLIES(parts_.has_value(), !has_sealed_ && is_atomic_);
         CHECK_LE(in_flight_.size(), kRequestAppendsMax);
         CHECK_IMPLIES(atomic_.has_value(), unsubmitted_.size() + in_flight_.size() <= 1);
         CHECK_IMPLIES(failure_.has_value(), !in_flight_.empty());
@@ -229,12 +240,30 @@ private:
         bool is_temporary = true;
     };
 
+    /// Adopts the ID and the key condition of the request's head. Only AtomicParts can add those to a batch.
+    std::optional<HttpError> add_checks(const ParsedRequest& parsed, const io::HttpRequest& request) {
+        Result<std::optional<std::string>> append_id = parse_append_id(request, parsed);
+        if (!append_id) return HttpError{400, append_id.error()};
+        append_id_ = std::move(*append_id);
+        // A repeated ID succeeds without using its sequence number, so the caller could not tell the next number.
+        if (append_id_ && batch_id_)
+            return bad_request("cannot combine an ID with `producer`", "either of them makes retries safe");
+        if (append_id_) parts_.emplace();
+
+        if (!parsed.has("expect_key_lsn")) return std::nullopt;
+        return add_condition({.data = {},
+                              .topic = topic_.name(),
+                              .expected_key_lsn = Lsn{parsed.number("expect_key_lsn")},
+                              .key = *input_.metadata.key});
+    }
+
     /// Returns an error if the complete body has no records although the request needs one.
     std::optional<HttpError> check_empty_body() const {
         if (builder_.size() != 0) return std::nullopt;
         if (batch_id_)
             return bad_request("an append with `sequence` needs at least one record",
                                "skip empty batches, and use the sequence number for the next batch");
+        if (append_id_) return bad_request("an append with an ID needs at least one record");
         if (is_conditional_ && !has_sealed_)
             return bad_request("an append with `expect_lsn` or `expect_position` needs at least one record");
         return std::nullopt;
@@ -297,13 +326,14 @@ private:
         bool can_retry = series_ && failure.is_busy && failure.is_temporary;
         if (is_deleted) {
             const bool has_no_effect = !topic.is_written && is_settled;
-            can_retry = topic.selector.invalidate() && has_no_effect && expected_position_ <= Position{1};
+            can_retry = topic.selector.invalidate() && has_no_effect && may_create_;
         }
         if (can_retry && !error_ && now < progress_at_ + kBusyTimeout) return retry(std::move(failure));
 
         set_reported_topic(failure.parts.front().topic);
         const Scope scope = expected_position_ != Position{} ? topic.selector.scope() : Scope();
         error_ = is_deleted ? topic.selector.deleted_error() : to_append_error(failure.first, scope);
+        if (failure.first.refusal == Refusal::key_changed) error_ = key_changed_error(failure.first, topic.selector);
     }
 
     void retry_or_fail_atomic(Failure failure, Instant now) {
@@ -332,8 +362,7 @@ private:
     void resolve_topics(Instant now) {
         if (atomic_) error_ = atomic_->resolve(now);
 
-        // A topic is created only if the request can succeed in a new one, whose first position is 1.
-        std::optional<HttpError> failure = unsubmitted_.resolve(now, expected_position_ <= Position{1});
+        std::optional<HttpError> failure = unsubmitted_.resolve(now, may_create_);
         // The batches in flight come first in the body, and may still have to be submitted again.
         if (!failure || !in_flight_.empty()) return;
         set_reported_topic(unsubmitted_.next_topic());
@@ -359,6 +388,7 @@ private:
             if (parts.front().topic->selector.is_unauthorized()) {
                 batch.expected_lsn = {};
                 batch.expected_position = Position{UINT64_MAX};
+                batch.key_conditions.clear();
             }
 
             size_t bytes = parts.size() > 1 ? batch.frame.size() : 0;  // a single batch shares its frame
@@ -445,7 +475,11 @@ private:
 
     std::optional<HttpError> add_condition(const view::DecodedRecord& line) {
         // The members authorize only the gateway. A condition reveals the next position, which both permissions do too.
+        // A key condition reveals whether the key exists, which only `read` does.
         const Permissions& granted = principal_->permissions;
+        if (line.expected_key_lsn && !has_permission(granted, Permission::read, line.topic))
+            return to_http_error(permission_error(*principal_, Permission::read,
+                                                  "a key condition needs the permission read", line.topic));
         if (!has_permission(granted, Permission::append, line.topic) &&
             !has_permission(granted, Permission::read, line.topic))
             return to_http_error(permission_error(*principal_, Permission::read,
@@ -487,7 +521,7 @@ private:
 
         const bool has_single_batch = parts_->has_single_batch();
         Result<client::EncodedBatch> batch =
-            std::move(*parts_).finish(std::move(last), expected_lsn_, context_.session.pool().limits());
+            std::move(*parts_).finish(std::move(last), expected_lsn_, append_id_, context_.session.pool().limits());
         parts_.reset();
         if (!batch) {
             error_ = HttpError{batch.error().reason == Reason::too_large ? 413 : 400, batch.error()};
@@ -496,10 +530,11 @@ private:
 
         // A batch that has only conditions on its own topic continues as if the query had given them.
         if (batch->is_atomic) {
-            atomic_.emplace(topic_, *batch, batch_id_.has_value(), has_single_batch);
+            atomic_.emplace(topic_, *batch, batch_id_ || append_id_, has_single_batch);
         } else {
             topic_.select(std::exchange(batch->topic, {}), std::exchange(batch->expected_topic_id, kNoTopic));
             expected_position_ = batch->expected_position;
+            may_create_ = client::fits_new_topic(expected_position_, batch->key_conditions);
         }
 
         has_sealed_ = true;
@@ -564,7 +599,7 @@ private:
         batch_count_ += parts.size();
         term_ = result.term;
         timestamp_ms_ = result.timestamp_ms;
-        is_duplicate_ = result.is_duplicate && batch_id_;
+        is_duplicate_ = (result.is_duplicate && batch_id_) || result.is_repeated_id;
     }
 
     view::Json result_json() const {
@@ -606,6 +641,12 @@ private:
             return http_error;
         }
 
+        if (append_id_) {
+            http_error.status = 504;  // The ID makes a retry safe.
+            http_error.error.hint = "repeat the request with the same ID";
+            return http_error;
+        }
+
         receipt_.committed = record_count_;
         uint64_t records = 0;
         for (const auto& batch : receipt_.unknown) records += batch.count;
@@ -642,17 +683,19 @@ private:
             http_error.retry_after_s = 0;
         }
 
-        if (!batch_id_) http_error.number_fields.emplace_back("committed", record_count_);
+        if (!batch_id_ && !append_id_) http_error.number_fields.emplace_back("committed", record_count_);
         return respond_error(http_error);
     }
 
     const std::string caller_;
     const std::shared_ptr<const Principal> principal_;
     view::RecordDecoder::Options input_;
-    const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
-    TopicSelector topic_;                       // of the query; only its copies look up IDs
-    const Lsn expected_lsn_;                    // of the first record; 0 for any
-    Position expected_position_;                // of the first record in its topic; 0 for any
+    const std::optional<uint64_t> body_bytes_;             // std::nullopt for a chunked body
+    TopicSelector topic_;                                  // of the query; only its copies look up IDs
+    const Lsn expected_lsn_;                               // of the first record; 0 for any
+    Position expected_position_;                           // of the first record in its topic; 0 for any
+    bool may_create_ = expected_position_ <= Position{1};  // the conditions can hold in a new topic
+    std::optional<std::string> append_id_;
     const bool is_conditional_ = input_.is_conditional;
     const std::string key_;
     const bool is_atomic_ = input_.is_atomic;  // the body must be committed entirely or not at all
@@ -664,7 +707,7 @@ private:
     const uint64_t writer_ = context_.append_queue.create_writer();
     Batch builder_;  // copies of the records, because the decoder reuses its buffer
     std::string builder_topic_ = topic_.name();
-    std::optional<AtomicParts> parts_;  // set from the first condition or change of topic in an atomic body to its end
+    std::optional<AtomicParts> parts_;    // set from the first ID, condition or change of topic to the end of the body
     std::optional<AtomicTopics> atomic_;  // replaces `topic_` if that body involves several topics
     UploadQueue unsubmitted_{topic_};
     std::deque<Submitted> in_flight_;

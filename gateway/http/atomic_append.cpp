@@ -2,7 +2,9 @@
 
 #include "base/atomic_append.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "gateway/http/request_handler.h"
+#include "proto/key_conditions.h"
 
 namespace raftd::gateway {
 namespace {
@@ -25,7 +27,18 @@ HttpError with_topic(HttpError http_error, const TopicSelector& topic) {
 bool may_depend_on_topic_id(const AppendReceipt& result) {
     if (result.outcome == Outcome::committed) return result.is_duplicate;
     const Errc code = result.error->code;
-    return (code == Errc::not_found || code == Errc::conflict) && result.refusal != Refusal::condition;
+    const bool has_failed_condition = result.refusal == Refusal::condition || result.refusal == Refusal::key_changed;
+    return (code == Errc::not_found || code == Errc::conflict) && !has_failed_condition;
+}
+
+HttpError key_changed_error(const AppendReceipt& result, const TopicSelector& topic) {
+    HttpError http_error = with_topic({412, *result.error, {{"key_lsn", raw(result.key_lsn)}}}, topic);
+    http_error.error.reason = Reason::key_changed;
+    if (is_utf8(result.refused_key))
+        http_error.string_fields.emplace_back("key", result.refused_key);
+    else
+        http_error.string_fields.emplace_back("key_base64", view::encode_base64(as_bytes(result.refused_key)));
+    return http_error;
 }
 
 std::optional<HttpError> AtomicParts::add_batch(const std::string& topic, EncodedBatch batch) {
@@ -46,15 +59,22 @@ std::optional<HttpError> AtomicParts::add_batch(const std::string& topic, Encode
 }
 
 std::optional<HttpError> AtomicParts::add_condition(const view::DecodedRecord& line) {
-    const auto is_repeated = [&](const EncodedBatch& part) { return part.count == 0 && part.topic == line.topic; };
-    if (std::ranges::any_of(parts_, is_repeated))
+    const auto is_repeated = [&](const EncodedBatch& part) {
+        return part.count == 0 && part.topic == line.topic && part.key_conditions.empty();
+    };
+    if (!line.expected_key_lsn && std::ranges::any_of(parts_, is_repeated))
         return bad_request(fmt::format("topic {} already has a condition", line.topic),
                            R"(put "topic_id" and "expect_position" on one line)");
 
-    // A line without a position gives the ID of a batch's topic.
-    position_count_ += line.expected_position != Position{} ? 1u : 0u;
-    const size_t id_count = parts_.size() + 1 - batch_count_ - position_count_;
-    if (position_count_ > kAtomicConditionsMax)
+    key_bytes_ += line.key.size();
+    if (key_bytes_ > proto::kKeyConditionsBytesMax)
+        return too_large_error(fmt::format("the keys of the conditions have {} bytes, but the limit is {}", key_bytes_,
+                                           proto::kKeyConditionsBytesMax));
+
+    // A line without a position or a key gives the ID of a batch's topic. join() counts a line with both twice.
+    condition_count_ += line.expected_position != Position{} || line.expected_key_lsn ? 1u : 0u;
+    const size_t id_count = parts_.size() + 1 - batch_count_ - condition_count_;
+    if (condition_count_ > kAtomicConditionsMax)
         return too_large_error(fmt::format("an atomic append can have at most {} conditions", kAtomicConditionsMax));
     if (id_count > kAtomicBatchesMax)
         return too_large_error(fmt::format("an atomic append can write to at most {} topics", kAtomicBatchesMax));
@@ -63,19 +83,21 @@ std::optional<HttpError> AtomicParts::add_condition(const view::DecodedRecord& l
     part.topic = line.topic;
     part.expected_topic_id = line.topic_id;
     part.expected_position = line.expected_position;
+    if (line.expected_key_lsn) part.key_conditions = {{std::string(line.key), *line.expected_key_lsn}};
     return std::nullopt;
 }
 
-Result<EncodedBatch> AtomicParts::finish(EncodedBatch last, Lsn expected_lsn, const client::Limits& limits) && {
+Result<EncodedBatch> AtomicParts::finish(EncodedBatch last, Lsn expected_lsn, const std::optional<std::string>& id,
+                                         const client::Limits& limits) && {
     parts_.push_back(std::move(last));
-    TRY(batch, EncodedBatch::join(std::move(parts_), expected_lsn));
+    TRY(batch, EncodedBatch::join(std::move(parts_), expected_lsn, id));
     if (batch.is_atomic) TRY_VOID(client::check_atomic_size(batch, limits.record_bytes_max, limits.batch_bytes_max));
     return batch;
 }
 
-AtomicTopics::AtomicTopics(const TopicSelector& unused, const EncodedBatch& batch, bool is_sequenced,
+AtomicTopics::AtomicTopics(const TopicSelector& unused, const EncodedBatch& batch, bool is_repeatable,
                            bool has_single_batch)
-    : is_sequenced_(is_sequenced), has_single_batch_(has_single_batch) {
+    : is_repeatable_(is_repeatable), has_single_batch_(has_single_batch) {
     topics_.reserve(batch.topics.size());
     for (const client::AtomicTopic& topic : batch.topics) {
         topics_.push_back({unused, topic.is_written, topic.may_create()});
@@ -107,7 +129,7 @@ std::optional<HttpError> AtomicTopics::resolve(Topic& topic, Instant now) {
     }
 
     failure = with_topic(std::move(*failure), topic.selector);
-    if (failure->error.reason != Reason::no_topic || !is_sequenced_) return failure;
+    if (failure->error.reason != Reason::no_topic || !is_repeatable_) return failure;
 
     // The leader recognizes a retry by the written topics alone. One of those may be missing only because it was not
     // created, so the first cause is reported.
@@ -133,10 +155,18 @@ void AtomicTopics::address(EncodedBatch& batch) const {
     }
     if (!impossible_) return;
 
+    // The answer to a key condition would reveal a version in a topic that the caller may not read.
+    for (client::AtomicTopic& topic : batch.topics) topic.key_conditions.clear();
+
     // One false condition refuses the entire append. It replaces another if possible, because their number is limited.
-    const auto replaced = std::ranges::max_element(batch.topics, {}, &client::AtomicTopic::expected_position);
+    const auto rank = [](const client::AtomicTopic& topic) {
+        return std::pair(topic.expected_position, !topic.drafts.empty());
+    };
+    const auto replaced = std::ranges::max_element(batch.topics, {}, rank);
     replaced->expected_position = Position{UINT64_MAX};
-    batch.expected_lsn = {};
+
+    // If no topic has a draft, the records have no topic, and only an expected LSN can carry the condition.
+    batch.expected_lsn = replaced->drafts.empty() ? Lsn{UINT64_MAX} : Lsn{};
 }
 
 /// Which of these two refusals arrives depends on whether a topic has the wrong ID, so they must be treated alike.
@@ -165,6 +195,7 @@ std::optional<HttpError> AtomicTopics::explain(const AppendReceipt& result) cons
 
     const TopicSelector& topic = topics_[*result.refused_topic].selector;
     if (result.refusal == Refusal::no_topic) return with_topic(topic.deleted_error(), topic);
+    if (result.refusal == Refusal::key_changed) return key_changed_error(result, topic);
     if (result.refusal != Refusal::condition) return std::nullopt;
 
     HttpError http_error{412, *result.error, {{"next_position", raw(result.next_position)}}};

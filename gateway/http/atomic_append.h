@@ -16,6 +16,9 @@ namespace raftd::gateway {
 /// It commits a new batch or checks a condition only if the topic exists.
 bool may_depend_on_topic_id(const client::AppendReceipt& result);
 
+/// Returns the response for `result`, which is a Refusal::key_changed in `topic`.
+HttpError key_changed_error(const client::AppendReceipt& result, const TopicSelector& topic);
+
 /// The batches and conditions of a body. Each part is checked when it is added, so that an error can name its line, and
 /// so that a body cannot use much more memory than the largest atomic append.
 class AtomicParts {
@@ -25,28 +28,33 @@ public:
     /// Adds the condition of a line. The caller must have authorized its topic.
     std::optional<HttpError> add_condition(const view::DecodedRecord& line);
     /// Adds the body's `last` batch, and returns the request for all parts. The topic fields of `last` may have the
-    /// conditions from the query. Fails like client::EncodedBatch::join().
-    Result<client::EncodedBatch> finish(client::EncodedBatch last, Lsn expected_lsn, const client::Limits& limits) &&;
+    /// conditions from the query. `id` is that of the append, if any. Fails like client::EncodedBatch::join().
+    Result<client::EncodedBatch> finish(client::EncodedBatch last, Lsn expected_lsn,
+                                        const std::optional<std::string>& id, const client::Limits& limits) &&;
 
     bool has_single_batch() const { return batch_count_ == 0; }
-    uint64_t buffered_bytes() const { return bytes_ + parts_.size() * (sizeof parts_[0] + kTopicNameBytesMax); }
+    uint64_t buffered_bytes() const {
+        return bytes_ + key_bytes_ + parts_.size() * (sizeof parts_[0] + kTopicNameBytesMax);
+    }
 
 private:
     std::vector<client::EncodedBatch> parts_;
-    uint64_t bytes_ = 0;  // of the batches, with their headers
-    size_t batch_count_ = 0, position_count_ = 0;
+    uint64_t bytes_ = 0;      // of the batches, with their headers
+    uint64_t key_bytes_ = 0;  // of the keys in conditions
+    size_t batch_count_ = 0, condition_count_ = 0;
 };
 
 /// Finds the IDs of the topics of one atomic append, and interprets its outcomes.
 ///
-/// A request with a sequence number may repeat a committed append, which must succeed even if a topic has been deleted
-/// since. Such a request is *impossible* as a new append if an ID does not belong to its name, or if a topic that has
-/// only a condition is missing. It is then sent with a condition that always fails, because the leader detects
-/// duplicates first. Its error never depends on the topic with the wrong ID, which may be another tenant's.
+/// A request with a sequence number or an append ID may repeat a committed append, which must succeed even if a topic
+/// has been deleted since. Such a request is *impossible* as a new append if a topic ID does not belong to its name, or
+/// if a topic that has only conditions is missing. It is then sent without key conditions and with a condition that
+/// always fails, because the leader detects duplicates first. Its error never depends on the topic with the wrong ID,
+/// which may be another tenant's.
 class AtomicTopics {
 public:
     /// `unused` is the request's own selector, which has not started a lookup.
-    AtomicTopics(const TopicSelector& unused, const client::EncodedBatch& batch, bool is_sequenced,
+    AtomicTopics(const TopicSelector& unused, const client::EncodedBatch& batch, bool is_repeatable,
                  bool has_single_batch);
 
     /// Starts or continues the lookups; call this until is_resolved() is true or an error is returned.
@@ -81,7 +89,7 @@ private:
     std::optional<HttpError> resolve(Topic& topic, Instant now);
     bool is_refused_as_impossible(const client::AppendReceipt& result) const;
 
-    const bool is_sequenced_, has_single_batch_;
+    const bool is_repeatable_, has_single_batch_;
     std::vector<Topic> topics_;            // in the order of client::EncodedBatch::topics
     std::optional<HttpError> impossible_;  // why the request can succeed only as a retry
 };

@@ -17,8 +17,9 @@ struct UnsupportedHeader {
 };
 
 constexpr const char* kSendPlainBody = "send the body without compression or encoding";
-constexpr const char* kUseProducer =
-    "to make retries safe, open a producer and pass `producer`, `key`, `epoch` and `sequence`";
+constexpr std::string_view kIdHeader = "idempotency-key";
+constexpr const char* kUseId =
+    "send Idempotency-Key with POST /v1/records, or the parameter `id` in each item of POST /v1/appends";
 constexpr const char* kUseCondition = "use the parameter `expect_lsn` or `precondition`";
 
 constexpr UnsupportedHeader kUnsupportedHeaders[] = {
@@ -26,8 +27,8 @@ constexpr UnsupportedHeader kUnsupportedHeaders[] = {
     {"content-transfer-encoding", 415, "binary", kSendPlainBody},
     {"transfer-encoding", 415, "chunked", kSendPlainBody},
     {"content-range", 400, {}, "send whole records in each request"},
-    {"idempotency-key", 400, {}, kUseProducer},
-    {"x-idempotency-key", 400, {}, kUseProducer},
+    {kIdHeader, 400, {}, kUseId},
+    {"x-idempotency-key", 400, {}, kUseId},
     {"if-match", 400, {}, kUseCondition},
     {"if-none-match", 400, {}, kUseCondition},
     {"if-unmodified-since", 400, {}, kUseCondition},
@@ -49,7 +50,41 @@ HttpError unsupported_header_error(const std::string& name, const std::string& v
                           fmt::format("the header `{}: {}` is not supported", name, value.substr(0, 100)), hint)};
 }
 
+/// Returns the text of a quoted string (RFC 8941, section 3.3.3), or `value` itself if it does not start with a quote.
+/// Returns std::nullopt if the quoted string is malformed.
+std::optional<std::string> unquote(std::string_view value) {
+    if (!value.starts_with('"')) return std::string(value);
+
+    std::string text;
+    for (size_t at = 1; at < value.size(); ++at) {
+        if (value[at] == '"') return at + 1 == value.size() ? std::optional(text) : std::nullopt;
+        if (value[at] == '\\') {
+            ++at;
+            if (at == value.size() || (value[at] != '"' && value[at] != '\\')) break;
+        }
+        text += value[at];
+    }
+    return std::nullopt;
+}
+
 }  // namespace
+
+Result<std::optional<std::string>> parse_append_id(const io::HttpRequest& request, const ParsedRequest& parsed) {
+    std::optional<std::string> id;
+    if (parsed.has("id")) id = parsed.text("id");
+
+    for (const auto& [name, value] : request.headers) {
+        if (name != kIdHeader) continue;
+        std::optional<std::string> text = unquote(value);
+        if (!text || text->empty())
+            return error(Errc::bad_input, fmt::format("invalid value `{}` for Idempotency-Key", value.substr(0, 100)),
+                         "send a text that is unique to this append, with or without double quotes around it");
+        if (id && id != text)
+            return error(Errc::bad_input, "the request has different IDs", "send one Idempotency-Key or one `id`");
+        id = std::move(text);
+    }
+    return id;
+}
 
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed) {
     const bool accepts_body = has_body(*parsed.route);
@@ -58,6 +93,7 @@ std::optional<HttpError> check_headers(const io::HttpRequest& request, const Par
     if (parsed.route->method == "GET") return std::nullopt;  // HTTP lets a server disregard Range and validators.
 
     for (const auto& [name, value] : request.headers) {
+        if (name == kIdHeader && parsed.route->operation == Operation::append) continue;
         for (const UnsupportedHeader& header : kUnsupportedHeaders)
             if (name == header.name && !value.empty() && to_lower(value) != header.harmless_value)
                 return unsupported_header_error(name, value, header.status, header.hint);

@@ -95,8 +95,11 @@ HttpError body_error(io::HttpParseError fault);
 /// Returns a 429 error for an exhausted quota. `settings` names the settings that raise the quota.
 HttpError quota_error(std::string message, const std::string& settings);
 /// Returns an error if a request has a body, or a request other than GET has a header, that the gateway would otherwise
-/// silently ignore, such as Idempotency-Key. Returns std::nullopt if the request is acceptable.
+/// silently ignore, such as If-Match. Returns std::nullopt if the request is acceptable.
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed);
+/// Returns the ID of an append from the header Idempotency-Key or the parameter `id`, or std::nullopt if it has none.
+/// Fails with `bad_input` if the ID is empty or malformed, or if the request states different IDs.
+Result<std::optional<std::string>> parse_append_id(const io::HttpRequest& request, const ParsedRequest& parsed);
 
 /// Creates the handler for POST /v1/records. `caller` is the name whose quotas the request uses.
 HandlerPtr make_append_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,

@@ -183,6 +183,14 @@ struct ExpectedPosition {
     Position position;
 };
 
+/// A condition of an append: `key` must have the version `lsn` in `topic` before the append. The version is the LSN of
+/// the key's newest record, or 0 if the key has no record or that record is a tombstone.
+struct ExpectedKey {
+    Scope topic;
+    std::string key;
+    Lsn lsn;
+};
+
 /// Settings for Client::append() and Client::submit().
 struct AppendOptions {
     /// If this is a topic, the batch is appended to it. A missing topic is created, unless the scope has an ID or
@@ -197,6 +205,15 @@ struct AppendOptions {
     /// must not be an Lsn. A topic that the batch does not write to must exist. Its condition locks nothing, so two
     /// batches can both pass it.
     std::vector<ExpectedPosition> expected_positions = {};
+    /// The batch is committed only if all of these keys have their versions, and is otherwise refused with `conflict`
+    /// and Reason::key_changed. They count toward the 64 conditions, and need the `read` permission and feature
+    /// level 6. A missing topic is created only if the batch writes to it and all of its expected versions are 0.
+    std::vector<ExpectedKey> expected_keys = {};
+    /// If set, the append can be repeated, even by another process. While the topic of the first record has a record
+    /// with this ID, nothing is appended. The result is then that of the first append if the records are the same, and
+    /// otherwise `conflict` with Reason::id_reused. Needs feature level 6, a topic that was never compacted, and a
+    /// client without ClientOptions::producer.
+    std::optional<std::string> id = {};
 };
 
 /// Identifies a batch among those of one Client. Later batches have higher tickets.
@@ -220,17 +237,20 @@ struct [[nodiscard]] AppendResult {
     /// case that the batch was resent after the cluster had forgotten its position.
     std::optional<Lsn> first_lsn = {};
     /// Set if and only if the batch is not known to be committed. The `reason` of a refusal is one of `busy`,
-    /// `disk_full`, `too_large`, `condition_failed`, `fenced`, `producer_expired`, `sequence_reused`, `no_topic`
-    /// and `topic_limit`, if any applies.
+    /// `disk_full`, `too_large`, `condition_failed`, `fenced`, `producer_expired`, `sequence_reused`, `no_topic`,
+    /// `topic_limit`, `key_changed`, `id_reused`, `topic_compacted` and `indexing`, if any applies.
     std::optional<Error> error = {};
     std::optional<Lsn> next_lsn = {};  // if a condition on the entire log failed, the LSN that the batch would have had
-    std::optional<BatchId> id = {};    // set if the batch was sent
+    std::optional<BatchId> id = {};    // set if the batch was sent, unless `is_repeated`
     /// The position of the first record of a batch that was committed to one topic. Like `first_lsn`, it may be
     /// unknown. Is empty if the records have several topics.
     std::optional<Position> first_position = {};
     std::optional<Position> next_position = {};  // if a condition on a topic failed, that topic's next position
     /// The name of the topic whose condition failed, or that is missing or has another ID.
     std::optional<std::string> refused_topic = {};
+    std::optional<std::string> refused_key = {};  // if a key condition failed, that key
+    std::optional<Lsn> key_lsn = {};              // if a key condition failed, the version of `refused_key`
+    bool is_repeated = false;  // nothing was appended, and this is the result of an earlier append with the same ID
 
     /// Returns true if the batch was committed.
     explicit operator bool() const { return outcome == Outcome::committed; }

@@ -204,7 +204,7 @@ TEST_F(GatewayTest, HeadersThatWouldBeIgnoredAreRejected) {
     EXPECT_EQ(status({{"transfer-encoding", "chunked"}, {"transfer-encoding", "gzip"}}), 415);
     for (const char* type : {"Multipart/form-data; boundary=x", "application/gzip", "text/plain; charset=UTF-16"})
         EXPECT_EQ(status({{"content-type", type}}), 415) << type;
-    for (const char* name : {"idempotency-key", "content-range", "if-match", "if-none-match"})
+    for (const char* name : {"x-idempotency-key", "content-range", "if-match", "if-none-match"})
         EXPECT_EQ(status({{name, "x"}}), 400) << name;
     EXPECT_EQ(wait_for_response(http.send_request("DELETE", "/v1/cursors/c", {}, {{"if-match", "x"}})).status, 400);
     EXPECT_EQ(post("/v1/producers", "name=job").status, 400);
