@@ -80,6 +80,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         framework/report.cpp
         framework/terminal.cpp
         fsck/check.cpp
+        fsck/keys.cpp
         fsck/log.cpp
         fsck/snapshot.cpp
         local/address_check.cpp

@@ -17,6 +17,9 @@ raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
         file_names.cpp
         incoming.cpp
         key_map.cpp
+        key_rows.cpp
+        key_run.cpp
+        key_run_writer.cpp
         leveldb_store.cpp
         record_filter.cpp
         replacement_check.cpp

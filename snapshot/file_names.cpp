@@ -1,5 +1,7 @@
 #include "snapshot/file_names.h"
 
+#include <algorithm>
+
 #include "base/layout.h"
 #include "snapshot/incoming.h"
 
@@ -30,6 +32,13 @@ bool is_snapshot_file_name(std::string_view name) {
         name = strip_partial_suffix(name);
     return is_archive_name(name) || is_state_file_name(name) || is_manifest_name(name) ||
            name == layout::kCurrentFile || name == kIncomingName;
+}
+
+bool is_key_file_name(std::string_view name) {
+    if (name.ends_with(".tmp")) name.remove_suffix(4);
+    if (!name.ends_with(".run")) return false;
+    name.remove_suffix(4);
+    return std::ranges::count(name, '-') == 2 && name.find_first_not_of("0123456789abcdef-") == std::string_view::npos;
 }
 
 bool is_system_entry_name(std::string_view name) {

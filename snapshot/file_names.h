@@ -13,6 +13,8 @@ bool is_manifest_name(std::string_view name);
 std::string_view strip_partial_suffix(std::string_view name);
 /// Returns true if raftd creates files named `name` in a snapshot directory, including temporary files.
 bool is_snapshot_file_name(std::string_view name);
+/// Returns true if raftd creates files named `name` in keys/: `FIRST-LAST-SALT.run`, with or without `.tmp`.
+bool is_key_file_name(std::string_view name);
 /// Returns true if `name` is hidden or is typical of the entries that file systems, file servers and editors create.
 /// A directory that has only such entries counts as empty.
 bool is_system_entry_name(std::string_view name);

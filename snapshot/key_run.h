@@ -121,7 +121,7 @@ struct KeyRunListing {
     /// In log order and without overlaps. All have the same secret, which the member adopts. Without a run, the member
     /// chooses a new secret, so no other file has to store it.
     std::vector<SharedKeyRun> runs;
-    /// The names of all other files: unfinished, corrupt or foreign runs, those that are ahead of the log, and those
+    /// The names of the other files: unfinished, corrupt or foreign runs, those that are ahead of the log, and those
     /// that a crash has left beside their replacement.
     std::vector<std::string> unused;
     /// Why each of the corrupt or unreadable runs could not be opened.
@@ -130,7 +130,8 @@ struct KeyRunListing {
 
 /// Opens the runs in `dir` for a log that ends with the entry `last`. Changes nothing. A missing `dir` counts as empty.
 Result<KeyRunListing> list_key_runs(io::Files& files, const std::string& dir, const KeyRunOwner& owner, Index last);
-/// Durably removes all files from `dir` except `runs`. No KeyRunWriter may be unfinished. A missing `dir` is no error.
+/// Durably removes the files of the index from `dir`, except `runs`. No KeyRunWriter may be unfinished. Files of other
+/// programs stay, and a missing `dir` is no error.
 Result<void> remove_other_key_files(io::Files& files, const std::string& dir, std::span<const SharedKeyRun> runs);
 
 }  // namespace raftd::snapshot

@@ -54,7 +54,8 @@ Result<void> check_removable(const LocatedCluster& cluster, const std::vector<Lo
             if (auto settings = conf::load_node_settings(member.config_file()); !settings) return settings.error();
         TRY_VOID(check_data_owner(cluster, member));
         TRY_VOID(check_writable_dir(member.dir));
-        for (const char* subdir : {"", "wal", "snapshot", "state"})
+        if (fs::exists(member.data_dir, ec)) TRY_VOID(check_writable_dir(fs::path(member.data_dir) / ""));
+        for (const char* subdir : layout::kDataSubdirs)
             if (const fs::path dir = fs::path(member.data_dir) / subdir; fs::exists(dir, ec))
                 TRY_VOID(check_writable_dir(dir));
     }
@@ -111,7 +112,7 @@ std::vector<std::string> describe_kept_data(const LocatedCluster& cluster, const
     }
 
     // The data directory is inside, but its subdirectories may be links, which are never followed.
-    for (const char* name : {"wal", "snapshot", "state"}) {
+    for (const char* name : layout::kDataSubdirs) {
         const fs::path link = fs::path(member.data_dir) / name;
         if (!fs::is_symlink(link, ec)) continue;
         const fs::path target = fs::weakly_canonical(link.parent_path() / fs::read_symlink(link, ec), ec);
@@ -121,24 +122,25 @@ std::vector<std::string> describe_kept_data(const LocatedCluster& cluster, const
     return kept;
 }
 
-/// Removes the files of a log or a snapshot from `dir`, but not those that other programs have put among them.
+/// Removes the files of a log, a snapshot or a key index from `dir`, but not those of other programs.
 Result<void> remove_log_files(const fs::path& dir) {
     std::error_code ec;
     // A symbolic link is not followed, because its target may be another cluster's data.
     if (!fs::is_directory(fs::symlink_status(dir, ec))) return {};
     for (fs::directory_iterator entry(dir, ec), end; !ec && entry != end; entry.increment(ec)) {
         const std::string name = entry->path().filename().string();
-        if (snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name) || wal::is_temp_segment_name(name))
+        const bool is_segment = wal::parse_segment_name(name) || wal::is_temp_segment_name(name);
+        if (is_segment || snapshot::is_snapshot_file_name(name) || snapshot::is_key_file_name(name))
             TRY_VOID(remove_file(entry->path()));
     }
     if (ec) return os_error(Errc::io, "cannot list " + dir.string(), ec.value());
     return {};
 }
 
-/// Removes the log, the snapshot and the state store.
+/// Removes the log, the snapshot, the key index and the state store.
 Result<void> remove_data_subdirs(const fs::path& data_dir) {
     const ScopedImpersonation as_owner(data_dir);
-    for (const char* name : {"wal", "snapshot"}) TRY_VOID(remove_log_files(data_dir / name));
+    for (const char* name : {"wal", "snapshot", layout::kKeysDir}) TRY_VOID(remove_log_files(data_dir / name));
     if (std::error_code ec; fs::is_directory(fs::symlink_status(data_dir / "state", ec)))
         TRY_VOID(snapshot::LevelDbFactory((data_dir / "state").string()).remove());
     for (const char* name : layout::kDataSubdirs) TRY_VOID(remove_file(data_dir / name));

@@ -364,10 +364,10 @@ Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir) {
 static bool is_member_file(const fs::path& path, int depth) {
     const std::string name = path.filename().string();
     if (depth == 0)
-        return name == layout::kIdentityFile || name == layout::kBootsFile || name == "wal" || name == "snapshot" ||
-               name == "state";
+        return name == layout::kIdentityFile || name == layout::kBootsFile ||
+               std::ranges::find(layout::kDataSubdirs, name) != std::end(layout::kDataSubdirs);
     if (path.parent_path().filename() == "state") return !snapshot::is_system_entry_name(name);
-    return snapshot::is_snapshot_file_name(name) || wal::parse_segment_name(name);
+    return snapshot::is_snapshot_file_name(name) || snapshot::is_key_file_name(name) || wal::parse_segment_name(name);
 }
 
 Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir, const char* running_hint) {

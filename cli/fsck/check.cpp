@@ -172,6 +172,7 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     fsck_log(run);
     fsck_snapshot(run);
     fsck_state(run);
+    fsck_keys(run);
     fsck_unknown_files(run);
     return report;
 }

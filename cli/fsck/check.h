@@ -25,7 +25,7 @@ const char* severity_name(Severity severity);
 /// One problem that fsck found in a data directory.
 struct FsckFinding {
     Severity severity = Severity::corrupt;
-    std::string part;                // identity, boots, addresses, log, snapshot, state, files
+    std::string part;                // identity, boots, addresses, log, snapshot, state, keys, files
     std::string file;                // relative to the data directory
     std::optional<uint64_t> offset;  // in bytes
     std::string what;                // description of the problem

@@ -42,5 +42,7 @@ void fsck_snapshot(FsckRun& run);
 void fsck_log(FsckRun& run);
 /// Checks that the state store is readable and consistent with the log. Must run after fsck_log().
 void fsck_state(FsckRun& run);
+/// Verifies the runs of the key index, and compares them with the rows of the log. Must run after fsck_log().
+void fsck_keys(FsckRun& run);
 
 }  // namespace raftd::cli

@@ -68,7 +68,7 @@ inline constexpr const char* kSnapshotCurrentFile = "snapshot/CURRENT";
 /// Holds the key index. The directory exists once the member has written a run.
 inline constexpr const char* kKeysDir = "keys";
 
-inline constexpr const char* kDataSubdirs[] = {"wal", "snapshot", "state"};
+inline constexpr const char* kDataSubdirs[] = {"wal", "snapshot", "state", kKeysDir};
 /// The files that a member can leave in its data directory, in the order in which `raftctl destroy` removes them.
 inline constexpr const char* kDataFiles[] = {kBootsFile,   "boots.tmp", kErasedFile,   "erased.tmp",
                                              kAdminSocket, kOriginFile, kIdentityFile, kReplacedFile};
