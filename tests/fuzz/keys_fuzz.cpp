@@ -17,7 +17,8 @@ std::string forge_key_run(ByteReader& input, uint8_t repeats, std::string& name)
     KeyRun run{input.get<KeyRunInfo>(), {}, {}, {input.get<PackedKeyRow>()}};
     const auto fences = input.get<std::array<PackedKeyRow, 2>>();
     std::vector<PackedKeyRow> rows;
-    while (input.remaining().size() >= sizeof(PackedKeyRow)) rows.insert(rows.end(), repeats, input.get<PackedKeyRow>());
+    while (input.remaining().size() >= sizeof(PackedKeyRow))
+        rows.insert(rows.end(), repeats, input.get<PackedKeyRow>());
     rows.resize(std::clamp<size_t>(rows.size(), 1, 2 * KeyRun::kBlockRows));
     for (const PackedKeyRow& row : rows) run.rows.add(row.unpack(run.before.lsn_next));
 
@@ -51,7 +52,8 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     ByteReader input(std::as_bytes(std::span(data, size)));
     const auto repeats = input.get<uint8_t>();
     std::string name = "1-2-0000000000000009.run";
-    const std::string file = repeats == 0 ? std::string(as_text(input.remaining())) : forge_key_run(input, repeats, name);
+    const std::string file =
+        repeats == 0 ? std::string(as_text(input.remaining())) : forge_key_run(input, repeats, name);
 
     raftd::fakes::FaultyFiles files;
     files.create_dir("/keys");

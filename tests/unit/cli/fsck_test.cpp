@@ -3,7 +3,10 @@
 #include <gtest/gtest.h>
 
 #include "cli/fsck/check.h"
+#include "io/asio/files.h"
 #include "sim/world/machine.h"
+#include "snapshot/key_run_writer.h"
+#include "tests/support/archive_log.h"
 #include "tests/support/backup_source.h"
 #include "wal/format.h"
 #include "wal/offline.h"
@@ -44,6 +47,16 @@ struct FakeStoreFactory final : state::StoreFactory {
     }
 };
 
+/// Appends a batch with keys to `cluster`, and returns its index.
+Index write_keys(BackupSource& cluster) {
+    ArchiveLog source;
+    source.add_keys("abA");
+    EntryCursor cursor(source.view());
+    const EntryHeader draft = *cursor.next();
+    cluster.apply_entry(cluster.log.add(EntryKind::batch, {cursor.body().begin(), cursor.body().end()}, draft));
+    return cluster.log.end.index;
+}
+
 /// The data directory of n1: a snapshot with archives, a log of several segments that starts at the genesis,
 /// and a store that has applied part of the log.
 struct FsckMember {
@@ -52,10 +65,14 @@ struct FsckMember {
     LogPoint last;
     FakeStoreFactory store;
     state::StoreBatch later_state;  // has applied one entry more than the log contains
+    std::vector<std::byte> all_entries;
+    Index archived_keys{}, recent_keys{};  // with `has_keys`, the two batches that have keys
 
     /// The first segment extends beyond the snapshot unless `rounds` is increased.
-    explicit FsckMember(uint64_t rounds = 6) {
+    explicit FsckMember(uint64_t rounds = 6, bool has_keys = false) {
         BackupSource cluster(rounds);
+        if (has_keys) archived_keys = write_keys(cluster);
+        if (has_keys) cluster.add_archives(1);
         for (const char* dir : {"/n1"}) storage.make_dir(dir);
         storage.sync_dir("/");
         sim::SimFiles files(storage);
@@ -68,7 +85,9 @@ struct FsckMember {
         EXPECT_TRUE(store.content.write(cluster.state.encode()));
         store.content.last_marker = {cluster.genesis.cluster_id, self.incarnation, cluster.log.end};
         for (int i = 0; i < 200; ++i) cluster.write_records(2, 0, 0);
+        if (has_keys) recent_keys = write_keys(cluster);
         last = cluster.log.end;
+        all_entries = cluster.entries;
         options.dir = std::string(kFsckDir) + "/wal";
         options.cluster_id = cluster.genesis.cluster_id;
         options.incarnation = self.incarnation;
@@ -213,6 +232,81 @@ TEST(Fsck, ReportsEachCorruptionWithFileAndOffset) {
             << test_case.description;
         EXPECT_FALSE(report.findings.empty() || report.findings.front().what.empty());
     }
+}
+
+/// Writes a run of the key index for the whole log of `member`, without the rows of the entry `omitted`.
+std::string write_key_run(FsckMember& member, Index omitted, snapshot::KeptStamp stamp) {
+    const wal::Options& options = member.options;
+    const snapshot::KeyRunInfo info{
+        {options.cluster_id, options.incarnation}, {1, 2}, options.base, member.last, stamp};
+    auto rows = std::make_shared<snapshot::KeyRows>(info.secret, info.before.lsn_next);
+    for (EntryCursor cursor(member.all_entries); const EntryHeader* header = cursor.next();)
+        if (Index{header->index} != omitted) rows->add(*header, cursor.body());
+    sim::SimFiles files(member.storage);
+    return "keys/" + snapshot::KeyRunWriter(member.path("keys"), info, rows).step(files).value()->name();
+}
+
+TEST(Fsck, RemovesARunOfTheKeyIndexThatIsCorruptOrLacksARow) {
+    for (const snapshot::KeptStamp stamp : {snapshot::KeptStamp{}, snapshot::KeptStamp{.kept_digest = 1}}) {
+        FsckMember member(2, true);
+        const std::string file = write_key_run(member, Index{}, stamp);
+        EXPECT_EQ(describe_only_finding(member.fsck(true)), "0 findings");
+
+        ASSERT_TRUE(member.storage.flip_bit(member.path(file), 4100, 0));
+        EXPECT_EQ(describe_only_finding(member.fsck(true)), "repairable keys " + file + " 4096");
+        for (const Index omitted : {member.archived_keys, member.recent_keys}) {
+            write_key_run(member, omitted, stamp);
+            EXPECT_EQ(describe_only_finding(member.fsck()), "repairable keys " + file);
+            EXPECT_EQ(member.fsck(true).repaired(), 1u);
+            EXPECT_FALSE(member.storage.exists(member.path(file)));
+        }
+    }
+}
+
+TEST(Fsck, DISABLED_MeasuresTheKeyIndex) {
+    io::asio::PosixFiles files;
+    const std::string dir = ::testing::TempDir() + "key_runs_measurement";
+    const auto cpu_us = [] { return static_cast<double>(std::clock()); };
+    const snapshot::KeySecret secret{1, 2};
+    std::vector<snapshot::SharedKeyRun> runs;
+    ArchiveLog log;
+    double add_us = 0, write_us = 0;
+    for (uint64_t number = 0, key = 0; number < 16; ++number) {
+        log = ArchiveLog(log.end);
+        for (int batch = 0; batch < 2048; ++batch) {
+            std::vector<std::string> items;
+            std::vector<ByteView> views;
+            for (int i = 0; i < 128; ++i)
+                items.push_back(RecordMetadata{0, false, "account-" + std::to_string(key++)}.encode_if_needed());
+            for (const std::string& item : items) views.push_back(as_bytes(item));
+            const std::string body = std::string(512, '\0') + encode_metadata_block(-1, views);
+            log.add(EntryKind::batch, 128, as_bytes(body), Term{1}, 0, kEntryHasMetadata);
+        }
+        auto rows = std::make_shared<snapshot::KeyRows>(secret, log.before.lsn_next);
+        const double start = cpu_us();
+        for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
+            rows->add(*header, cursor.body());
+        const double added = cpu_us();
+        snapshot::KeyRunWriter writer(dir, {{}, secret, log.before, log.end}, rows);
+        for (runs.emplace_back(); !runs.back();) runs.back() = writer.step(files).value();
+        add_us += added - start;
+        write_us += cpu_us() - added;
+    }
+    double start = cpu_us();
+    const std::vector four(runs.begin(), runs.begin() + 4);
+    snapshot::KeyRunWriter merge(dir, snapshot::describe_merge(four, {}, 1), four);
+    while (!merge.step(files).value()) continue;
+    std::printf("us per row: add %.3f write %.3f merge %.3f\n", add_us / 4194304, write_us / 4194304,
+                (cpu_us() - start) / 1048576);
+    start = cpu_us();
+    snapshot::SharedKeyRun failed;
+    for (int i = 0; i < 5000; ++i) {
+        const auto hash = snapshot::hash_key(secret, snapshot::KeyKind::key, kNoTopic, std::to_string(i));
+        ASSERT_TRUE(snapshot::find_in_runs(files, runs, {hash}, failed).value().empty());
+    }
+    std::printf("us per absent key in 16 runs: %.1f\n", (cpu_us() - start) / 5000);
+    EXPECT_TRUE(snapshot::remove_other_key_files(files, dir, {}));
+    files.remove(dir);
 }
 
 TEST(Fsck, ACorruptSegmentThatTheSnapshotReplacesIsReportedAndRemoved) {

@@ -14,6 +14,7 @@ raftd_add_unit_tests(snapshot core BATCH_SIZE 20
         fetched_file_test.cpp
         field_validation_test.cpp
         forged_archive_test.cpp
+        key_run_test.cpp
         snapshot_dir_test.cpp
         store_test.cpp
         topic_archive_test.cpp

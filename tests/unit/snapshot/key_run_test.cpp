@@ -75,8 +75,8 @@ protected:
     /// Returns the rows of the model that `query` selects, except those before `first`.
     std::vector<KeyRow> expect(const std::string& key, const KeyQuery& query, Lsn first = {}) {
         std::vector<KeyRow> rows = model[key];
-        std::erase_if(rows,
-                      [&](const KeyRow& row) { return row.lsn < std::max(query.from, first) || row.lsn >= query.before; });
+        std::erase_if(
+            rows, [&](const KeyRow& row) { return row.lsn < std::max(query.from, first) || row.lsn >= query.before; });
         if (query.is_newest_first) std::ranges::reverse(rows);
         rows.resize(std::min<uint64_t>(rows.size(), query.rows_max));
         return rows;
