@@ -287,7 +287,7 @@ TEST(Fsck, DISABLED_MeasuresTheKeyIndex) {
         for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
             rows->add(*header, cursor.body());
         const double added = cpu_us();
-        snapshot::KeyRunWriter writer(dir, {{}, secret, log.before, log.end}, rows);
+        snapshot::KeyRunWriter writer(dir, {{}, secret, log.before, log.end, {}}, rows);
         for (runs.emplace_back(); !runs.back();) runs.back() = writer.step(files).value();
         add_us += added - start;
         write_us += cpu_us() - added;
