@@ -239,7 +239,8 @@ void Node::Impl::advance_shutdown() {
     drain_link_changes();
     wal->begin_close();
     const bool is_flushed = wal->is_closed() && end_recorder.flush() && applier.is_flushed();
-    if (!is_flushed && context.now < shutdown.stop_deadline()) return;
+    const bool is_index_flushed = is_flushed && key_writer.flush();
+    if (!is_index_flushed && context.now < shutdown.stop_deadline()) return;
 
     stopped = true;
     context.log(LogLevel::info, "stopped")("last", raw(replica.core().last()));

@@ -71,8 +71,18 @@ void KeyWriter::request_removal() {
     wake_at_ = context_.now;
 }
 
+bool KeyWriter::flush() {
+    if (!is_flushing_) {
+        is_flushing_ = true;
+        index_.close_open_rows();
+        write_at_ = wake_at_ = context_.now;
+    }
+    const auto has_run = [](const SharedKeyPart& part) { return part->run != nullptr; };
+    return !problem_.empty() || std::ranges::all_of(index_.ranges().parts(), has_run);
+}
+
 Instant KeyWriter::deadline() const {
-    if (is_job_running_ || context_.stopping) return kNever;
+    if (is_job_running_) return kNever;
     return seen_version_ == index_.ranges().version() ? wake_at_ : context_.now;
 }
 
@@ -84,7 +94,7 @@ void KeyWriter::end_turn() {
     seen_version_ = index_.ranges().version();
     wake_at_ = kNever;
 
-    if (merge_.writer && !is_merge_wanted()) {
+    if (merge_.writer && (context_.stopping || !is_merge_wanted())) {
         merge_ = {};
         ++requested_removals_;
     }
@@ -100,7 +110,7 @@ void KeyWriter::end_turn() {
     if (flush_.writer) return step(flush_);
     if (context_.now < write_at_)
         wake_at_ = std::min(wake_at_, write_at_);
-    else if (!merge_.writer && !has_unused_files)
+    else if (!merge_.writer && !has_unused_files && !context_.stopping)
         begin_merge();
     if (merge_.writer) step(merge_);
 }

@@ -29,6 +29,9 @@ public:
     /// Makes is_removing() true until every file that no part uses now is durably gone.
     void request_removal();
     bool is_removing() const { return finished_removals_ < requested_removals_; }
+    /// Writes the open rows during a shutdown, so that the next start has no gap and reads no log. Returns true once
+    /// every part has a run, or a write has failed.
+    bool flush();
 
     void end_turn() override;
     Instant deadline() const override;
@@ -54,7 +57,7 @@ private:
     const LogReader& reader_;
     const DiskMonitor& disk_;
     Task flush_, merge_;  // without a writer if there is no such task
-    bool is_job_running_ = false;
+    bool is_job_running_ = false, is_flushing_ = false;
     size_t file_count_;  // the complete runs in keys/, used or not
     uint64_t requested_removals_, finished_removals_ = 0;
     std::string problem_;

@@ -31,7 +31,7 @@ class KeyIndex(unittest.TestCase):
     def test_damaged_run_is_reported_and_replaced(self) -> None:
         with Cluster(1) as cluster:
             cluster.run("append", "--key-separator", "=", stdin="".join(f"k{i}=v\n" for i in range(1000)))
-            # The rows in memory are lost, so the builder writes a run.
+            # The shutdown writes the rows in memory as a run.
             restart(cluster)
             [damaged] = until(lambda: runs(cluster), "a run")
             self.assertEqual(find_corrupt_files(cluster, 0), [])

@@ -110,6 +110,7 @@ TEST_F(KeyIndexTest, RestartsAndCrashesLoseNoRow) {
         if (round % 2 == 1) take_snapshot();
         if (round % 3 == 0) {
             restart();
+            EXPECT_TRUE(report().gaps.empty() && report().counts.filled_gaps == 0);
         } else {
             harness.storage.crash(harness.kernel.random, CrashPolicy::sample(harness.kernel.random));
             start_as_leader();
@@ -120,13 +121,15 @@ TEST_F(KeyIndexTest, RestartsAndCrashesLoseNoRow) {
 
 TEST_F(KeyIndexTest, RestartWithFullDiskFillsItsGapInMemory) {
     put_many(7);
-    harness.stop();
-    ASSERT_TRUE(harness.run_until([&] { return harness.node().is_stopped(); }));
+    harness.run_for(seconds(1));
     const std::vector<std::string> files = key_files();
     harness.storage.set_free_bytes(harness.options.settings.log.disk_free_min * 3 / 4);
+    harness.stop();
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().is_stopped(); }));
     harness.start();
     expect_complete();
     harness.run_for(seconds(3));
+    EXPECT_EQ(report().counts.filled_gaps, 1u);
     EXPECT_EQ(key_files(), files);
 }
 
