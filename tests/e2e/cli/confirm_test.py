@@ -336,6 +336,16 @@ class Clusters(unittest.TestCase):
             self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
 
     @long_tier
+    def test_destroy_removes_the_key_index_but_no_other_file_in_it(self):
+        with Cluster(1, start=False) as cluster:
+            keys = cluster.dir / "n1" / "data" / "keys"
+            keys.mkdir()
+            for name in ("1-9-00000000000000ab.run", "10-12-00000000000000cd.run.tmp", "notes.txt"):
+                (keys / name).write_text("x")
+            cluster.run("destroy", "--yes")
+            self.assertEqual([file.name for file in keys.iterdir()], ["notes.txt"])
+
+    @long_tier
     def test_destroy_in_a_copy_spares_a_member_directory_elsewhere(self):
         for mode in ("link", "path"):
             with self.subTest(mode), Cluster(1, start=False, flags=("--tls",)) as cluster:

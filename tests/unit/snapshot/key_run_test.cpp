@@ -146,7 +146,7 @@ TEST(KeyRows, AnEntryHasARowForEachKeyAndForTheIdOfItsFirstRecord) {
     EXPECT_EQ(rows, expected);
 }
 
-// Stored IDs must keep their meaning. The expected value was computed from formats.md, without this code.
+// Stored IDs must keep their meaning. The expected value was computed by a separate program.
 TEST(KeyRows, TheValueOfAnIdIgnoresTimesAndAForwardedId) {
     std::string timed;
     RecordMetadata{5, false, "k"}.encode(timed);
@@ -161,7 +161,7 @@ TEST(KeyRows, TheValueOfAnIdIgnoresTimesAndAForwardedId) {
 }
 
 // A program with another hash or layout would miss the rows of old runs, so such a change needs a new version. The
-// expected checksum is that of a file which was built from formats.md, without this code.
+// expected checksum is that of a file that a separate program built with OpenSSL's SipHash.
 TEST_F(KeyRuns, TheFormatIsUnchanged) {
     log.add_keys("aB");
     add_items(log, {with_stored_id(as_bytes(item_with_key("k")), kZeroId)});
