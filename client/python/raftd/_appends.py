@@ -6,12 +6,20 @@ thread that is the only caller sends its append itself. Otherwise _lanes.py choo
 import collections
 import copy
 
-from ._arguments import condition_query
-from ._atomic import collect_uses, encode_conditions, has_own_topic, single_topic_query
+from ._arguments import check_text, condition_query, to_bytes
+from ._atomic import (
+    add_own_key_condition,
+    collect_uses,
+    encode_conditions,
+    encode_key_conditions,
+    has_own_topic,
+    list_subjects,
+    single_topic_query,
+)
 from ._batch import AtomicBatch, Batch
 from ._calls import ALONE, Call, attempt, is_progress, make_timeout_error
 from ._http import PAUSE_MIN_S
-from ._producer import PLAIN_TYPES, encode_records, select_records, to_bytes
+from ._producer import PLAIN_TYPES, encode_records, select_records
 from ._responses import TEMPORARY_CODES, is_temporary
 from ._topics import name_of
 from ._types import Committed, NewRecord, Record, Refused, Unknown
@@ -27,9 +35,10 @@ class Append(Call):
 
     offset = 0  # the number of records that precede this append in its batch
     uses = None  # the result of collect_uses(), if the append involves several topics
+    has_key_conditions = False
 
     def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, expect=None, key=None, headers=(),
-                 is_tombstone=False):
+                 is_tombstone=False, expect_key_lsn=None, id=None):
         if len(records) == 1 and isinstance(records[0], (list, tuple)):
             records = records[0]
         if key is not None or headers or is_tombstone:
@@ -54,29 +63,43 @@ class Append(Call):
         if expect and expect_lsn:
             raise ValueError("expect_lsn and expect cannot be combined; pass only one of them")
 
-        # One topic without a condition on another is an ordinary append, which needs no particular feature level.
-        if expect is not None or (may_name_topics and any(map(has_own_topic, records))):
+        if id is not None:
+            check_text("id", id)
+            self.options["id"] = id
+
+        uses = None
+        if expect is not None or expect_key_lsn is not None or (may_name_topics and any(map(has_own_topic, records))):
             uses = collect_uses(records, topic, expect_position, expect)
-            if len(uses) == 1:
-                self.options |= single_topic_query(uses)
-            else:
-                self.uses = uses
-                self.options.pop("topic_id", None)  # The body states the IDs and positions.
-                self.options.pop("expect_position", None)
+            if expect_key_lsn is not None:
+                add_own_key_condition(uses, records, expect_key_lsn)
+            self._use_topics(uses)
 
         # Every append changes the next LSN, so a condition on it needs a place in the order of all topics.
         self.key = ALONE if expect_lsn else name_of(self.options.get("topic"))
-        if self.uses and not expect_lsn:
-            self.key, *self.other_keys = dict.fromkeys(map(name_of, self.uses))
+        if (self.uses or self.has_key_conditions) and not expect_lsn:
+            subjects = list_subjects(uses) if self.has_key_conditions else map(name_of, uses)
+            self.key, *self.other_keys = dict.fromkeys(subjects)
 
-        self.is_conditional = bool(expect_lsn or "expect_position" in self.options)
-        self.format, self.body = encode_records(records, has_topics=self.uses is not None)
+        self.is_separate = bool(expect_lsn or id or self.has_key_conditions or "expect_position" in self.options)
+        self.format, self.body = encode_records(records, has_topics=self.uses is not None or self.has_key_conditions)
+        if self.has_key_conditions:
+            self.body += encode_key_conditions(uses)
         self.count = len(records)
+
+    def _use_topics(self, uses):
+        # One topic without a condition on another is an ordinary append, which needs no particular feature level.
+        self.has_key_conditions = any(use.versions for use in uses.values())
+        if len(uses) == 1:
+            self.options |= single_topic_query(uses)
+        else:
+            self.uses = uses
+            self.options.pop("topic_id", None)  # The body states the IDs and positions.
+            self.options.pop("expect_position", None)
 
     def can_absorb(self, other, size):
         """Returns True if `other` can join the batch that starts with this append and has `size` bytes so far."""
         is_alike = self.options == other.options and self.format == other.format and self.starts == other.starts
-        is_separate = self.is_conditional or self.uses or other.uses
+        is_separate = self.is_separate or other.is_separate or self.uses or other.uses
         return is_alike and not is_separate and size + len(other.body) <= COMBINED_BYTES_MAX
 
     def is_abandoned(self):

@@ -1,6 +1,21 @@
 """Checks of the arguments of Log's methods. Each function raises TypeError or ValueError for an invalid argument."""
 
 from ._topics import is_pattern, key_of, topic_query
+from ._types import Record
+
+
+def to_bytes(data):
+    """Returns a bytes-like object as bytes, a string as UTF-8, and the data of a Record."""
+    if type(data) is bytes:
+        return data
+    if isinstance(data, Record):
+        return data.data
+    if isinstance(data, str):
+        return data.encode()
+    try:
+        return bytes(memoryview(data))  # memoryview() rejects an integer, which bytes() would turn into zeros.
+    except TypeError:
+        raise TypeError(f"expected bytes or str, got {type(data).__name__}") from None
 
 
 def check_number(name, value, minimum=1):

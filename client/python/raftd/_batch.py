@@ -17,7 +17,7 @@ class Batch:
     """The records of one topic or of none. `body` is from encode_records(), and `options` are the query parameters."""
 
     # Set each time that the batch gets a number:
-    state: Document  # the producer's state at that time
+    state: Document | None = None  # the producer's state at that time
     sequence = 0
     unknown: Unknown | None = None  # what the callers were given, if the outcome is unknown
 
@@ -27,6 +27,11 @@ class Batch:
     def __init__(self, body: tuple[str, bytes], options: dict[str, Any], topic_ids: TopicIds) -> None:
         self.body, self._given_options = body, options
         self.options: dict[str, Any] = topic_ids.pin(options)
+
+    @property
+    def has_id(self) -> bool:
+        """Whether the batch has an append ID in place of a number."""
+        return "id" in self.options
 
     def is_by_name(self) -> bool:
         """Returns True if the request writes to a topic whose ID it does not state."""

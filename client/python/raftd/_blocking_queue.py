@@ -9,6 +9,7 @@ import time
 from typing import Any
 
 from ._appends import Append, BatchSender
+from ._calls import ALONE
 from ._deadline import Deadline
 from ._lanes import CallQueue
 from ._producer import Producer
@@ -46,6 +47,9 @@ class BlockingCallQueue(CallQueue):
     def run(self, append: Append) -> Any:
         """Returns the result of `append` or raises its error."""
         append.waiter = _ThreadWaiter()
+        # Appends with an ID cannot share a batch, and would take a round trip each. Concurrent threads have no order.
+        if "id" in append.options and append.key is not ALONE and not append.has_key_conditions:
+            append.key, append.other_keys = ("id", append.options["id"]), ()
 
         try:
             self._callers.add(threading.get_ident())

@@ -4,9 +4,8 @@ import hashlib
 from collections.abc import Callable
 from typing import Any
 
-from ._arguments import check_number, check_text
+from ._arguments import check_number, check_text, to_bytes
 from ._deadline import Deadline
-from ._producer import to_bytes
 from ._responses import read_bytes, settle
 from ._types import Checkpoint, CheckpointData, Data, Error, Refused
 

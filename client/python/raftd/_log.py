@@ -211,8 +211,10 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
 
     def append(self, *records: Data | Record | NewRecord | Sequence[Data | Record | NewRecord],
                expect_lsn: int | None = None, topic: str | Topic | None = None, expect_position: int | None = None,
-               expect: Mapping[str, int] | Mapping[Topic, int] | Mapping[str | Topic, int] | None = None,
-               key: Data | None = None, headers: Headers = (), is_tombstone: bool = False) -> Committed:
+               expect: Mapping[str, int] | Mapping[Topic, int] | Mapping[str | Topic, int]
+               | Mapping[tuple[Any, Any], int] | Mapping[str | Topic | tuple[Any, Any], int] | None = None,
+               key: Data | None = None, headers: Headers = (), is_tombstone: bool = False,
+               expect_key_lsn: int | None = None, id: str | None = None) -> Committed:
         """Appends records atomically and exactly once, and returns their position in the log.
 
         Each NewRecord can name its own topic. An append that involves several topics needs feature level 5. It can
@@ -230,14 +232,21 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
                 appended to it, read it or returned its Topic, even if the name was reused.
             expect: Like `expect_position` for any topics: the next position of each one before the append. A topic
                 that gets no record must exist, and is not locked, so two appends can pass the same condition on it.
+                A pair `(topic, key)` instead maps to the key's version, as for `expect_key_lsn`.
+            expect_key_lsn: If set, the append succeeds only if this is the LSN of the newest record with the key of
+                `records` in their topic, or 0 and the key has no value. Appends with key conditions keep their order
+                only with those that have a condition on the same key.
+            id: Makes the call safe to repeat. While the topic of the first record has a record with this ID, nothing
+                is appended, and the call returns the first result. Cannot be used with a named producer.
 
         Raises:
             Refused: Nothing was appended. The code is `condition_failed` if a condition did not match. `details` then
-                has `next_lsn`, or `topic` and `next_position`.
-            Unknown: The records may have been committed. Call resolve() to find out.
+                has `next_lsn`, or `topic` and `next_position`. For a key, the code is `key_changed`, with `topic`,
+                `key` and `key_lsn`. The code is `id_reused` if the first append with `id` had other records.
+            Unknown: The records may have been committed. Call resolve() to find out, or repeat a call with `id`.
         """
         append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, expect=expect,
-                        key=key, headers=headers, is_tombstone=is_tombstone)
+                        key=key, headers=headers, is_tombstone=is_tombstone, expect_key_lsn=expect_key_lsn, id=id)
         return self._get_queue(self._get_own_producer(), BlockingCallQueue).run(append)
 
     def resolve(self, unknown: Unknown) -> Committed:

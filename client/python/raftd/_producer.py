@@ -1,7 +1,9 @@
 """The idempotent producer that makes appends exactly-once.
 
 A named producer opens its name once, and appends only in an epoch that a successful opening has returned to it. Its ID,
-epoch and sequence number therefore identify one batch forever, whose outcome follows from what the cluster states."""
+epoch and sequence number therefore identify one batch forever, whose outcome follows from what the cluster states.
+
+A batch with an append ID takes its turn in a lane, but uses no number, because its ID makes it safe to send again."""
 
 import binascii
 import contextlib
@@ -9,6 +11,7 @@ import json
 import threading
 from collections.abc import Mapping
 
+from ._arguments import to_bytes
 from ._atomic import has_own_topic
 from ._batch import NOT_EXECUTED
 from ._deadline import Clock, Deadline
@@ -21,20 +24,6 @@ from ._types import Committed, NewRecord, Record, Refused, Unknown
 _CLOSE_S = 1  # the time that close() waits for the cluster
 PLAIN_TYPES = frozenset((bytes, str))
 _RECORD_TYPES = Record, NewRecord
-
-
-def to_bytes(data):
-    """Returns a bytes-like object as bytes, a string as UTF-8, and the data of a Record."""
-    if type(data) is bytes:
-        return data
-    if isinstance(data, Record):
-        return data.data
-    if isinstance(data, str):
-        return data.encode()
-    try:
-        return bytes(memoryview(data))  # memoryview() rejects an integer, which bytes() would turn into zeros.
-    except TypeError:
-        raise TypeError(f"expected bytes or str, got {type(data).__name__}") from None
 
 
 def _to_base64(data):
@@ -82,10 +71,11 @@ def encode_records(records, has_topics=False):
     return "length", b"".join(len(data).to_bytes(4, "big") + data for data in (to_bytes(r.data) for r in records))
 
 
-def _committed(document):
+def _committed(document, is_repeated=False):
     """Converts the response to an append, or to a query for the outcome of a batch."""
     lsn, position, count = document.get("first_lsn"), document.get("first_position"), document.get("count") or 0
-    return Committed(lsn, lsn + count - 1 if lsn else None, count, position, position + count - 1 if position else None)
+    return Committed(lsn, lsn + count - 1 if lsn else None, count, position, position + count - 1 if position else None,
+                     is_repeated)
 
 
 def select_records(batch, offset, count):
@@ -98,6 +88,8 @@ def select_records(batch, offset, count):
 
 
 def _append_query(state, sequence, body, options):
+    if "id" in options:
+        return {"format": body[0], **options}
     return {"format": body[0], "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
             "sequence": sequence, **options}
 
@@ -202,21 +194,27 @@ class Producer:
 
     def begin(self, batch):
         """Gives `batch` the next sequence number. The producer must be open."""
+        if batch.has_id:
+            return
         batch.state, batch.sequence, batch.unknown = self._state, self._state["last_sequence"] + 1, None
         self.is_open = False
         self._unresolved = batch
 
     def commit(self, batch, document):
         """Returns the Committed for the successful response to `batch`."""
-        self._state, self._unresolved, self.is_open = {**batch.state, "last_sequence": batch.sequence}, None, True
+        if not batch.has_id:
+            self._state, self._unresolved, self.is_open = {**batch.state, "last_sequence": batch.sequence}, None, True
         if "topic" in batch.options:
             self.topic_ids.remember(batch.options["topic"], document["topic_id"])
         for topic in document.get("topics", ()):
             self.topic_ids.remember(topic["name"], topic["id"])
-        return _committed(document)
+        return _committed(document, batch.has_id and "repeated" in document)
 
     def append(self, batch, deadline):
         """Returns the Committed for `batch`, or raises Refused or Unknown. Continues a batch that has a `response`."""
+        if batch.has_id:
+            return self._append_with_id(batch, deadline)
+
         while True:
             if batch.response:  # Another number could store the batch twice.
                 status, document, lost = self._continue_item(batch, deadline)
@@ -245,6 +243,25 @@ class Producer:
             if refusal.code in ("fenced", "expired"):
                 self.is_open = False
             elif not batch.unpin(refusal):
+                raise refusal
+
+    def _append_with_id(self, batch, deadline):
+        if self._name:  # resume() counts the records of the name, which would not include these.
+            raise ValueError("an append with an ID cannot use a named producer; create the Log without producer=")
+
+        while True:
+            status, document, lost = (self._continue_item(batch, deadline) if batch.response
+                                      else self.send(None, 0, batch.body, batch.options, deadline))
+            if status == 200:
+                return self.commit(batch, document)
+
+            # Nothing can stop a lost attempt, unless the ID belongs to other records.
+            refusal = refusal_from(document)
+            if lost and refusal.code != "id_reused":
+                unknown = Unknown(str(refusal), 0, 0, "repeat the append with the same ID")
+                unknown.details = {"id": batch.options["id"]}
+                raise unknown
+            if not batch.unpin(refusal):
                 raise refusal
 
     def _continue_item(self, batch, deadline):

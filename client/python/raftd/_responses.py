@@ -10,7 +10,7 @@ from typing import Any
 
 from ._types import Error, Refused
 
-TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "disk_failed", "unknown_outcome")
+TEMPORARY_CODES = ("unavailable", "busy", "disk_full", "disk_failed", "indexing", "unknown_outcome")
 # The caller chooses neither the names of parameters nor the format, so only an older gateway refuses them.
 _is_from_older_gateway = re.compile(r"\S+ \S+ has no parameter |invalid value `\w+` for `format`").match
 

@@ -56,6 +56,7 @@ class Committed:
     """The records are on the disks of a majority.
 
     The LSNs and positions are None if the cluster no longer remembers them. Only an append to one topic has positions.
+    `is_repeated` is True if an earlier call or attempt with the same `id` has appended them. Comparisons ignore it.
     """
 
     first_lsn: int | None
@@ -63,6 +64,7 @@ class Committed:
     count: int
     first_position: int | None = None
     last_position: int | None = None
+    is_repeated: bool = dataclasses.field(default=False, compare=False, repr=False)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -301,7 +303,8 @@ class ReadTimeout(Refused, TimeoutError):
 class Unknown(Error):
     """The append may have been committed, or may be committed later. Log.resolve() finds out.
 
-    `details` identifies the batch by its `producer` and `sequence`, and for a named producer also by its `epoch`."""
+    `details` identifies the batch by its `producer` and `sequence`, and for a named producer also by its `epoch`.
+    If it has an `id` instead, repeat the append, because resolve() cannot find out."""
 
     def __init__(self, why: str, producer: int, sequence: int, hint: str = "call Log.resolve()",
                  epoch: int | None = None):
