@@ -295,7 +295,7 @@ def bucket_inputs():
 
 
 def key_run(repeats):
-    """A run for LSNs 1 to 9 with three rows of two keys. With 128 repeats, the second block starts in the second row."""
+    """A run for LSNs 1 to 9 with three rows of two keys. With 128 repeats, the second row spans two blocks."""
     info = struct.pack("<21Q", 1, 2, 3, 4, 11, 12, 0, 0, 0, 1, 0, 2, 1, 0, 10, 0, 0, 0, 7, 0, 9)
     first, second, third = (struct.pack("<QQ", high, offset << 1) for high, offset in ((5, 0), (5, 8), (6, 3)))
     return bytes([repeats]) + info + first + first + second + first + second + third

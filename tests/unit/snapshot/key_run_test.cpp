@@ -45,7 +45,8 @@ protected:
             model[key].push_back({test_hash(key), log.end.lsn_next + i, random.below(4) == 0});
             items.push_back(item_with_key(key, model[key].back().is_tombstone));
         }
-        count == 0 ? log.add_batch({"no key"}) : add_items(log, items);
+        if (count == 0) items.emplace_back();  // a record without a key
+        add_items(log, items);
     }
     /// Returns a writer for the entries since the last call.
     KeyRunWriter cut() {
