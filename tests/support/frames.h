@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/atomic_append.h"
 #include "base/codec.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
@@ -77,6 +78,20 @@ struct AppendDraft {
         return proto::make_frame(proto::FrameType::append, stream, fixed.view(), body);
     }
 };
+
+/// Returns the atomic append that consists of `parts`.
+inline AppendDraft atomic_of(const std::vector<AppendDraft>& parts) {
+    std::vector<Draft> drafts;
+    AppendDraft request{{}, {}, 0, proto::kAppendResume | proto::kAppendAtomic};
+    for (const AppendDraft& part : parts) {
+        drafts.push_back({part.header, part.body});
+        const ByteView header = proto::fixed_bytes(part.header);
+        request.body.insert(request.body.end(), header.begin(), header.end());
+        request.body.insert(request.body.end(), part.body.begin(), part.body.end());
+    }
+    request.header = make_atomic_header(drafts);
+    return request;
+}
 
 /// The responses that a client has received, by stream.
 struct Responses {

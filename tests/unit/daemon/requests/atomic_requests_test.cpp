@@ -17,19 +17,6 @@ AppendDraft condition_on(TopicId topic, uint64_t position) {
     return {make_condition(topic, Position{position}).header, {}};
 }
 
-AppendDraft atomic_of(const DraftList& parts) {
-    std::vector<Draft> drafts;
-    AppendDraft request{{}, {}, 0, proto::kAppendResume | proto::kAppendAtomic};
-    for (const AppendDraft& part : parts) {
-        drafts.push_back({part.header, part.body});
-        const ByteView header = proto::fixed_bytes(part.header);
-        request.body.insert(request.body.end(), header.begin(), header.end());
-        request.body.insert(request.body.end(), part.body.begin(), part.body.end());
-    }
-    request.header = make_atomic_header(drafts);
-    return request;
-}
-
 struct AtomicRequestsTest : TopicFixture {
     TopicId a{}, b{}, c{};
 
