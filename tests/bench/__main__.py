@@ -22,6 +22,7 @@ Subcommands, each with its own --help:
   build       measure full and incremental build times, and the installed size
   readers     measure the delivery of new records to many HTTP readers, and a writer next to many native tails
   topics      compare appends and reads with and without topics
+  keys        measure reads by key, key conditions and IDs in a long log
   cleaning    measure the cost of expiry, erasure and compaction per topic
   transports  compare HTTP and TLS with the native protocol
   kafka       compare a Kafka client with the native client
@@ -37,7 +38,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.bench import (appends, build_time, bulk, cleaning, failover, kafka_clients, large, mixed, peers,
+from tests.bench import (appends, build_time, bulk, cleaning, failover, kafka_clients, keys, large, mixed, peers,
                          python_client, readers, restart, s3, scale, state, topics, transports)
 from tests.bench.common import ROOT, fail
 from tests.harness.cluster import ENVIRONMENT
@@ -47,7 +48,7 @@ from tests.harness.cluster import ENVIRONMENT
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
                "kafka": kafka_clients, "state": state, "cleaning": cleaning, "python": python_client,
                "s3": s3, "transports": transports, "failover": failover, "mixed": mixed, "large": large,
-               "bulk": bulk, "--peers": peers}
+               "bulk": bulk, "keys": keys, "--peers": peers}
 
 
 def find_programs(names, directory):

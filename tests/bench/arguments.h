@@ -40,6 +40,8 @@ public:
         options.topic_prefix = text("--topic-prefix", options.topic_prefix);
         options.is_conditional = number("--conditional", 0) != 0;
         options.is_atomic = number("--atomic", 0) != 0;
+        options.has_key_conditions = number("--key-conditions", 0) != 0;
+        options.has_ids = number("--ids", 0) != 0;
         return options;
     }
 

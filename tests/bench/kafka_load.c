@@ -3,6 +3,7 @@
 // keeps its defaults.
 //
 // usage: kafka_load bulk BROKERS TOPIC SECONDS COUNT   produce at full speed until either limit is reached
+//        kafka_load keyed BROKERS TOPIC SECONDS COUNT  like bulk, with a new key for each record
 //        kafka_load single BROKERS TOPIC SECONDS       produce one record at a time, with linger.ms=0
 //        kafka_load stall BROKERS TOPIC SECONDS PID    produce idempotently every 5 ms; kill PID after the warm-up
 //        kafka_load first BROKERS TOPIC COUNT OTHER    time an idempotent producer's first writes to COUNT partitions
@@ -23,6 +24,7 @@ enum { kRandomBytes = 16 << 20, kSamplesMax = 1 << 20, kPartitionsMax = 1024, kT
 
 static const char *brokers, *topic_name;
 static size_t record_bytes = 256;
+static size_t key_bytes;
 static char random_bytes[kRandomBytes];
 static long sent, acknowledged, counted;         // `counted` excludes the warm-up
 static double count_from, last_acknowledged_at;  // in seconds
@@ -74,7 +76,8 @@ static void read_random_bytes(void) {
 
 static void send_record(rd_kafka_t* producer, rd_kafka_topic_t* topic, int partition) {
     char* record = random_bytes + sent++ % (kRandomBytes / record_bytes) * record_bytes;
-    while (rd_kafka_produce(topic, partition, 0, record, record_bytes, NULL, 0, NULL) != 0) {
+    while (rd_kafka_produce(topic, partition, 0, record, record_bytes, key_bytes ? &sent : NULL, key_bytes, NULL) !=
+           0) {
         if (rd_kafka_last_error() != RD_KAFKA_RESP_ERR__QUEUE_FULL)
             fail("produce", rd_kafka_err2str(rd_kafka_last_error()));
         rd_kafka_poll(producer, 1);
@@ -94,6 +97,7 @@ static int compare(const void* a, const void* b) {
 /// Runs one of the producing modes, and prints the result as JSON. `argument` is the mode's COUNT or PID.
 static void produce(const char* mode, double seconds, long argument) {
     const bool is_single = strcmp(mode, "single") == 0, is_stall = strcmp(mode, "stall") == 0;
+    if (strcmp(mode, "keyed") == 0) key_bytes = sizeof sent;
     read_random_bytes();
     rd_kafka_t* producer = is_single ? open_client(RD_KAFKA_PRODUCER, "linger.ms", "0")
                                      : open_client(RD_KAFKA_PRODUCER, is_stall ? "enable.idempotence" : NULL, "true");
@@ -194,7 +198,8 @@ static void consume_in_group(long count, int size) {
             for (rd_kafka_message_t* message; (message = rd_kafka_consumer_poll(consumers[i], 0));) {
                 if (message->err) fail("consume", rd_kafka_message_errstr(message));
                 long* next = &offsets[message->partition];
-                if (message->offset > *next || message->len != record_bytes) fail("consume", "received the wrong record");
+                if (message->offset > *next || message->len != record_bytes)
+                    fail("consume", "received the wrong record");
                 if (message->offset == *next) ++*next, --count;
                 received_at = now();
                 rd_kafka_message_destroy(message);

@@ -304,8 +304,7 @@ private:
             TopicInfo* topic = topics_.empty() ? nullptr : &topics_[sent_ % topics_.size()];
             if (topic != nullptr) append_options_.topic = topic->name;
             if (topic != nullptr && options_.is_conditional) append_options_.expected = topic->next_position;
-            batch_.clear();
-            batch_.add(record);
+            fill_batch(record, stamp);
             if (!client_->submit(batch_, append_options_)) return false;
             if (topic != nullptr) position = std::exchange(topic->next_position, topic->next_position + 1);
         } else if (Connection& connection = *connections_[sent_ % connections_.size()]; connection.peer) {
@@ -319,6 +318,19 @@ private:
         pending_[sent_++ & (pending_.size() - 1)] = {scheduled, copies * checksum(record), position};
         ++in_flight_;
         return true;
+    }
+
+    /// Puts `record` into batch_, and derives any key and ID from the unique `stamp`.
+    void fill_batch(ByteView record, uint64_t stamp) {
+        batch_.clear();
+        if (options_.has_ids) append_options_.id = std::to_string(stamp);
+        if (options_.has_key_conditions) {
+            const std::string key = std::to_string(stamp);
+            batch_.add(Record{.data = as_text(record), .key = key});
+            append_options_.expected_keys = {{append_options_.topic, key, Lsn{}}};
+        } else {
+            batch_.add(record);
+        }
     }
 
     void encode_append(Connection& connection, ByteView record) {

@@ -30,6 +30,8 @@ struct LoadOptions {
     std::string topic_prefix = "bench/orders/";
     bool is_conditional = false;  // each append to a topic has an expected position
     bool is_atomic = false;       // each append writes its record to two topics, without a condition
+    // Each append to a topic has a new key with the condition that the key has no record, or has a new ID.
+    bool has_key_conditions = false, has_ids = false;
 };
 
 struct LoadResult {

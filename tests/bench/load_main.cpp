@@ -3,6 +3,7 @@
 // usage: bench_load append|tail --address HOST:PORT [--in-flight N] [--connections N] [--bytes N]
 //        [--rate N] [--seconds S] [--warm-up S] [--seed N] [--protocol wire|client|unbatched|http|etcd|nats]
 //        [--kill PID] [--count N] [--topics N] [--topic-prefix TEXT] [--conditional 1 | --atomic 1]
+//        [--key-conditions 1] [--ids 1]
 //        bench_load read --address HOST:PORT [--topic NAME] [--scan 1]
 //        bench_load cycle --address HOST:PORT --topics N
 #include <cstring>

@@ -50,6 +50,10 @@ class Store:
         """Appends one record, or atomically appends to several topics that all have a condition."""
         raise NotImplementedError
 
+    def update_key(self, key: str, record: bytes) -> bytes | None:
+        """Reads the newest record of `key`, and appends `record` unless the key has changed. Returns what it read."""
+        raise NotImplementedError
+
     def append_batch(self, topic: str, records: list[bytes]) -> None:
         self.prepare_import([(topic, record) for record in records])()
 
@@ -123,6 +127,19 @@ class Raftd(Store):
                 raise ConflictError from refusal
             raise
 
+    def create_schema(self) -> None:
+        self.log.create_topic("entities")
+
+    def update_key(self, key: str, record: bytes) -> bytes | None:
+        newest = None
+        try:
+            newest = self.log.get("end", topic="entities", key=key)
+        except raftd.Refused as refusal:
+            if refusal.code != "not_found":
+                raise
+        self.log.append(record, topic="entities", key=key, expect_key_lsn=newest.lsn if newest else 0)
+        return newest.data if newest else None
+
     async def connect_async(self) -> Any:
         self.async_log = self.async_log or raftd.AsyncLog(f"http://{self.address}", timeout=TIMEOUT_S)
         return self.async_log
@@ -194,6 +211,12 @@ class PostgreSql(Store):
             self.cursor.execute(*self.make_insert(writes))
         except psycopg.errors.UniqueViolation as violation:
             raise ConflictError from violation
+
+    def update_key(self, key: str, record: bytes) -> bytes | None:
+        query = "SELECT position, data FROM records WHERE topic = %s ORDER BY position DESC LIMIT 1"
+        position, data = self.cursor.execute(query, (key,)).fetchone() or (0, None)
+        self.write([(key, position + 1, record)])
+        return data
 
     async def connect_async(self) -> Any:
         return (await psycopg.AsyncConnection.connect(self.address, autocommit=True, prepare_threshold=0)).cursor()

@@ -41,12 +41,19 @@ OPERATIONS = {
     "writers": Operation("32 writers, 1,000 topics", "/s", with_threads_and_tasks("writer"), {"best": 1.3}),
     "conditional_writers": Operation("32 conditional writers, 1,000 topics", "/s", with_threads_and_tasks("account"),
                                      {"best": 1.3}),
+    "key_workers": Operation("32 workers that read a key and append on that condition", "/s", [("update_keys",)],
+                             {"postgresql": 1}, systems=SYSTEMS[:2]),
     "upload": Operation("HTTP upload or `COPY`, 1,000 alternating topics", "/s", [("load", False)], {"postgresql": 0.5},
                         True, SYSTEMS[:2]),
     "import": Operation("`raftctl append` or `COPY`, 1,000 new topics", "/s", [("load", True)], {"postgresql": 0.5},
                         True, SYSTEMS[:2]),
     "random_batches": Operation("Batches of 900 random records", "/s", [("append_batches", 900, False)], is_bulk=True),
     "text_batches": Operation("Batches of 1,000 lines", "/s", [("append_batches", 1000, True)], is_bulk=True)}
+
+
+def list_measured(found: dict) -> dict[str, Operation]:
+    """Stored results lack the operations that were added after their run."""
+    return {name: operation for name, operation in OPERATIONS.items() if name in found["python"]}
 
 
 def find_medians(found: dict, name: str) -> dict[str, float]:
@@ -67,7 +74,7 @@ def format_result(value: float, unit: str) -> str:
 
 def format_python(found: dict) -> list[str]:
     rows = []
-    for name, operation in OPERATIONS.items():
+    for name, operation in list_measured(found).items():
         medians = find_medians(found, name)
         rows.append([operation.title + (" (ms)" if operation.unit == "ms" else ""),
                      *(number(medians[system]) if system in medians else "" for system in SYSTEMS)])
@@ -86,7 +93,7 @@ def format_native(found: dict) -> list[str]:
 
 
 def format_headlines(found: dict) -> list[str]:
-    others = [name for name in OPERATIONS if name not in HEADLINES]
+    others = [name for name in list_measured(found) if name not in HEADLINES]
     worst = min(others, key=lambda name: min(find_speedups(found, name).values()))
 
     rows = []
@@ -100,7 +107,7 @@ def format_headlines(found: dict) -> list[str]:
 
 def format_goals(found: dict) -> list[str]:
     rows = []
-    for name, operation in OPERATIONS.items():
+    for name, operation in list_measured(found).items():
         speedups, rounds = find_speedups(found, name), found["python"][name]["raftd"]
         for against, goal in (operation.goals or {"best": 0}).items():
             system = min(speedups, key=speedups.get) if against == "best" else against

@@ -43,6 +43,7 @@ class Workloads:
         self.random = random.Random(0)
         self.lines = itertools.cycle(make_lines(20_000))
         self.written: dict[str, list[bytes]] = collections.defaultdict(list)
+        self.newest: dict[str, bytes] = {}  # the record that update_keys() has written last to each key
         self.serials = itertools.count()
         self.keys: list[tuple[str, Any, bytes]] = []
         self.runner = asyncio.Runner()
@@ -190,6 +191,22 @@ class Workloads:
                 list(pool.map(run_thread, self.thread_stores, writers))
         seconds = time.perf_counter() - start
         return (self.count_written() - before) / seconds
+
+    def update_keys(self) -> float:
+        """Runs WRITERS threads, each with its own keys, so that every condition is true."""
+        def run_thread(store: Store, keys: list[str]) -> int:
+            count = 0
+            while count == 0 or time.perf_counter() < start + self.seconds:
+                key, record = self.random.choice(keys), next(self.lines)
+                require(store.update_key(key, record) == self.newest.get(key), "a key has another newest record")
+                self.newest[key] = record
+                count += 1
+            return count
+
+        shares, start = [name_topics("key")[first::WRITERS] for first in range(WRITERS)], time.perf_counter()
+        with ThreadPoolExecutor(WRITERS) as pool:
+            updates = sum(pool.map(run_thread, self.thread_stores, shares))
+        return updates / (time.perf_counter() - start)
 
     def append_batches(self, count: int, is_text: bool) -> float:
         def append() -> None:
