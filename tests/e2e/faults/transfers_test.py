@@ -36,9 +36,9 @@ PROCESSOR_BACKLOG = 1000  # unprocessed records at each start, so that the proce
 class Bank(KafkaCluster):
     """Three members with gateways. Each member has its own host, and its data on an ext4 image."""
 
-    def __init__(self, hosts):
+    def __init__(self, hosts, image_mib=IMAGE_MIB):
         super().__init__(3, start=False, election_timeout="1s")
-        self.hosts, self.images = hosts, self.work / "images"
+        self.hosts, self.images, self.image_mib = hosts, self.work / "images", image_mib
 
     def layout(self):
         return [word for name in self.names for word in ("--member", f"{name}={self.hosts.address[name]}:7101")]
@@ -55,18 +55,17 @@ class Bank(KafkaCluster):
         return [f"http://{self.hosts.address[name]}:7301" for name in self.names]
 
     def open(self):
-        """Starts the members and creates the accounts. Returns False if this machine has no loop mounts."""
-        small_disk.mount("tmpfs", self.images, 5 * IMAGE_MIB, self.work)
+        """Starts the members. Returns False if this machine has no loop mounts."""
+        small_disk.mount("tmpfs", self.images, 5 * self.image_mib, self.work)
         text = (self.dir / "cluster.toml").read_text()
         for name in self.names:
             text = text.replace('"127.0.0.1:', f'"{self.hosts.address[name]}:', 2)  # HTTP and Kafka
-            if not small_disk.mount("ext4", self.work / f"disk-{name}", IMAGE_MIB, self.images):
+            if not small_disk.mount("ext4", self.work / f"disk-{name}", self.image_mib, self.images):
                 return False
             self.move_to_disk(name)
         (self.dir / "cluster.toml").write_text(text)
 
         self.start(*self.names)
-        self.run("topic", "create", ACCOUNTS[0], "--partitions", len(ACCOUNTS))
         return True
 
     def move_to_disk(self, name):
@@ -95,6 +94,23 @@ class Bank(KafkaCluster):
             image, disk = self.images / f"disk-{name}.image", self.work / f"disk-{name}"
             small_disk.unmount_without_writeback(image, disk)
             small_disk.mount_image(image, disk)
+
+    def kill_processes(self, tellers, numbers):
+        for number in numbers:
+            leader = self.wait_leader()
+            name = leader if number % 3 else random.choice(self.names)
+            tellers.wait_until(lambda: tellers.in_flight, "a transfer is in flight")
+            self.kill(name)
+            if number % 4 == 0:
+                self.kill_gateway(name)
+            tellers.progress(3)  # The member then has to catch up.
+            self.start(name)
+
+            if number % 10 == 0:
+                tellers.wait_until(lambda: tellers.in_flight, "a transfer is in flight")
+                self.cut_power()
+                self.start(*self.names)
+            tellers.progress()
 
     def replace(self, name):
         """Replaces a member with an empty one, which joins through joint consensus."""
@@ -170,24 +186,8 @@ class Transfers(unittest.TestCase):
         bank = self.enterContext(Bank(hosts))
         if not bank.open():
             self.skipTest("NOT TESTED: atomic appends under faults (cannot mount an ext4 image)")
+        bank.run("topic", "create", ACCOUNTS[0], "--partitions", len(ACCOUNTS))
         return bank
-
-    def kill_processes(self, bank, tellers, numbers):
-        for number in numbers:
-            leader = bank.wait_leader()
-            name = leader if number % 3 else random.choice(bank.names)
-            tellers.wait_until(lambda: tellers.in_flight, "a transfer is in flight")
-            bank.kill(name)
-            if number % 4 == 0:
-                bank.kill_gateway(name)
-            tellers.progress(3)  # The member then has to catch up.
-            bank.start(name)
-
-            if number % 10 == 0:
-                tellers.wait_until(lambda: tellers.in_flight, "a transfer is in flight")
-                bank.cut_power()
-                bank.start(*bank.names)
-            tellers.progress()
 
     def send_largest_appends_over_slow_links(self, bank, tellers):
         for name in bank.names:
@@ -244,10 +244,10 @@ class Transfers(unittest.TestCase):
                                           "-f", r"%p %o %s\n"))
 
         with Tellers(bank.urls(), "first") as tellers:
-            self.kill_processes(bank, tellers, range(1, KILLS // 2 + 1))
+            bank.kill_processes(tellers, range(1, KILLS // 2 + 1))
             bank.run("snapshot", "take", "--timeout", "50s")
             bank.replace(bank.wait_leader())
-            self.kill_processes(bank, tellers, range(KILLS // 2 + 1, KILLS + 1))
+            bank.kill_processes(tellers, range(KILLS // 2 + 1, KILLS + 1))
 
             # A snapshot waits for every member. Later transfers may be missing on the member that is recovered.
             replicated = tellers.acknowledged.copy()
