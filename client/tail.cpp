@@ -1,11 +1,19 @@
 // Tail, which returns the records of a TailStream (client/session/tail_stream.h) one at a time.
+#include "base/key_scope.h"
 #include "client/client_impl.h"
 #include "client/lookups.h"
 
 namespace raftd {
 namespace {
 
+/// Returns `options` with the key moved into the scope.
+TailOptions with_key_in_scope(TailOptions options) {
+    options.topic = with_record_key(options.topic, std::exchange(options.key, std::nullopt));
+    return options;
+}
+
 Result<void> check_tail_arguments(const Location& from, const TailOptions& options, bool can_bound_last) {
+    TRY_VOID(check_record_key(options.topic));
     TRY_VOID(client::check_location(from, options.topic));
     if (const std::optional<Location>& to = options.to) {
         TRY_VOID(client::check_location(*to, options.topic));
@@ -74,6 +82,8 @@ Result<void> client::check_location(const Location& location, const Scope& scope
     if (scope.is_topic() && location.kind() == Location::Kind::lsn)
         return error(Errc::bad_input, "an LSN cannot refer to a record of topic " + scope.name(),
                      "pass a Position, such as Record::position");
+    if (scope.record_key() && location.kind() == Location::Kind::position)
+        return error(Errc::bad_input, "a read by key counts in LSNs", "pass an Lsn, such as Record::lsn");
     if (!scope.is_topic() && location.kind() == Location::Kind::position)
         return error(Errc::bad_input, scope.is_log() ? "a position requires a topic" : "a pattern counts in LSNs",
                      "pass the topic as well, or convert a position in the entire log with as_lsn()");
@@ -82,10 +92,12 @@ Result<void> client::check_location(const Location& location, const Scope& scope
 }
 
 Tail Client::tail(const TailOptions& options) {
+    if (options.key) return tail(with_key_in_scope(options));
     return tail(options.topic.is_log() ? From::first() : client::in_scope(Position{1}, options.topic), options);
 }
 
 Tail Client::tail(Location from, const TailOptions& options) {
+    if (options.key) return tail(from, with_key_in_scope(options));
     if (const auto checked = check_tail_arguments(from, options, impl_->can_bound_last); !checked) {
         Tail invalid(std::make_unique<Tail::Impl>(impl_));
         invalid.impl_->failure = checked.error();
@@ -161,7 +173,7 @@ std::optional<Error> Tail::Impl::stream_failure() const {
     if (cause && cause->reason == Reason::trimmed) {
         // A replica that skipped the records would have the wrong state. Checkpoints count in LSNs, not in positions.
         cause->hint = "start at From::first() to read what is left";
-        if (!stream->scope().is_topic())
+        if (!stream->scope().is_topic() && !stream->scope().record_key())
             cause->hint = "call load_checkpoint() if a checkpoint covers these records; otherwise " + cause->hint;
     }
     if (cause && cause->reason == Reason::gap)

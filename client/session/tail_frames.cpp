@@ -274,7 +274,9 @@ void TailStream::on_pattern_data(Slice payload, Instant now) {
         return on_invalid_data("the member accepted a loss of records", now);
     if (const char* violation = check_pattern_entries(data, frame)) return on_invalid_data(violation, now);
 
-    if (as_position(data.next) > received_.topic_position) note_progress(now);
+    // A member that searches for the last records of a key reports that it is at work, without a position.
+    const bool is_searching = data.next == Lsn{} && tail_options_.from.count();
+    if (as_position(data.next) > received_.topic_position || is_searching) note_progress(now);
     received_.topic_position = as_position(data.next);
     tail_options_.accepted_loss = data.accepted_loss;
     tail_options_.as_of = data.as_of;

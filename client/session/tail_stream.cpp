@@ -7,6 +7,7 @@
 #include "base/bare_name.h"
 #include "base/check.h"
 #include "base/codec.h"
+#include "base/key_scope.h"
 #include "base/pattern.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
@@ -59,11 +60,33 @@ ConnectionPool::Link* find_preferred(ConnectionPool& pool, const TailRequest& ta
 }
 
 Result<void> check_pattern_start(const TailRequest& tail) {
+    TRY_VOID(check_record_key(tail.scope));
+    if (!tail.scope.name().ends_with('*')) return check_topic_name(tail.scope.name());  // a key in one topic
+
     TRY_VOID(Pattern::parse(tail.scope.name()));
     if (tail.scope.id() != kNoTopic) return error(Errc::bad_input, "a pattern cannot have a topic ID");
-    if (!tail.from.count()) return {};
+    if (!tail.from.count() || tail.scope.record_key()) return {};
     return error(Errc::bad_input, "cannot count records back from the end of a pattern",
                  "start at a time, an LSN, the first record or the end, or read one topic");
+}
+
+/// Encodes the part of a proto::PatternTailOpen or proto::KeyTailOpen that follows the options.
+void put_pattern(const TailRequest& tail, ByteWriter& out) {
+    out.put(tail.accepted_loss);
+    out.put(tail.as_of);
+    if (const std::optional<std::string>& key = tail.scope.record_key()) {
+        out.put(tail.scope.id());
+        out.put(uint64_t{key->size()});
+        out.put_bytes(as_bytes(*key));
+    }
+    out.put_bytes(as_bytes(tail.scope.name()));
+}
+
+/// Returns the error for a tail of a key whose topic the member has not found.
+Error missing_key_topic_error(const TailRequest& tail) {
+    if (tail.as_of != Index{}) return deleted_topic_error(tail.scope.name());
+    if (tail.scope.id() != kNoTopic) return wrong_topic_id_error(tail.scope.name(), tail.scope.id());
+    return no_topic_error(tail.scope.name(), {});
 }
 
 }  // namespace
@@ -193,6 +216,7 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
     if (tail_options_.linearizable && (!follows || omits_deleted)) params.flags |= proto::kTailLinearizable;
     if (topic_.id != kNoTopic) params.flags |= proto::kTailTopic;
     if (scope().is_pattern()) params.flags |= proto::kTailPattern;
+    if (scope().record_key()) params.flags |= proto::kTailKey;
     if (reads_set()) params.flags |= proto::kTailTopicSet;
 
     std::tie(params.from, params.value) = next_start();
@@ -213,18 +237,14 @@ void TailStream::open(ConnectionPool::Link& link, Instant now) {
 
     ByteWriter selection, request;  // what follows the TailOpenWithOptions, and the entire request
     if (topic_.id != kNoTopic) selection.put(topic_.id);
-    if (scope().is_pattern()) {
-        selection.put(accepted_loss());
-        selection.put(as_of());
-        selection.put_bytes(as_bytes(scope().name()));
-    }
+    if (scope().is_pattern()) put_pattern(tail_options_, selection);
     for (const TopicProgress& topic : topics()) selection.put(proto::TopicStart{topic.id, topic.next});
 
     params.size = static_cast<uint32_t>(sizeof(proto::TailOpenWithOptions) + selection.view().size());
     const uint64_t extras = (tail_options_.with_topic_names ? proto::kTailTopicNames : 0) |
                             (tail_options_.by_record_time ? proto::kTailRecordTime : 0) |
                             (tail_options_.charged_to.empty() ? 0 : proto::kTailChargedTo) |
-                            (is_bare_name(scope()) ? proto::kTailBareName : 0) |
+                            (is_bare_name(without_record_key(scope())) ? proto::kTailBareName : 0) |
                             (omits_deleted ? proto::kTailOmitDeleted : 0);
     request.put(proto::TailOpenWithOptions{params, extras});
     request.put_bytes(selection.view());
@@ -275,11 +295,14 @@ void TailStream::on_trimmed(Position first, Instant now) {
 
 void TailStream::fail_trimmed(Position first) {
     nearest_ = first;
-    if (scope().is_pattern())
+    if (scope().is_pattern()) {
+        const std::string& name = scope().name();
+        const std::string subject =
+            name.ends_with('*') ? "topics that match " + name + " have" : "topic " + name + " has";
         return finish(error(Errc::not_found, Reason::trimmed,
-                            "the requested records may be incomplete: topics that match " + scope().name() +
-                                " have lost records before LSN " + std::to_string(raw(first)) +
-                                " through a trim or a deletion"));
+                            "the requested records may be incomplete: " + subject + " lost records before LSN " +
+                                std::to_string(raw(first)) + " through a trim or a deletion"));
+    }
     finish(error(Errc::not_found, Reason::trimmed,
                  std::string("the requested records were trimmed; the oldest available ") +
                      (reads_set() ? "position" : scope().unit()) + " is " + std::to_string(raw(first))));
@@ -331,6 +354,7 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
 
 void TailStream::note_progress(Instant now) {
     progress_.invalid_frames = 0;
+    progress_.key_refusals = 0;
     failover_.backoff.reset();
     failover_.needs_leader = false;
     progress_.at = now;
@@ -373,7 +397,13 @@ void TailStream::await_topic(Instant now) {
 }
 
 /// Ends the tail, unless the ID came from the cache and the name may belong to a newer topic.
-void TailStream::on_no_topic() {
+void TailStream::on_no_topic(Instant now) {
+    // A tail of a key has no lookup. It has found its topic once a member has reported `as_of`.
+    if (scope().record_key()) {
+        const bool is_awaited = tail_options_.follow && tail_options_.wait_for_topic && scope().id() == kNoTopic;
+        return is_awaited && as_of() == Index{} ? await_topic(now) : finish(missing_key_topic_error(tail_options_));
+    }
+
     topics_.forget(scope().name(), topic_.id);
     if (topic_.is_confirmed) return finish(deleted_topic_error(scope().name()));
     topic_ = {};
@@ -416,8 +446,8 @@ void TailStream::on_end(ByteView payload, Instant now) {
 
         case TailCode::no_topic:
             if (reads_set()) return finish(deleted_topic_error({}));
-            if (topic_.id == kNoTopic) break;
-            return on_no_topic();
+            if (topic_.id == kNoTopic && !scope().record_key()) break;
+            return on_no_topic(now);
         case TailCode::partitioned:
             topics_.forget(scope().name(), topic_.id);
             return finish(bare_name_error(scope().name()));
@@ -437,7 +467,14 @@ void TailStream::on_end(ByteView payload, Instant now) {
                              " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
 
-        case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
+        case TailCode::bad_request:
+            if (!scope().record_key()) return finish(error(Errc::bad_input, name + " refused the request"));
+            // The member does not know the flag. Every second attempt may go to a preferred member.
+            retry(now, Errc::unavailable, name + " is too old to read by key");
+            progress_.last_error->hint = "upgrade the members";
+            ++progress_.key_refusals;
+            if (progress_.key_refusals > 2 * pool_.links().size()) finish(progress_.last_error);
+            return;
         case TailCode::denied:
             return finish(
                 error(Errc::denied,

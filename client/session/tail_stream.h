@@ -10,7 +10,8 @@
 // A tail of one topic receives only that topic's entries. The client then verifies each entry's body and chain value,
 // and detects gaps by position. A tail of a pattern does the same for each matching topic. Its own positions are LSNs,
 // which the member also advances past the records of other topics. A compacted topic has positions without records.
-// A tail of a set of topics has a position for each topic.
+// A tail of a set of topics has a position for each topic. A tail of a key works like that of a pattern, and leaves
+// the lookup of its topic to the member (base/key_scope.h).
 //
 // Before its gapless point, the entire log may lack the deleted records of topics. A tail reads that part in a separate
 // phase (client/session/tail_gaps.cpp), and either fails at a gap or skips it, as TailRequest::allow_gaps says.
@@ -178,6 +179,7 @@ private:
         bool has_reached_member = false;       // a stream was opened, or a lookup that may wait was sent
         uint32_t invalid_frames = 0;           // since the last valid entries
         Instant corrupt_since = kDistantPast;  // every member tried since then has reported corruption
+        uint32_t key_refusals = 0;             // members that cannot read by key, since the last progress
         std::optional<Error> last_error;       // why the latest stream failed
     };
     /// The point after the last received entry, at which the next stream continues.
@@ -230,7 +232,7 @@ private:
     void await_topic(Instant now);
     bool is_finding_first() const;
     void check_start(Position start, Position last);
-    void on_no_topic();
+    void on_no_topic(Instant now);
     void on_end(ByteView payload, Instant now);
     void on_beyond_end(Position last);
     /// Checks that `data` continues at the expected position. Returns a description of the violation, or

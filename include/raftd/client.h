@@ -290,6 +290,10 @@ struct TailOptions {
     /// record has a higher LSN. Otherwise the tail fails there with Reason::gap. Has no effect on a topic or a pattern.
     /// Without `follow`, a record is skipped as soon as it is deleted, unless a hold precedes it.
     bool allow_gaps = false;
+    /// If set, the tail returns only the records with this key, including tombstones. Requires `topic`. Such a tail
+    /// counts in LSNs and reports losses as for a pattern, even if `topic` is one topic. From::last() counts the key's
+    /// records. Unless it is a tombstone, the record at From::last(1) has the key's version as its Record::lsn.
+    std::optional<std::string> key = {};
 };
 
 /// A stream of records in LSN order, without gaps or duplicates, that survives reconnects and leader changes. Only

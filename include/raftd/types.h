@@ -96,7 +96,7 @@ public:
 
     /// Returns true if the scope is one topic.
     [[nodiscard]] bool is_topic() const { return is_topic_; }
-    /// Returns true if the scope is a pattern.
+    /// Returns true if the scope is a pattern. The scope of a read by key always counts as one.
     [[nodiscard]] bool is_pattern() const { return !is_topic_ && !name_.empty(); }
     /// Returns true if the scope is the entire log.
     [[nodiscard]] bool is_log() const { return !is_topic_ && name_.empty(); }
@@ -114,6 +114,8 @@ public:
     }
     /// Returns the topic's ID, or kNoTopic if the scope has none.
     [[nodiscard]] TopicId id() const { return id_; }
+    /// Returns the key if this is the scope that the library has derived from TailOptions::key.
+    [[nodiscard]] const std::optional<std::string>& record_key() const { return record_key_; }
     /// Returns the word for a position in messages: "LSN" in the entire log, and "position" in a topic.
     [[nodiscard]] const char* unit() const { return is_topic_ ? "position" : "LSN"; }
     /// Returns the word for a position in JSON keys, HTTP parameters and flags: "lsn" or "position".
@@ -127,9 +129,12 @@ public:
     bool operator==(const Scope&) const = default;
 
 private:
+    friend Scope with_record_key(Scope scope, std::optional<std::string> key);
+
     std::string name_;
     TopicId id_ = kNoTopic;
     bool is_topic_ = false, is_partition_ = false;
+    std::optional<std::string> record_key_;
 };
 
 /// Says where in the log or in a topic an operation applies. An Lsn and a Position convert to a Location implicitly.

@@ -133,6 +133,10 @@ inline constexpr size_t kTopicSetSizeMax = 512;
 /// continues after TailCode::has_gaps. The data frames start with SparseData. TailFrom::index and TailFrom::end are
 /// not allowed.
 inline constexpr uint32_t kTailSparse = 32;
+/// TailOpen flag, only with kTailPattern: read the records that have one key. The request is a KeyTailOpen, and each
+/// batch in the data frames is a compacted batch of those records. TailFrom::last_n is allowed, and counts them back
+/// from the end of the tail.
+inline constexpr uint32_t kTailKey = 64;
 
 /// Opens a stream of committed entries, identified by the frame's `stream`. The member sends data as long as
 /// the stream has flow-control credit.
@@ -174,6 +178,13 @@ struct PatternTailOpen {
     TailOpenWithOptions request;
     Lsn accepted_loss;  // the loss of records before this LSN is not an error
     Index as_of{};      // deletions up to this entry are not losses; 0 for the member's applied index
+};
+/// The request for a tail with kTailKey. The key follows within `size`, and then a pattern or the name of one topic. A
+/// tail of one topic ends with TailCode::no_topic unless the topic has existed since `as_of`.
+struct KeyTailOpen {
+    PatternTailOpen pattern;
+    TopicId topic;  // the ID that the named topic must have, or kNoTopic for any
+    uint64_t key_bytes;
 };
 /// One topic in the request for a tail with kTailTopicSet.
 struct TopicStart {
@@ -238,7 +249,7 @@ struct PatternData {
     uint32_t size;
     uint32_t flags;  // kTailCaughtUp and kTailClipped
     uint64_t batch_count;
-    Lsn next;           // all requested records before this LSN were sent; 0 until the requested time is reached
+    Lsn next;           // all requested records before this LSN were sent; 0 until the tail has found its start
     Lsn last;           // the log's last LSN
     Lsn accepted_loss;  // the value to present when resuming at `next`
     Index as_of{};      // likewise
