@@ -92,6 +92,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         tails/disk_queue.cpp
         tails/filtered_tail.cpp
         tails/indexed_tail.cpp
+        tails/key_tail.cpp
         tails/log_tail.cpp
         tails/open_tail.cpp
         tails/pattern_tail.cpp

@@ -59,7 +59,7 @@ struct Node::Impl {
     TopicService topics{context, replica, applier.state(), clients, pending};
     AppendService appends{context, replica, applier.state(), disk, snapshotter, peers, clients, producers, topics};
     TopicIndex topic_index{context, applier.state(), reader};
-    TailService tails{context, replica, reader, topic_index, clients, applier.state()};
+    TailService tails{context, replica, reader, topic_index, key_index, clients, applier.state()};
     FollowerLatencies follower_latencies;
     SendWindows send_windows{context, replica, peers};
     ProgressReporter progress_reporter{context, replica, clients, appends, tails};

@@ -117,14 +117,28 @@ void ReadJob::seek(FileWindow& window, const SeekPoint& point) {
 /// Makes the next of the later ranges the one to read, if the limits allow it and the segment `range` has it. Returns
 /// true if the read continues at the current position. Otherwise the read continues at `next_seek_`, if that is set.
 bool ReadJob::select_next_range(const FileWindow& window, const EntryRange& range) {
-    if (later_runs.size() == request.later_ranges.size()) return false;
+    if (later_runs.size() >= request.later_ranges.size()) return false;
     const IndexRange next = request.later_ranges[later_runs.size()];
     if (next.first > range.last) return false;
-    if (window.bytes_read() >= kSelectiveBytesMax || seek_count_ >= kSelectiveSeeksMax) return false;
 
     request.by = ReadRequest::By::index;
     request.value = raw(next.first);
     request.last_index = next.last;
+    return start_run(window);
+}
+
+/// Like select_next_range(), but for the next of the later LSNs that the read has not passed.
+bool ReadJob::select_next_lsn(const FileWindow& window) {
+    const auto next = std::ranges::lower_bound(request.later_lsns, position_.lsn_next);
+    if (next == request.later_lsns.end()) return false;
+
+    request.value = request.last_lsn = raw(*next);
+    return start_run(window);
+}
+
+/// Moves on to the changed start of the request, if the limits allow it. Returns the result of select_next_range().
+bool ReadJob::start_run(const FileWindow& window) {
+    if (window.bytes_read() >= kSelectiveBytesMax || seek_count_ >= kSelectiveSeeksMax) return false;
     is_in_run_ = false;
 
     const SparseIndex* points = seek_points ? seek_points.get() : loaded_seek_points.get();
@@ -187,7 +201,8 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
             if (is_skipped) continue;
             after = position_;
             file_bytes += encoded_bytes(header);
-            if (request.last_lsn != 0 && raw(after.lsn_next) > request.last_lsn) return false;
+            if (request.last_lsn != 0 && raw(after.lsn_next) > request.last_lsn && !select_next_lsn(window))
+                return false;
             if (request.is_selective && last == request.last_index && !select_next_range(window, range)) return false;
         }
 

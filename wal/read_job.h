@@ -54,6 +54,8 @@ private:
     void seek_to_start(FileWindow& window, const EntryRange& range, bool is_first_range);
     void seek(FileWindow& window, const SeekPoint& point);
     bool select_next_range(const FileWindow& window, const EntryRange& range);
+    bool select_next_lsn(const FileWindow& window);
+    bool start_run(const FileWindow& window);
     uint64_t window_bytes() const;
     uint64_t window_bytes_for(const FileWindow& window, const GroupHeader& group) const;
     bool is_before_start(const EntryHeader& header) const;

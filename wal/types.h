@@ -119,6 +119,9 @@ struct ReadRequest {
     /// A selective read that has reached `last_index` continues with as many of these ranges as its limits allow. They
     /// must be committed and in log order. The read starts a range only if it has completed the previous one.
     std::vector<IndexRange> later_ranges{};
+    /// A selective read by LSN that has passed `last_lsn` likewise continues with the batches that contain these LSNs,
+    /// which must be in order.
+    std::vector<Lsn> later_lsns{};
 };
 /// The outcome of a read.
 enum class ReadCode : uint8_t {
@@ -138,7 +141,7 @@ struct ReadResult {
     Index first{}, last{};    // on corruption, `first` is the unreadable entry
     std::string message;      // describes the error, with file and offset
     uint64_t file_bytes = 0;  // the size of these entries in segments, including padding; 0 for archives
-    /// For each of ReadRequest::later_ranges that was started, where its entries begin.
+    /// For each later range or batch of the request that was started, where its entries begin.
     std::vector<RunStart> later_runs{};
 };
 

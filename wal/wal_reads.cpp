@@ -88,7 +88,7 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
                 if (seek_point != nullptr) from = seek_point->offset;
 
                 // The seek points of the active segment change during the read, so the job gets a copy.
-                if (!request.later_ranges.empty())
+                if (!request.later_ranges.empty() || !request.later_lsns.empty())
                     job->seek_points =
                         it->is_sealed ? cached : std::make_shared<const SparseIndex>(active_index_.seek_points);
             }

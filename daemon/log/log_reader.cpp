@@ -72,6 +72,7 @@ struct LogReader::ArchiveJob {
     snapshot::ArchiveInfo archive;
     snapshot::ArchiveReadRequest seek;
     std::vector<IndexRange> later_ranges;
+    std::vector<Lsn> later_lsns;
     std::shared_ptr<snapshot::ArchiveCache> cache;  // null unless the read is shared
     Slice buffer;
     raftd::Result<snapshot::ArchiveReadResult> result{snapshot::ArchiveReadResult{}};
@@ -90,15 +91,12 @@ struct LogReader::ArchiveJob {
     void add_later_ranges(snapshot::ArchiveReader& reader, snapshot::ArchiveReadResult& entries) {
         const uint64_t bytes_max = std::min<uint64_t>(seek.bytes_max, buffer.size());
         uint64_t examined_bytes = 0;
-        for (const IndexRange& range : later_ranges) {
-            const bool has_passed_lsn = seek.last_lsn != 0 && raw(entries.after.lsn_next) > seek.last_lsn;
-            if (entries.last != seek.last_index || has_passed_lsn || range.first > archive.last()) return;
+        while (select_next_run(entries)) {
             examined_bytes += reader.frames()[reader.frame_of(entries.last)].content_bytes;
             if (entries.bytes >= bytes_max || examined_bytes >= kSelectiveBytesMax) return;
             if (later_runs.size() + 1 >= kSelectiveSeeksMax) return;
 
-            seek = {snapshot::ArchiveReadRequest::By::index, raw(range.first), range.last, bytes_max - entries.bytes,
-                    seek.last_lsn};
+            seek.bytes_max = bytes_max - entries.bytes;
             const auto run = reader.read(seek, buffer.writable().subspan(entries.bytes, seek.bytes_max));
             if (!run || run->bytes == 0) return;
 
@@ -107,6 +105,22 @@ struct LogReader::ArchiveJob {
             entries.last = run->last;
             entries.after = run->after;
         }
+    }
+
+    /// Sets `seek` to the later LSN or range that follows `entries`. Returns false if `entries` end before the previous
+    /// one does, or if this file has no further one.
+    bool select_next_run(const snapshot::ArchiveReadResult& entries) {
+        const bool has_passed_lsn = seek.last_lsn != 0 && raw(entries.after.lsn_next) > seek.last_lsn;
+        if (const auto lsn = std::ranges::lower_bound(later_lsns, entries.after.lsn_next); lsn != later_lsns.end()) {
+            seek.value = seek.last_lsn = raw(*lsn);
+            return has_passed_lsn && *lsn < archive.end.lsn_next;
+        }
+
+        if (later_runs.size() >= later_ranges.size()) return false;
+        const IndexRange range = later_ranges[later_runs.size()];
+        if (entries.last != seek.last_index || has_passed_lsn || range.first > archive.last()) return false;
+        seek = {snapshot::ArchiveReadRequest::By::index, raw(range.first), range.last, 0, seek.last_lsn};
+        return true;
     }
 };
 
@@ -197,6 +211,7 @@ void LogReader::read_archive(const snapshot::ArchiveInfo& archive, PendingRead p
     job->seek = {static_cast<snapshot::ArchiveReadRequest::By>(request.by), request.value, request.last_index,
                  request.bytes_max, request.last_lsn};
     job->later_ranges = request.later_ranges;
+    job->later_lsns = request.later_lsns;
 
     const uint64_t read_bytes = std::min(request.bytes_max, archive.content_bytes);
     job->buffer = Chunk::allocate(

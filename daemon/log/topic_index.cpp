@@ -53,20 +53,23 @@ Lsn find_compact_before(const state::State& state, TopicId topic) {
     return row != nullptr ? row->compact_before : Lsn{};
 }
 
+void PatternExtent::add(const state::State& state, const state::NamedTopic& topic, Lsn trim_point) {
+    loss_end = std::max(loss_end, state.topic_retention().find_start(topic, trim_point).loss_end);
+    if (topic.details.has_gaps != 0)
+        compact_before = std::max(compact_before, find_compact_before(state, topic.record.id));
+
+    // A topic without live records does not affect where a read starts or ends.
+    const Lsn live = std::max(state::floor_of(topic, trim_point).lsn, topic.details.begin_lsn);
+    if (live >= topic.details.end_lsn) return;
+    begin = std::min(begin, live);
+    end = std::max(end, topic.details.end_lsn);
+    last_index = std::max(last_index, topic.record.last_index);
+}
+
 PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn trim_point) {
     PatternExtent extent{.begin = state.point().lsn_next};
     extent.work = state.topics().visit(pattern.literal(), [&](const state::NamedTopic& topic) {
-        if (!pattern.covers(topic.name)) return;
-        extent.loss_end = std::max(extent.loss_end, state.topic_retention().find_start(topic, trim_point).loss_end);
-        if (topic.details.has_gaps != 0)
-            extent.compact_before = std::max(extent.compact_before, find_compact_before(state, topic.record.id));
-
-        // A topic without live records does not affect where a read starts or ends.
-        const Lsn begin = std::max(state::floor_of(topic, trim_point).lsn, topic.details.begin_lsn);
-        if (begin >= topic.details.end_lsn) return;
-        extent.begin = std::min(extent.begin, begin);
-        extent.end = std::max(extent.end, topic.details.end_lsn);
-        extent.last_index = std::max(extent.last_index, topic.record.last_index);
+        if (pattern.covers(topic.name)) extent.add(state, topic, trim_point);
     });
     return extent;
 }

@@ -34,6 +34,9 @@ struct PatternExtent {
     Index last_index{};    // no live record is in a later entry
     Lsn compact_before{};  // the maximum state::PlanRow::compact_before
     uint64_t work = 0;     // see ApplyResult::work
+
+    /// Includes `topic`, in a log with the given trim point. `begin` must start as the log's next LSN.
+    void add(const state::State& state, const state::NamedTopic& topic, Lsn trim_point);
 };
 /// Visits the topics that match the prefix `pattern`, in a log with the given trim point.
 PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn trim_point);

@@ -12,13 +12,6 @@ namespace {
 
 constexpr size_t kLaterRangesMax = 1024;
 
-/// Returns true if the entry `index` cannot be taken from memory. Entries before the archives must come from the kept
-/// files, because memory may still have records that compaction has removed, and whose tombstones are gone.
-bool is_only_in_files(const LogReader& reader, const state::State& state, Index index) {
-    const bool is_in_kept_files = state.has_plan() && index <= reader.base().index;
-    return is_in_kept_files || !reader.is_in_memory(index);
-}
-
 EntryHeader header_of(ByteView entry) {
     EntryHeader header;
     std::memcpy(&header, entry.data(), sizeof header);
@@ -79,11 +72,18 @@ void FilteredTail::queue_file_search(std::function<bool(std::function<void()>)> 
     });
 }
 
+/// Entries before the archives must come from the kept files, because memory may still have records that compaction has
+/// removed, and whose tombstones are gone.
+bool FilteredTail::is_only_in_files(Index index) const {
+    const bool is_in_kept_files = state_.has_plan() && index <= shared_.reader.base().index;
+    return is_in_kept_files || !shared_.reader.is_in_memory(index);
+}
+
 void FilteredTail::read_ranges(uint64_t& budget) {
     if (!advance_to_range()) return;
 
     LogReader& reader = shared_.reader;
-    if (is_only_in_files(shared_.reader, state_, next_)) {
+    if (is_only_in_files(next_)) {
         if (!defer_read(Phase::streaming)) read_range_from_files(found_.ranges.front().last);
         return;
     }
@@ -124,8 +124,7 @@ void FilteredTail::read_range_from_files(Index last) {
     // out; filter() enforces the credit instead.
     wal::ReadRequest request{wal::ReadRequest::By::index, raw(next_), UINT64_MAX, last, raw(last_requested_lsn())};
     request.is_selective = true;
-    for (size_t i = 1; i < found_.ranges.size() && i <= kLaterRangesMax &&
-                       is_only_in_files(shared_.reader, state_, found_.ranges[i].first);
+    for (size_t i = 1; i < found_.ranges.size() && i <= kLaterRangesMax && is_only_in_files(found_.ranges[i].first);
          ++i)
         request.later_ranges.push_back(found_.ranges[i]);
     read_any_files(request, after_empty_read);
@@ -172,7 +171,6 @@ void FilteredTail::read_whole_append(IndexRange append) {
                kAtomicBytesMax);
 }
 
-/// Sends the requested batches among the first `bytes` of `result`.
 void FilteredTail::filter_runs(const wal::ReadResult& result, uint32_t bytes) {
     Frame frame{.bytes_max = file_frame_bytes_max()};
     shared_.topic_index.counts.later_runs += result.later_runs.size();

@@ -65,6 +65,11 @@ protected:
     void read_ranges(uint64_t& budget);
     /// Starts a read. If it finds no entries, the tail continues at `after_empty_read`.
     void read_any_files(const wal::ReadRequest& request, Index after_empty_read);
+    void on_read(const wal::ReadResult& result) override;
+    /// Sends the requested batches among the first `bytes` of `result`.
+    void filter_runs(const wal::ReadResult& result, uint32_t bytes);
+    /// Returns true if the entry `index` cannot be taken from memory.
+    bool is_only_in_files(Index index) const;
     /// Sends a tail_data frame that consists of `fixed` and the batches of `frame`.
     void send_batches(ByteView fixed, const Frame& frame);
     /// Returns the chain that the client is told precedes a batch.
@@ -85,10 +90,8 @@ private:
 
     bool advance_to_range();
     bool filter_into(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame);
-    void on_read(const wal::ReadResult& result) final;
     Index next_candidate(Index index) const;
     void read_whole_append(IndexRange append);
-    void filter_runs(const wal::ReadResult& result, uint32_t bytes);
     bool would_send(const EntryHeader& header) const;
     bool has_later_batch(const EntryHeader& batch, std::span<const ByteView> later) const;
 

@@ -1,5 +1,7 @@
 #include "daemon/tails/open_tail.h"
 
+#include "base/key_scope.h"
+#include "daemon/tails/key_tail.h"
 #include "daemon/tails/log_tail.h"
 #include "daemon/tails/pattern_tail.h"
 #include "daemon/tails/sparse_log_tail.h"
@@ -21,13 +23,15 @@ bool is_valid(const proto::TailOpen& open) {
     if (open.flags == (proto::kTailTopicSet | proto::kTailLinearizable))
         return open.from == TailFrom::first && open.to_lsn == 0 && open.max_lag_ms == 0;
 
-    const uint32_t known_flags =
-        proto::kTailFollow | proto::kTailLinearizable | proto::kTailTopic | proto::kTailPattern | proto::kTailSparse;
+    const uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable | proto::kTailTopic |
+                                 proto::kTailPattern | proto::kTailSparse | proto::kTailKey;
     if ((open.flags & ~known_flags) != 0 || open.from > TailFrom::time_ms) return false;
 
     const bool has_topic = has_flag(open, proto::kTailTopic);
     const bool has_pattern = has_flag(open, proto::kTailPattern);
+    const bool has_key = has_flag(open, proto::kTailKey);
     if (has_topic && has_pattern) return false;
+    if (has_key && !has_pattern) return false;
 
     // A sparse tail covers a bounded range of the entire log.
     if (has_flag(open, proto::kTailSparse)) {
@@ -37,7 +41,7 @@ bool is_valid(const proto::TailOpen& open) {
 
     // A filtered tail cannot start at an entry, and a pattern has no count of its records.
     if (open.from == TailFrom::index && (has_topic || has_pattern)) return false;
-    if (open.from == TailFrom::last_n && has_pattern) return false;
+    if (open.from == TailFrom::last_n && has_pattern && !has_key) return false;
     // A linearizable tail is never stale, so a limit on its lag is a mistake.
     if (open.max_lag_ms != 0 && has_flag(open, proto::kTailLinearizable)) return false;
     // LSNs, positions and indexes start at 1.
@@ -78,6 +82,27 @@ std::shared_ptr<Tail> open_pattern(TailContext& shared, ClientConn& conn, const 
     return std::make_shared<PatternTail>(shared, request, *pattern, open.accepted_loss, open.as_of);
 }
 
+std::shared_ptr<Tail> open_key(TailContext& shared, ClientConn& conn, const TailRequest& request, ByteView bytes) {
+    proto::KeyTailOpen open;
+    if (!proto::read_fixed(bytes, open)) return nullptr;
+    const std::string_view rest = as_text(bytes.first(open.pattern.request.open.size).subspan(sizeof open));
+    if (open.key_bytes > std::min(rest.size(), kReadKeyBytesMax)) return refuse(shared, request, TailCode::bad_request);
+
+    const std::string_view text = rest.substr(open.key_bytes);
+    KeySelection selection{.key = std::string(rest.substr(0, open.key_bytes)),
+                           .is_one_topic = !text.ends_with('*'),
+                           .is_bare_name = (open.pattern.request.options & proto::kTailBareName) != 0,
+                           .topic = open.topic};
+    const Result<Pattern> pattern = Pattern::parse(text);
+    const bool has_stray_id = open.topic != kNoTopic && !selection.is_one_topic;
+    if (!is_valid(request.open) || !pattern || has_stray_id) return refuse(shared, request, TailCode::bad_request);
+
+    // The result depends only on the name, so it does not reveal whether a hidden topic exists.
+    if (shared.clients.authorize(conn, *conn.caller, Permission::read, Subject(pattern->text())))
+        return refuse(shared, request, TailCode::denied);
+    return std::make_shared<KeyTail>(shared, request, *pattern, open.pattern, std::move(selection));
+}
+
 /// The tail authorizes the client when it seeks, because this member may not know the topic's name yet.
 std::shared_ptr<Tail> open_topic(TailContext& shared, const TailRequest& request, ByteView bytes) {
     proto::TopicTailOpen open;
@@ -114,6 +139,7 @@ std::shared_ptr<Tail> open_tail(TailContext& shared, ClientConn& conn, const io:
     const ByteView bytes = frame.bytes.view();
     if (has_flag(open, proto::kTailTopicSet)) return open_set(shared, request, bytes);
     if (has_flag(open, proto::kTailTopic)) return open_topic(shared, request, bytes);
+    if (has_flag(open, proto::kTailKey)) return open_key(shared, conn, request, bytes);
     if (has_flag(open, proto::kTailPattern)) return open_pattern(shared, conn, request, bytes);
     return open_log(shared, conn, request, bytes);
 }

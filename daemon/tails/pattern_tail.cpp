@@ -54,7 +54,7 @@ bool PatternTail::serve(uint64_t& budget) {
 
         // Skip what cannot have a requested record. At the end of the log, only a start time that is still ahead keeps
         // the start open.
-        if (!is_announced_) skip_to_extent(budget);
+        if (!is_in_extent_) skip_to_extent(budget);
         next_ = shared_.topic_index.skip_files(next_, next_lsn_, LogTime{time_ms_});
         if (!is_scanning_) advance_past_files();
         if (next_ > listed_upto_) topics_ = std::vector<TopicId>();
@@ -65,29 +65,68 @@ bool PatternTail::serve(uint64_t& budget) {
 
         report_progress();
         if (is_finished())
-            end_at(TailCode::end, state_.point().lsn_next - 1);
+            finish(budget);
         else if (next_ > state_.applied() || credit_ == 0 || is_lingering())
             return false;
-        else if (next_ > found_.upto || should_end_scan())
-            find_ranges(budget);
         else
-            read_ranges(budget);
+            read_next(budget);
     }
     return false;
 }
 
-/// Brings extent_ up to date. Visits the topics only if a floor may have changed.
+void PatternTail::finish(uint64_t&) { end_at(TailCode::end, state_.point().lsn_next - 1); }
+
+void PatternTail::read_next(uint64_t& budget) {
+    if (next_ > found_.upto || should_end_scan())
+        find_ranges(budget);
+    else
+        read_ranges(budget);
+}
+
+void PatternTail::restart(const state::LsnRange& lsns) {
+    next_lsn_ = lsns.begin;
+    stop_ = lsns.end;
+    reported_lsn_ = {};
+    is_start_open_ = true;
+    is_in_extent_ = false;
+    extent_version_ = {};
+
+    // The first read is a scan, which finds the entry for the LSN.
+    examined_bytes_ = matched_bytes_ = 0;
+    listed_upto_ = {};
+    resume_scan();
+    start_streaming(Index{1});
+}
+
+void PatternTail::resume_scan() {
+    is_scanning_ = true;
+    is_located_ = false;
+    found_ = {};
+}
+
+void PatternTail::visit_topics(uint64_t& budget, const std::function<void(const state::NamedTopic&)>& visitor) const {
+    if (only_topic_ != kNoTopic) {
+        if (const std::optional<state::NamedTopic> topic = state_.topics().describe(only_topic_)) visitor(*topic);
+        return;
+    }
+    const uint64_t work = state_.topics().visit(pattern_.literal(), [&](const state::NamedTopic& topic) {
+        if (pattern_.covers(topic.name)) visitor(topic);
+    });
+    budget -= std::min(budget, work * kBudgetPerWork);
+}
+
 void PatternTail::update_extent(uint64_t& budget) {
     const std::pair now(shared_.floors_changed(), shared_.trim_point());
     if (extent_version_ == now) return;
     extent_version_ = now;
-    extent_ = find_extent(state_, pattern_, shared_.trim_point());
-    budget -= std::min(budget, extent_.work * kBudgetPerWork);
+    extent_ = {.begin = state_.point().lsn_next};
+    visit_topics(budget, [&](const state::NamedTopic& topic) { extent_.add(state_, topic, now.second); });
 }
 
 /// Moves the end of the tail to the end of the log if compaction has passed it, unless the client has set the end. The
 /// records that supersede the omitted ones would otherwise not be sent.
 void PatternTail::extend_past_compaction(uint64_t& budget) {
+    if (is_counting_) return;
     if (to_ != Lsn{} || !state_.has_plan()) return;
     // Compaction does not go beyond the plan, so the topics need not be visited.
     if (state_.cleaning().plan()->upto.lsn <= stop_) return;
@@ -95,7 +134,6 @@ void PatternTail::extend_past_compaction(uint64_t& budget) {
     if (extent_.compact_before > stop_) stop_ = state_.point().lsn_next;
 }
 
-/// Returns true unless a deletion has overtaken the tail, in which case the tail ends.
 bool PatternTail::check_deletions() {
     const Lsn next = std::max(next_lsn_, accepted_loss_);
     const Lsn loss_end = state_.retention().deleted_topics().find_loss_end(pattern_, {next, stop_, deletions_checked_});
@@ -121,7 +159,7 @@ bool PatternTail::check_losses(uint64_t& budget) {
     // on, add_batch() sees every dead record.
     if (shared_.is_lagging_at(next_lsn_)) {
         end(TailCode::lagging);
-    } else if (next_lsn_ < shared_.gapless_lsn()) {
+    } else if (next_lsn_ < shared_.gapless_lsn() || !sees_dead_records()) {
         update_extent(budget);
         if (has_unaccepted_loss()) end_at(TailCode::trimmed, extent_.loss_end);
     }
@@ -146,12 +184,15 @@ void PatternTail::skip_to_extent(uint64_t& budget) {
         last = extent_.last_index;
     }
     found_ = {{{Index{1}, last}}, state_.applied()};
+    is_in_extent_ = true;
+    locate_in_memory();
+}
 
-    // If the start is in memory, go there directly. Otherwise the first read of files looks it up.
+void PatternTail::locate_in_memory() {
     const LogBuffer& buffer = shared_.replica.buffer();
     std::optional<Index> start = time_ms_ != 0 ? buffer.index_at(LogTime{time_ms_}) : std::nullopt;
     if (!start) start = buffer.index_of(next_lsn_);
-    if (next_lsn_ >= log_end) start = state_.applied() + 1;
+    if (next_lsn_ >= state_.point().lsn_next) start = state_.applied() + 1;
     if (start) next_ = std::min(*start, state_.applied() + 1);
 }
 
@@ -216,13 +257,12 @@ void PatternTail::find_ranges(uint64_t& budget) {
 void PatternTail::list_topics(uint64_t& budget) {
     std::vector<TopicId> topics;
     Index last{};
-    const uint64_t work = state_.topics().visit(pattern_.literal(), [&](const state::NamedTopic& topic) {
-        if (topic.record.last_index >= next_ && pattern_.covers(topic.name)) {
+    visit_topics(budget, [&](const state::NamedTopic& topic) {
+        if (topic.record.last_index >= next_) {
             topics.push_back(topic.record.id);
             last = std::max(last, topic.record.last_index);
         }
     });
-    budget -= std::min(budget, work * kBudgetPerWork);
 
     if (topics.size() > kPatternTopicsMax) {
         scan_upto_ = state_.applied();
@@ -255,10 +295,8 @@ void PatternTail::on_unreadable() {
     if (is_scanning_) return end(TailCode::damaged);
 
     // The index has no LSNs, so the unreadable range may be after the stop. A scan from the last known LSN decides.
-    is_scanning_ = true;
-    is_located_ = false;
+    resume_scan();
     scan_upto_ = state_.applied();
-    found_ = {};
     start_streaming(Index{1});
 }
 
@@ -290,6 +328,7 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
     const Lsn stop = std::min(first + header.record_count, stop_);
     if (header.topic == kNoTopic || wanted >= stop || header.timestamp_ms < time_ms_) return true;
 
+    if (only_topic_ != kNoTopic && header.topic != only_topic_) return true;
     const std::optional<state::NamedTopic> topic = state_.topics().describe(header.topic);
     if (!topic || !pattern_.covers(topic->name)) return true;
 
@@ -307,17 +346,21 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
     }
     if (live >= stop) return true;
 
-    frame.descriptions.put(proto::PatternBatch{visible_chain(previous_chain), static_cast<uint32_t>(live - first),
-                                               topic->details.has_gaps});
+    if (is_scanning_) matched_bytes_ += entry.size();
+    return take_batch(header, entry,
+                      {visible_chain(previous_chain), static_cast<uint32_t>(live - first), topic->details.has_gaps},
+                      frame);
+}
+
+bool PatternTail::take_batch(const EntryHeader& header, ByteView entry, proto::PatternBatch description, Frame& frame) {
+    frame.descriptions.put(description);
     frame.topics.push_back(header.topic);
     frame.batches.push_back(entry);
     frame.bytes += entry.size();
-    if (is_scanning_) matched_bytes_ += entry.size();
     is_start_open_ = false;
     return true;
 }
 
-/// Sends a frame without entries if the client should learn the tail's position.
 void PatternTail::report_progress() {
     const bool has_caught_up = next_ > state_.applied() && !was_caught_up_;
     const bool is_report_due = has_unreported_progress() && (context_.now >= report_at_ || is_finished());
@@ -327,10 +370,10 @@ void PatternTail::report_progress() {
 void PatternTail::send(const Frame& frame) {
     reported_lsn_ = next_lsn_;
     report_at_ = context_.now + kProgressInterval;
-    was_caught_up_ = next_lsn_ >= state_.point().lsn_next;
+    was_caught_up_ = !is_counting_ && next_lsn_ >= state_.point().lsn_next;
 
     // Tell a client that did not name an LSN if records may have been lost after its requested start.
-    const bool has_start = time_ms_ == 0;
+    const bool has_start = time_ms_ == 0 && !is_counting_;
     const bool is_clipped = has_start && from_ != TailFrom::lsn && accepted_loss_ > start_min_;
     const uint32_t flags = (was_caught_up_ ? proto::kTailCaughtUp : 0) | (is_clipped ? proto::kTailClipped : 0);
 

@@ -18,7 +18,7 @@ namespace raftd::daemon {
 /// - The client is never told an LSN that the tail has not reached.
 /// - Once the tail streams, the deletions up to the start of the read count as checked.
 /// - The tail uses the index only after it has reached its start time.
-class PatternTail final : public FilteredTail {
+class PatternTail : public FilteredTail {
 public:
     /// The loss of records before `accepted_loss` is not an error. `as_of` is the entry at which the client's read
     /// began, or 0 if it begins with this tail.
@@ -34,12 +34,58 @@ public:
     void expedite_report() override { report_at_ = context_.now; }
     bool check_invariants() const override;
 
-private:
+protected:
+    // These are the steps that a KeyTail replaces.
+
+    /// Returns true unless a deletion has overtaken the tail, in which case the tail ends.
+    virtual bool check_deletions();
+    /// Returns true if the tail reads every batch of its topics, and thus notices a dead record by itself.
+    virtual bool sees_dead_records() const { return true; }
+    /// Handles a tail that has reached `stop_`.
+    virtual void finish(uint64_t& budget);
+    /// Searches or reads the applied entries from `next_` on.
+    virtual void read_next(uint64_t& budget);
+    /// Adds a batch with a live requested record to `frame`. Returns false if the tail has ended.
+    virtual bool take_batch(const EntryHeader& header, ByteView entry, proto::PatternBatch description, Frame& frame);
+    /// Sends a frame without entries if the client should learn the tail's position.
+    virtual void report_progress();
+    void on_unreadable() override;
+    void send(const Frame& frame) override;
+
     bool is_finished() const { return next_lsn_ >= stop_; }
+    /// Calls `visitor` for each existing topic that the tail reads.
+    void visit_topics(uint64_t& budget, const std::function<void(const state::NamedTopic&)>& visitor) const;
+    /// Brings extent_ up to date. Visits the topics only if a floor may have changed.
     void update_extent(uint64_t& budget);
+    /// Starts again with the records in `lsns`, and accepts all losses until the first of them is sent.
+    void restart(const state::LsnRange& lsns);
+    /// Prepares for a scan after `next_lsn_` has moved ahead of `next_`.
+    void resume_scan();
+    /// Moves `next_` to the start time or to `next_lsn_`, unless only a read of files can find that entry.
+    void locate_in_memory();
+    bool revalidate() override;
+    bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) override;
+
+    const Pattern pattern_;
+    const proto::TailFrom from_;
+    const uint64_t from_value_;      // An LSN, a time or a number of records, depending on from_.
+    const Lsn to_;                   // This is the last requested record, or 0 for no limit.
+    TopicId only_topic_ = kNoTopic;  // If this is set, the tail reads no other topic that matches.
+
+    Lsn next_lsn_{};            // All earlier records have been handled.
+    Lsn stop_{UINT64_MAX};      // No record at or after this LSN is sent.
+    uint64_t time_ms_ = 0;      // Earlier entries are not suitable. This is 0 once the tail has reached that time.
+    Lsn start_min_{1};          // All earlier records precede the requested start.
+    bool is_counting_ = false;  // The tail reads up to `stop_` only to find its start, and sends no records.
+
+    Lsn accepted_loss_;
+    Index as_of_;  // Deletions up to this entry are not losses.
+    PatternExtent extent_{};
+    Instant report_at_{};  // Progress alone is not reported before this time.
+
+private:
     void extend_past_compaction(uint64_t& budget);
     bool has_unaccepted_loss() const { return extent_.loss_end > std::max(next_lsn_, accepted_loss_); }
-    bool check_deletions();
     bool check_losses(uint64_t& budget);
     void skip_to_extent(uint64_t& budget);
     void advance(const LogPoint& point);
@@ -53,26 +99,14 @@ private:
 
     Lsn last_requested_lsn() const override { return stop_ - 1; }
     void read_range_from_files(Index last) override;
-    void on_unreadable() override;
-    bool revalidate() override;
-    bool filter(const LogPoint& before, const std::vector<Slice>& entries, Frame& frame) override;
     bool add_batch(const EntryHeader& header, uint64_t previous_chain, ByteView entry, Frame& frame);
     bool selects(TopicId topic) const override {
+        if (only_topic_ != kNoTopic) return topic == only_topic_;
         return topic != kNoTopic && pattern_.covers(state_.topics().name_of(topic));
     }
-    void report_progress();
-    void send(const Frame& frame) override;
 
-    const Pattern pattern_;
-    const proto::TailFrom from_;
-    const uint64_t from_value_;  // An LSN or a time, depending on from_.
-    const Lsn to_;               // This is the last requested record, or 0 for no limit.
-
-    Lsn next_lsn_{};              // All earlier records have been handled.
-    Lsn stop_{UINT64_MAX};        // No record at or after this LSN is sent.
     bool is_start_open_ = false;  // The tail starts at the first suitable record, and accepts all losses until then.
-    uint64_t time_ms_ = 0;        // Earlier entries are not suitable. This is 0 once the tail has reached that time.
-    Lsn start_min_{1};            // All earlier records precede the requested time.
+    bool is_in_extent_ = false;   // skip_to_extent() has been called.
     bool is_located_ = false;     // Files have been searched for the start.
 
     bool is_scanning_ = true;                          // `found_` does not come from the index.
@@ -82,15 +116,11 @@ private:
     std::vector<TopicId> topics_;
     Index listed_upto_{};
 
-    Lsn accepted_loss_;
-    Index as_of_;                // Deletions up to this entry are not losses.
-    Index deletions_checked_{};  // No deletion up to this entry has overtaken the tail.
-    PatternExtent extent_{};
+    Index deletions_checked_{};               // No deletion up to this entry has overtaken the tail.
     std::pair<Index, Lsn> extent_version_{};  // extent_ is valid for this floors_changed() and trim_point().
 
     Lsn reported_lsn_{};          // The latest frame had this value of next_lsn_.
     bool was_caught_up_ = false;  // The latest frame had this status.
-    Instant report_at_{};         // Progress alone is not reported before this time.
 };
 
 }  // namespace raftd::daemon

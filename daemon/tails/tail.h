@@ -3,6 +3,7 @@
 //     LogTail               every committed entry
 //     FilteredTail          selected batches among the applied entries
 //       PatternTail         the batches of the topics that match a pattern, by LSN
+//         KeyTail           only the records with one key among them
 //       SparseLogTail       the live batches of the entire log, by LSN, where the log has gaps
 //       IndexedTail         the batches of known topics, by position: TopicTail and TopicSetTail
 // The service calls seek() once the member is fresh enough, and then serve() in each turn until the tail is done or

@@ -14,6 +14,8 @@
 
 namespace raftd::daemon {
 
+class KeyIndex;
+
 /// The surroundings of a tail.
 struct TailContext {
     /// Returns the floor of the records that follow the default. Without a plan, only a trim removes archives, so the
@@ -43,6 +45,7 @@ struct TailContext {
     Replica& replica;
     LogReader& reader;
     TopicIndex& topic_index;
+    KeyIndex& key_index;
     Clients& clients;
     const state::State& state;
     DiskQueue disk{context.delays()};

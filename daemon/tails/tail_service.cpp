@@ -25,8 +25,9 @@ std::optional<std::string_view> find_charged_to(ByteView bytes) {
 }  // namespace
 
 TailService::TailService(Context& context, Replica& replica, LogReader& reader, TopicIndex& topic_index,
-                         Clients& clients, const state::State& state)
-    : Component(context), LogListener(context), shared_{context, replica, reader, topic_index, clients, state} {}
+                         KeyIndex& key_index, Clients& clients, const state::State& state)
+    : Component(context), LogListener(context), shared_{context,   replica, reader, topic_index,
+                                                        key_index, clients, state} {}
 
 bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     proto::TailOpen open;

@@ -32,8 +32,8 @@ namespace raftd::daemon {
 /// - A tail waits in `awaiting_reads_` only while its read is deferred.
 class TailService final : public Component, public LogListener {
 public:
-    TailService(Context& context, Replica& replica, LogReader& reader, TopicIndex& topic_index, Clients& clients,
-                const state::State& state);
+    TailService(Context& context, Replica& replica, LogReader& reader, TopicIndex& topic_index, KeyIndex& key_index,
+                Clients& clients, const state::State& state);
 
     /// Opens a tail, or refuses the request with a tail_end frame. Returns false only if the frame is
     /// malformed or its stream is in use, in which case the caller closes the connection.
