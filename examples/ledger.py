@@ -1,4 +1,4 @@
-"""Transfers money between accounts, which are the keys of one topic, with one atomic append (docs/recipes/transfers.md).
+"""Transfers money between accounts that each have a key, with one atomic append (docs/recipes/transfers.md).
 
 Money enters through the account `bank`, which is the only one that may be overdrawn.
 

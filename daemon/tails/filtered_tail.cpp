@@ -245,4 +245,9 @@ uint64_t FilteredTail::visible_chain(uint64_t previous_chain) const {
     return caller_->permissions.is_limited() ? 0 : previous_chain;
 }
 
+bool FilteredTail::check_invariants() const {
+    CHECK(!lookahead_);
+    return Tail::check_invariants();
+}
+
 }  // namespace raftd::daemon

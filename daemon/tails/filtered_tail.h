@@ -14,11 +14,14 @@
 namespace raftd::daemon {
 
 /// Streams the batches that a subclass selects among the applied entries.
+///
+/// Invariant: between turns, the tail has no view of a read's result, which no longer exists then.
 class FilteredTail : public Tail {
 public:
     Index last_readable() const final { return state_.applied(); }
     bool waits_for_commit() const final { return follows_; }
     void check_parked() const override { CHECK(!shared_.has_later_files()); }
+    bool check_invariants() const override;
 
 protected:
     /// The batches for one frame. The views point into `owners`.

@@ -413,7 +413,7 @@ bool PatternTail::check_invariants() const {
     CHECK(reported_lsn_ <= next_lsn_);
     CHECK(!is_streaming() || as_of_ <= deletions_checked_);
     CHECK(is_scanning_ || time_ms_ == 0);
-    return Tail::check_invariants();
+    return FilteredTail::check_invariants();
 }
 
 }  // namespace raftd::daemon

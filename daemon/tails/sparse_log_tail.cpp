@@ -154,7 +154,7 @@ void SparseLogTail::send(const Frame& frame) {
 bool SparseLogTail::check_invariants() const {
     CHECK_LE(frame_start_, next_lsn_);
     CHECK_IMPLIES(is_announced_ && time_ms_ != 0, is_finished());
-    return Tail::check_invariants();
+    return FilteredTail::check_invariants();
 }
 
 }  // namespace raftd::daemon

@@ -173,7 +173,7 @@ void TopicSetTail::end_for(const TopicRead& read, proto::TailCode code, Position
 bool TopicSetTail::check_invariants() const {
     CHECK(reads_.size() < 2 || reads_.front().id < reads_.back().id);
     if (is_streaming() && !reads_.empty()) CHECK(!reads_.front().is_finished() && !reads_.back().is_finished());
-    return Tail::check_invariants();
+    return FilteredTail::check_invariants();
 }
 
 }  // namespace raftd::daemon

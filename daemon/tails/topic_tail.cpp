@@ -169,7 +169,7 @@ void TopicTail::check_parked() const {
 bool TopicTail::check_invariants() const {
     CHECK(read_.time_ms == 0 || read_.is_start_open);
     CHECK_IMPLIES(read_.stop_lsn != Lsn{}, !follows_ && to_ == Position{});
-    return Tail::check_invariants();
+    return FilteredTail::check_invariants();
 }
 
 }  // namespace raftd::daemon
