@@ -28,8 +28,9 @@ PROGRAMS = ["raftd", "raftctl"]
 STAND_INS = []
 RARE_RECORDS = 6
 NEIGHBOR_LINES = 8000  # over 1 MB, because a member reads in units of up to 256 KiB
+BUFFER_BYTES = 2 << 20
 # A small buffer makes a member read its files, and without the scrubber, it reads them only for the client.
-FILE_SETTINGS = [("log", "scrub_rate = '0'"), ("log", "buffer_bytes = '2MiB'")]
+FILE_SETTINGS = [("log", "scrub_rate = '0'"), ("log", f"buffer_bytes = '{BUFFER_BYTES >> 20}MiB'")]
 ARCHIVE_SETTINGS = [("log", "segment_bytes = '4MiB'"), ("snapshot", "wal_keep_bytes = '0'")]
 
 
@@ -114,6 +115,9 @@ def measure_rare_reads(programs: Path, work: Path, text: bytes, is_archived: boo
             for topic in "rare", f"account/{number % 3}":
                 cluster.ctl("append", "--topic", topic, "rare")
             time_raftctl(cluster, "append", "-q", "--topic", "import", stdin=text)
+
+        # Without this, the member would still have the last rare records in memory, but only after a small import.
+        time_raftctl(cluster, "append", "-q", "--topic", "import", stdin=text[:BUFFER_BYTES] * 2)
 
         found = {}
         for kind, scope in ("topic", "rare"), ("pattern", "account/*"):
