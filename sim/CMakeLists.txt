@@ -28,6 +28,9 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         actors/cursor_workers.cpp
         actors/fault_injector.cpp
         actors/greedy_client.cpp
+        actors/key_faults.cpp
+        actors/key_requests.cpp
+        actors/key_workload.cpp
         actors/knobs.cpp
         actors/log_operator.cpp
         actors/member_operator.cpp
@@ -46,6 +49,9 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         checks/coverage.cpp
         checks/describe_frame.cpp
         checks/invariant_checker.cpp
+        checks/key_checker.cpp
+        checks/key_history.cpp
+        checks/key_read.cpp
         checks/live_records.cpp
         checks/log_time_checker.cpp
         checks/name_checker.cpp
@@ -68,6 +74,7 @@ raftd_add_library(raftd_sim PCH raftd_proto_pch
         monitors/erasure_waiter.cpp
         monitors/file_checker.cpp
         monitors/progress_checker.cpp
+        monitors/run_checker.cpp
         revision.cpp
         shrink.cpp
         simulation.cpp

@@ -77,7 +77,7 @@ Result<bool> parse_arguments(int argc, char** argv, CommandLine& command) {
                [&](uint64_t n) { command.seeds = n; });
     parser.add_option("--profile P",
                       "swarm (default), quiet, crash, disk, network, damage, churn, install,\nbounded, restored, "
-                      "kept, atomic, names, gateways, bootstrap, slow or speed",
+                      "kept, atomic, names, keys, gateways, bootstrap, slow or speed",
                       [&](const std::string& name) {
                           profile = parse_profile(name);
                           return profile.has_value();

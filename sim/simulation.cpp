@@ -8,6 +8,7 @@
 #include "sim/actors/commit_flood.h"
 #include "sim/actors/cursor_workers.h"
 #include "sim/actors/greedy_client.h"
+#include "sim/actors/key_workload.h"
 #include "sim/actors/log_operator.h"
 #include "sim/actors/membership_churn.h"
 #include "sim/actors/pattern_reader.h"
@@ -52,6 +53,7 @@ private:
     void set_up();
     void set_up_retention();
     void set_up_rules();
+    void end_load();
     void call(const pb::Request& request, const std::string& description);
     void set_retention();
     void restore_from_source();
@@ -66,13 +68,15 @@ private:
     void check_full_reads(const std::set<uint32_t>& healed);
     SimClient& add_idle_client(const std::set<uint32_t>& healed);
     void check_gateways(const std::set<uint32_t>& all);
+    void check_keys(const std::set<uint32_t>& all);
     void check_stable_leader();
     void expect_append(const std::set<uint32_t>& members, const std::string& description);
     void check_reader_failover(const std::set<uint32_t>& all);
     void check_dns_outage(const std::set<uint32_t>& all);
     void check_disk_reserve(const std::set<uint32_t>& all);
     std::string pending_cleanup(uint32_t member) const;
-    void wait_for_each(const std::set<uint32_t>& members, const std::function<std::string(uint32_t)>& find_problem);
+    void wait_for_each(const std::set<uint32_t>& members, const std::function<std::string(uint32_t)>& find_problem,
+                       Duration interval = seconds(1));
     void check_cleaning(const std::set<uint32_t>& all);
     void remove_obstacles();
     void check_paused_erasure(const std::set<uint32_t>& all);
@@ -119,6 +123,7 @@ private:
     std::optional<CursorWorkers> cursor_workers_;
     std::optional<GreedyClient> greedy_client_;
     std::optional<NameRivals> rivals_;
+    std::optional<KeyWorkload> keys_;
     std::unique_ptr<ProgressChecker> progress_;
     std::optional<GatewayWorkload> gateways_;
 };
@@ -189,7 +194,7 @@ void Simulation::set_up() {
 
     if (knobs_.gateways) {
         oracle_->foreign_prefix = kGatewayRecordPrefix;
-        gateways_.emplace(context_, *cluster_, knobs_, skipped_checks_);
+        gateways_.emplace(context_, *cluster_, knobs_, skipped_checks_, keys_ ? &keys_->requests() : nullptr);
     } else if (knobs_.rivals) {
         oracle_->foreign_prefix = NameChecker::kRecordPrefix;
         rivals_.emplace(context_, *cluster_, knobs_.cluster, *knobs_.rivals);
@@ -199,11 +204,14 @@ void Simulation::set_up() {
         cluster_->start_in(i, random_below(kernel_.random, milliseconds(500)));
     if (knobs_.retention_bytes != 0) set_retention();
     for (auto& client : clients_) client->start();
+    if (keys_) keys_->start();
 }
 
 /// Any run with topics needs the model, because the deletion of a topic makes the members clean their files.
 void Simulation::set_up_retention() {
     cluster_->add_retention_checker();
+    if (knobs_.keys) keys_.emplace(context_, *cluster_, *oracle_, knobs_);
+    oracle_->has_keyed_appends = keys_.has_value();
     if (source_) source_->replay(*cluster_->checker().retention);
     restored_at_ = cluster_->checker().retention->committed();
     file_checker_.emplace(context_, *cluster_, *oracle_);
@@ -295,6 +303,9 @@ void Simulation::run_fault_phase() {
                 break;
             case Schedule::Group::gateway:
                 if (gateways_) gateways_->inject(event);
+                break;
+            case Schedule::Group::index:
+                if (keys_) keys_->faults().inject(event);
                 break;
             default: faults_->inject(event);
         }
@@ -474,6 +485,23 @@ void Simulation::check_gateways(const std::set<uint32_t>& all) {
     gateways_.reset();
 }
 
+/// Requires that every member completes its index, and that the leader then accepts key conditions and IDs.
+void Simulation::check_keys(const std::set<uint32_t>& all) {
+    if (knobs_.loses_all_copies) return;  // an unreadable part of the log stays a gap
+
+    const Duration interval = milliseconds(50);
+    wait_for_each(all, std::bind_front(&KeyWorkload::read_from, &*keys_), interval);
+    const auto find_gap = [&](uint32_t i) -> std::string {
+        const std::vector<state::LsnRange> gaps = cluster_->node(i)->key_index_report().gaps;
+        return gaps.empty() ? "" : fmt::format("has not indexed the LSNs from {} on", gaps.front().begin);
+    };
+    wait_for_each(all, find_gap, interval);
+    wait_for_each(
+        {*all.begin()}, [&](uint32_t) { return keys_->probe(); }, interval);
+    wait_for(recovery_timeout(), "the members did not converge after an append with a key condition",
+             [&] { return have_converged(all); });
+}
+
 /// L7: requires that a voter with the highest priority becomes leader and, without faults, stays leader.
 void Simulation::check_stable_leader() {
     const InvariantChecker& checker = cluster_->checker();
@@ -490,6 +518,8 @@ void Simulation::check_stable_leader() {
     wait_for(recovery_timeout(), "leadership did not move to the member with the highest priority", [&] {
         return is_config_stable() && std::ranges::none_of(committed_membership().current, outranks_leader);
     });
+
+    if (profile_ == Profile::keys) return;  // the other profiles cover the rest, which would double the cost
 
     // A quiet minute exposes members that keep disrupting a healthy leader, even if they never win.
     const uint64_t elections = checker.elections();
@@ -518,12 +548,12 @@ std::string Simulation::pending_cleanup(uint32_t member) const {
 
 /// Fails the run unless `find_problem` eventually returns an empty string for each of `members`.
 void Simulation::wait_for_each(const std::set<uint32_t>& members,
-                               const std::function<std::string(uint32_t)>& find_problem) {
+                               const std::function<std::string(uint32_t)>& find_problem, Duration interval) {
     for (uint32_t i : members) {
         const Instant until = kernel_.now() + seconds(150);
         for (std::string problem = find_problem(i); !problem.empty(); problem = find_problem(i)) {
             if (kernel_.now() >= until) fail_liveness(fmt::format("n{} {}", i, problem));
-            kernel_.run_until(kernel_.now() + seconds(1));
+            kernel_.run_until(kernel_.now() + interval);
         }
     }
 }
@@ -651,9 +681,9 @@ void Simulation::check_rest(const std::set<uint32_t>& all) {
         if (std::string unfinished = file_checker_->find_unfinished(i); !unfinished.empty()) return unfinished;
 
         const std::string dump = cluster_->dump(i);
-        for (const AlarmKind kind :
-             {AlarmKind::cleaning_blocked, AlarmKind::cleaning_diverged, AlarmKind::erasure_overdue,
-              AlarmKind::snapshot, AlarmKind::archiving_behind, AlarmKind::corrupt, AlarmKind::reads_stalled})
+        for (const AlarmKind kind : {AlarmKind::cleaning_blocked, AlarmKind::cleaning_diverged,
+                                     AlarmKind::erasure_overdue, AlarmKind::snapshot, AlarmKind::archiving_behind,
+                                     AlarmKind::corrupt, AlarmKind::reads_stalled, AlarmKind::indexing})
             if (dump.find(fmt::format("alarm={}", alarm_name(kind))) != std::string::npos)
                 return fmt::format("still has the alarm {}", alarm_name(kind));
         return checker.retention->replayed().has_plan() ? file_checker_->find_excess(i) : "";
@@ -749,12 +779,8 @@ void Simulation::check_disk_reserve(const std::set<uint32_t>& all) {
     expect_append(all, "after the disks were full");
 }
 
-/// Runs the fault phase, heals first a majority and then all members, and checks the cluster after each step.
-void Simulation::run() {
-    set_up();
-    run_fault_phase();
-
-    // End the faults and the load.
+/// Ends the faults and the load.
+void Simulation::end_load() {
     churn_->stop();
     log_operator_->stop();
     topic_operator_.reset();
@@ -763,9 +789,17 @@ void Simulation::run() {
     cursor_workers_.reset();
     greedy_client_.reset();
     if (rivals_) rivals_->stop();
+    if (keys_) keys_->stop();
     for (auto& client : clients_) client->set_appending(false);
     cluster_->auto_restart = false;
     if (gateways_) gateways_->heal();
+}
+
+/// Runs the fault phase, heals first a majority and then all members, and checks the cluster after each step.
+void Simulation::run() {
+    set_up();
+    run_fault_phase();
+    end_load();
 
     // Heal only a majority, which must be enough for progress.
     std::set<uint32_t> healed = faults_->heal_majority();
@@ -793,9 +827,11 @@ void Simulation::run() {
 
     // Heal the other members, which must catch up.
     faults_->heal_all();
+    if (keys_) keys_->faults().heal();
     converge(all_members(), "after healing all members");
     const std::set<uint32_t> all = all_members();  // converging changes the membership
     if (gateways_) check_gateways(all);
+    if (keys_) check_keys(all);
     check_full_reads(all);
     atomic_reader_.reset();
     oracle_->check_complete(cluster_->checker().committed_lsn_end());
@@ -819,7 +855,8 @@ void Simulation::run() {
         cluster_->check_recovery(i);
     }
 
-    // These checks inject new faults, so they come last.
+    // These checks inject new faults, so they come last. They do not concern keys.
+    if (profile_ == Profile::keys) return;
     if (knobs_.process) check_reader_failover(all);
     if (knobs_.topology) check_dns_outage(all);
     if (cluster_->has_sized_disks() && kernel_.random.chance(0.25)) check_disk_reserve(all);

@@ -334,6 +334,7 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.rebuild_topic_rows = options_.rebuild_topic_rows;
     options.transfer_chunk_bytes = options_.transfer_part_bytes;
     options.turn_work_max = options_.turn_work_max;
+    options.key_index = options_.key_index;
 
     options.simulated = true;
     options.black_box = false;  // the seed already reproduces the run

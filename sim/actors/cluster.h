@@ -42,6 +42,7 @@ struct ClusterOptions {
     uint64_t batch_bytes_max = 64u << 10, in_flight_bytes_max = 256u << 10;
     uint64_t append_queue_bytes_max = 64u << 20;
     uint64_t turn_work_max = daemon::NodeOptions{}.turn_work_max;
+    daemon::KeyIndexLimits key_index{};
     uint32_t feature_level = feature_level_max();  // of the genesis
     bool use_tls = false;                          // members and clients present certificates, as with TLS
     Lsn restore_lsn{};  // a restore keeps the records up to this LSN; 0 keeps the entire backup

@@ -3,12 +3,14 @@
 namespace raftd::sim {
 
 void ControlClient::restart(std::vector<std::string> endpoints) {
+    restart(std::move(endpoints), {.timeout = seconds(6)});  // each attempt gets half of this
+}
+
+void ControlClient::restart(std::vector<std::string> endpoints, client::SessionOptions options) {
     session_.reset();
     machine_.reset();
     machine_ = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, host_, random_.next());
-    client::SessionOptions options;
     options.endpoints = std::move(endpoints);
-    options.timeout = seconds(6);  // each attempt gets half of this
     options.seed = random_.next();
     session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
     machine_->set_handler(session_.get());

@@ -22,6 +22,8 @@ public:
 
     /// Starts a new process that connects to the client addresses `endpoints`. Drops any pending request.
     void restart(std::vector<std::string> endpoints);
+    /// Like restart(), but the session has `options`, except for their endpoints and seed.
+    void restart(std::vector<std::string> endpoints, client::SessionOptions options);
     /// Starts sending `request` to the leader. Use take_response() to poll for the response.
     void send(const pb::Request& request);
     /// Returns true if a request was sent and its response has not arrived.

@@ -7,7 +7,7 @@ namespace {
 
 constexpr std::string_view kProfiles[] = {"swarm",     "quiet", "crash",   "disk",     "network", "speed",
                                           "damage",    "churn", "install", "restored", "bounded", "gateways",
-                                          "bootstrap", "kept",  "slow",    "atomic",   "names"};
+                                          "bootstrap", "kept",  "slow",    "atomic",   "names",   "keys"};
 
 Duration random_time(Random& random, Duration low, Duration high) {
     return {static_cast<int64_t>(random.between(static_cast<uint64_t>(low.ns), static_cast<uint64_t>(high.ns)))};
@@ -16,6 +16,8 @@ Duration random_time(Random& random, Duration low, Duration high) {
 double random_chance(Random& random, double max) {
     return random.chance(0.5) ? 0 : static_cast<double>(random.below(1000)) / 1000 * max;
 }
+
+bool has_rules_always(Profile profile) { return profile == Profile::kept || profile == Profile::keys; }
 
 void randomize_network(Random& random, NetModel& net) {
     net.delay_min = random_time(random, microseconds(20), milliseconds(2));
@@ -91,6 +93,15 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             knobs.topology = random.chance(0.3);
             knobs.process = random.chance(0.3);
             break;
+        case Profile::keys:
+            knobs.network = random.chance(0.2);
+            knobs.topology = random.chance(0.4);
+            knobs.process = random.chance(0.6);
+            knobs.disk = random.chance(0.3);
+            knobs.time = random.chance(0.1);
+            knobs.corruption = random.chance(0.1);
+            knobs.churn = random.chance(0.15) && !knobs.corruption;
+            break;
         case Profile::bootstrap:
         case Profile::quiet:
         case Profile::slow:
@@ -158,8 +169,8 @@ void randomize_archives(Knobs& knobs, Profile profile, uint64_t seed) {
 void randomize_log_operator(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x7a11b0);
     knobs.log_operator = random.chance(profile == Profile::quiet || profile == Profile::bounded ? 0 : 0.35);
-    knobs.log_operator |= profile == Profile::kept;
-    knobs.log_operator_every = random_time(random, milliseconds(300), seconds(profile == Profile::kept ? 1 : 4));
+    knobs.log_operator |= has_rules_always(profile);
+    knobs.log_operator_every = random_time(random, milliseconds(300), seconds(has_rules_always(profile) ? 1 : 4));
 
     if (knobs.log_operator && random.chance(0.5))
         knobs.slow_archives = random_time(random, milliseconds(200), seconds(2));
@@ -172,6 +183,7 @@ void randomize_restore(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xf0e3e1);
     double chance = profile == Profile::swarm ? 0.06 : 0;
     if (profile == Profile::kept || profile == Profile::atomic) chance = 0.2;
+    if (profile == Profile::keys) chance = 0.08;
     if (profile == Profile::restored) chance = 1;
 
     const bool on = random.chance(chance) && !knobs.corruption;
@@ -217,7 +229,7 @@ void randomize_segment_growth(Knobs& knobs, uint64_t seed) {
 /// Half of the runs use topics. Only those runs restore to a point, so the others do not depend on this function.
 void randomize_topics(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x70c0de ^ static_cast<uint64_t>(profile) << 32);
-    const bool needs_topics = profile == Profile::kept || profile == Profile::atomic;
+    const bool needs_topics = has_rules_always(profile) || profile == Profile::atomic;
     if ((random.chance(0.5) && !needs_topics) || knobs.gateways) return;  // gateways have their own topics
 
     knobs.load.topics = static_cast<uint32_t>(random.between(2, 6));
@@ -300,7 +312,7 @@ void randomize_cleaning(Knobs& knobs, Profile profile, uint64_t seed) {
 /// Most runs that have topics and trims also have rules.
 void randomize_rules(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x4ee9);
-    knobs.rules = knobs.log_operator && knobs.load.topics != 0 && (random.chance(0.7) || profile == Profile::kept);
+    knobs.rules = knobs.log_operator && knobs.load.topics != 0 && (random.chance(0.7) || has_rules_always(profile));
     if (!knobs.rules) return;
 
     knobs.rule_operator_every = random_time(random, milliseconds(300), seconds(3));
@@ -435,6 +447,60 @@ void randomize_rivals(Knobs& knobs, Profile profile, uint64_t seed) {
     if (is_eligible && knobs.clients > 1 && random.chance(0.25)) add_rivals(random, knobs);
 }
 
+/// Leaves most of the load to the writers with keys, and makes much happen in a few seconds.
+void shorten_for_keys(Random& random, Knobs& knobs) {
+    knobs.clients = 1;
+    knobs.shared_names = knobs.cursor_workers = knobs.greedy_bursts = 0;
+    knobs.load.appends_per_second = 3;
+    knobs.load.bytes_max = std::min(knobs.load.bytes_max, 200u);
+    knobs.load.reads_per_second = 0;
+    knobs.load.follow = false;
+    knobs.load.timeout = seconds(2);
+    knobs.load.atomic = {};
+    knobs.load.topics = std::min(knobs.load.topics, 4u);
+    knobs.sets_holds = random.chance(0.2);
+    knobs.loses_kept_files = false;
+    knobs.load.expects_corruption = knobs.corruption || knobs.net.corrupt > 0;
+
+    knobs.process_every = knobs.process_every / 3;
+    knobs.topology_every = knobs.topology_every / 2;
+    knobs.disk_every = knobs.disk_every / 3;
+    knobs.rule_operator_every = random_time(random, milliseconds(300), milliseconds(1200));
+    knobs.cluster.state.archive.entries = uint64_t{16} << random.below(3);
+    knobs.cluster.segment_bytes = 32u << 10;
+    if (random.chance(0.6)) knobs.cluster.wal_keep_bytes = 0;
+}
+
+/// Some of the general runs with topics have keys, and runs of a few rows. Some of those start below the feature level.
+void randomize_keys(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0x6e75 ^ static_cast<uint64_t>(profile) << 32);
+    const bool is_general = profile == Profile::swarm || profile == Profile::kept || profile == Profile::gateways;
+    const bool is_eligible = is_general && (knobs.load.topics != 0 || knobs.gateways);
+    if (profile != Profile::keys && (!is_eligible || random.chance(knobs.gateways ? 0.5 : 0.7))) return;
+    if (profile == Profile::keys) shorten_for_keys(random, knobs);
+
+    // A run has a few hundred appends with keys, whatever its length.
+    KeyLoad& load = knobs.keys.emplace();
+    load.topics = std::max(knobs.load.topics, 2u);
+    load.gap = knobs.length / static_cast<int64_t>(random.between(80, 200));
+    load.uses_producers = !knobs.few_producers;
+    load.expects_corruption = knobs.load.expects_corruption;
+    load.has_faults = random.chance(0.6);
+    load.fault_every = knobs.length / static_cast<int64_t>(random.between(2, 10));
+
+    // The other clients may write many more rows, and a run should not have more than about a hundred files.
+    daemon::KeyIndexLimits& limits = knobs.cluster.key_index;
+    const double appends = knobs.length.fractional_ms() / 1000 * knobs.load.appends_per_second * knobs.clients;
+    const auto other_rows = static_cast<uint64_t>(knobs.load.has_keys ? appends * knobs.load.batch_max / 2 : 0);
+    limits.run_rows = (uint64_t{4} << random.below(5)) + other_rows / 100;
+    if (random.chance(0.3)) limits.run_bytes = knobs.cluster.state.archive.bytes;
+    if (random.chance(0.3)) limits.brief_gap_bytes = random.below(4096);
+
+    if (knobs.cluster.feature_level != feature_level_max() || knobs.gateways || random.chance(0.8)) return;
+    knobs.cluster.feature_level = kPreviousFeatureLevel;
+    load.raise_after = random_below(random, knobs.length * 2 / 3);
+}
+
 /// Leaves the load to the rivals. With `few_producers`, the other clients compete for the only producer.
 void randomize_names_run(Random& random, Knobs& knobs, Duration length) {
     knobs.length = length;
@@ -528,6 +594,13 @@ void describe_clients(const Knobs& knobs, const auto& number) {
     number("one_name", knobs.shared_names);
     number("greedy_bursts", knobs.greedy_bursts);
 
+    if (knobs.keys) {
+        number("[keys] gap_ms", knobs.keys->gap.fractional_ms());
+        number("run_rows", static_cast<double>(knobs.cluster.key_index.run_rows));
+        number("index_faults", knobs.keys->has_faults);
+        number("raise_after_ms", knobs.keys->raise_after.value_or(Duration{}).fractional_ms());
+    }
+
     if (!knobs.rivals) return;
     number("[rivals] lifetime_s", static_cast<double>(knobs.rivals->lifetime.ns) / 1e9);
     number("resumes", knobs.rivals->resumes);
@@ -588,6 +661,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     const uint32_t random_count = kCounts[random.below(std::size(kCounts))];
     knobs.cluster.members = members != 0 ? members : random_count;
     if ((profile == Profile::gateways || profile == Profile::names) && members == 0) knobs.cluster.members = 3;
+    if (profile == Profile::keys && members == 0) knobs.cluster.members = std::min(random_count, 3u);
 
     if (profile == Profile::speed) {
         knobs.cluster.members = members != 0 ? members : 5;
@@ -630,6 +704,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     if (profile == Profile::gateways) randomize_gateways(knobs, seed);
     if (profile == Profile::kept || profile == Profile::atomic)
         knobs.length = random_time(random, seconds(10), seconds(35));
+    if (profile == Profile::keys) knobs.length = random_time(random, seconds(7), seconds(14));
     if (length) knobs.length = *length;
 
     // The order matters, because the later functions read and override what the earlier ones have chosen.
@@ -648,6 +723,7 @@ Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::opt
     randomize_state_limits(knobs, profile, seed);
     randomize_atomic_appends(knobs, profile, seed);
     randomize_rivals(knobs, profile, seed);
+    randomize_keys(knobs, profile, seed);
     return knobs;
 }
 

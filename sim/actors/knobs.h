@@ -10,6 +10,17 @@
 
 namespace raftd::sim {
 
+/// The workload of KeyWorkload.
+struct KeyLoad {
+    uint32_t topics = 2;                    // the number of topic names to use
+    Duration gap = milliseconds(100);       // about the mean time between appends
+    bool uses_producers = true;             // some writers are idempotent producers
+    bool expects_corruption = false;        // see ClientLoad
+    bool has_faults = false;                // enables the faults of keys/
+    Duration fault_every = seconds(3);      // the mean time between them
+    std::optional<Duration> raise_after{};  // when to raise the feature level
+};
+
 /// The parameters of one run, derived from its seed: the enabled fault groups, their rates, the cluster
 /// settings and the client load. The swarm profile enables each group with a probability of about 1/2.
 struct Knobs {
@@ -58,6 +69,7 @@ struct Knobs {
     uint32_t shared_names = 0, unique_names = 0;  // clients that share a producer name, or have their own
     ClientLoad load;
     std::optional<RivalLoad> rivals{};   // if set, two more processes send equal bytes under one name
+    std::optional<KeyLoad> keys{};       // if set, more clients use key conditions, IDs and reads by key
     Duration audit_every = seconds(10);  // mean time between recovery checks
     Duration length = seconds(60);       // duration of the fault phase
 

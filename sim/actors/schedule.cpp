@@ -35,6 +35,7 @@ Schedule Schedule::generate(const Knobs& knobs, uint64_t seed) {
     add(knobs.load.topics != 0 && !schedule.events.empty(), Group::topic, {}, knobs.topic_operator_every * 2);
     add(knobs.gateways, Group::gateway, {}, knobs.gateway_every * 2);
     add(knobs.rules, Group::rule, {}, knobs.rule_operator_every * 2);
+    if (knobs.keys) add(knobs.keys->has_faults, Group::index, {}, knobs.keys->fault_every * 2);
 
     std::ranges::stable_sort(schedule.events, {}, &Event::at);
     return schedule;
@@ -57,6 +58,7 @@ void Schedule::apply_to(Knobs& knobs) const {
     if (disabled.contains("topics")) {
         knobs.load.topics = 0;
         knobs.load.atomic = {};
+        knobs.keys.reset();
     }
     if (knobs.load.topics == 0) knobs.rules = knobs.loses_kept_files = knobs.strands_members = false;
 }

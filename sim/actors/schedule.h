@@ -25,12 +25,14 @@ struct Schedule {
         retention,
         topic,
         gateway,
-        rule
+        rule,
+        index
     };
-    static constexpr std::array<std::string_view, 11> kGroups = {
-        "topology", "process", "disk", "clock", "client", "damage", "change", "retention", "topic", "gateway", "rule"};
+    static constexpr std::array<std::string_view, 12> kGroups = {"topology", "process", "disk",   "clock",
+                                                                 "client",   "damage",  "change", "retention",
+                                                                 "topic",    "gateway", "rule",   "index"};
     /// The conditions that last for a whole run: delayed and lost frames, clock drift, crashes during
-    /// membership changes, starting from another cluster's backup, and the use of topics and atomic appends.
+    /// membership changes, starting from another cluster's backup, and the use of topics, atomic appends and keys.
     static constexpr std::array<std::string_view, 5> kConditions = {"network", "drift", "strikes", "restore", "topics"};
 
     /// One scheduled fault or operator action.

@@ -5,6 +5,7 @@
 #include "base/atomic_append.h"
 #include "base/format.h"
 #include "base/record_metadata.h"
+#include "sim/checks/key_checker.h"
 
 namespace raftd::sim {
 namespace {
@@ -299,7 +300,9 @@ void ClientOracle::on_delivered(Lsn lsn, ByteView record) {
 }
 
 void ClientOracle::on_delivered(const client::StreamRecord& record) {
-    const bool is_foreign = !foreign_prefix.empty() && as_text(record.data).starts_with(foreign_prefix);
+    const std::string_view text = as_text(record.data);
+    const bool is_keyed = has_keyed_appends && (text.empty() || text.starts_with(kKeyedRecordPrefix));
+    const bool is_foreign = is_keyed || (!foreign_prefix.empty() && text.starts_with(foreign_prefix));
     if (is_foreign) {
         // Another checker verifies this record. Mark its LSN as seen, so that check_complete() does not miss it.
         records_by_lsn_.resize(std::max<size_t>(raw(record.lsn) + 1, records_by_lsn_.size()));

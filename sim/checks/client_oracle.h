@@ -56,6 +56,8 @@ public:
 
     /// If not empty, records that start with this text come from other clients and are checked elsewhere.
     std::string_view foreign_prefix;
+    /// If true, the records of a KeyedAppend are also checked elsewhere.
+    bool has_keyed_appends = false;
     /// The records that compaction has removed from every disk, and that no tail may return any longer.
     std::set<Lsn> removed;
 

@@ -31,6 +31,8 @@ constexpr ProfileSet kGateways = profile_set({Profile::gateways});
 constexpr ProfileSet kKept = profile_set({Profile::kept});
 constexpr ProfileSet kAtomic = profile_set({Profile::atomic});
 constexpr ProfileSet kRules = profile_set({Profile::swarm, Profile::kept});
+constexpr ProfileSet kKeys = profile_set({Profile::keys});
+constexpr ProfileSet kWithKeys = kKeys | kSwarm | kKept | kGateways;
 
 struct PointInfo {
     std::string_view name;
@@ -223,6 +225,33 @@ constexpr PointInfo kPoints[] = {
     {"name_resolved_forgotten", kNames},
     {"name_evicted", kNames},
     {"name_level_raised", kNames},
+    {"key_condition_met", kWithKeys},
+    {"key_changed", kWithKeys},
+    {"key_atomic_committed", kWithKeys},
+    {"key_dead_is_absent", kKeys},
+    {"key_tombstone_named", kKeys},
+    {"key_tombstone_swept", kKeys},
+    {"key_found_in_kept", kKeys},
+    {"key_indexing", kKeys},
+    {"key_needs_feature", kKeys},
+    {"key_level_raised", kKeys},
+    {"key_denied", kKeys},
+    {"key_read_history", kWithKeys},
+    {"key_read_newest", kKeys},
+    {"key_read_kept", kKeys},
+    {"key_through_gateway", kGateways},
+    {"read_continued", kKeys},
+    {"id_repeated", kWithKeys},
+    {"id_repeated_in_flight", kKeys},
+    {"id_reused", kKeys},
+    {"id_forgotten", kKeys},
+    {"id_in_compacted_topic", kKeys},
+    {"run_written", kWithKeys},
+    {"runs_merged", kKeys},
+    {"run_rebuilt", kKeys},
+    {"run_damaged", kKeys},
+    {"run_survived_purge", kKeys},
+    {"keys_unwritable", kKeys},
 };
 static_assert(std::size(kPoints) == kCoveragePointCount);
 

@@ -29,7 +29,8 @@ enum class Profile : uint8_t {
     kept,       // like swarm, but always with topics and retention rules
     slow,       // no faults, but slow links or disks, and batches and chunks of the default sizes
     atomic,     // like swarm, but always with atomic appends, and with limits that cut the log often
-    names       // short runs in which two processes share a producer name (sim/actors/name_rivals.h)
+    names,      // short runs in which two processes share a producer name (sim/actors/name_rivals.h)
+    keys        // short runs like kept, with key conditions, IDs and reads by key (sim/actors/key_workload.h)
 };
 /// Returns the profile named `text`, or std::nullopt if there is none.
 std::optional<Profile> parse_profile(std::string_view text);
@@ -222,7 +223,34 @@ enum class CoveragePoint : uint8_t {
     name_resolved_aborted,
     name_resolved_forgotten,
     name_evicted,
-    name_level_raised,  // the feature level was raised while the sessions ran
+    name_level_raised,      // the feature level was raised while the sessions ran
+    key_condition_met,      // an append was committed on the condition of a live record
+    key_changed,            // an append was refused because of a key condition
+    key_atomic_committed,   // an append with several records and key conditions was committed
+    key_dead_is_absent,     // a condition passed because the key's last record was dead
+    key_tombstone_named,    // a condition passed with the LSN of a tombstone
+    key_tombstone_swept,    // a condition passed although files could lack the key's tombstone
+    key_found_in_kept,      // a condition named a record before the log's trim point
+    key_indexing,           // an append was refused because the leader's index had a gap
+    key_needs_feature,      // a key condition or an ID was refused below its feature level
+    key_level_raised,       // the feature level was raised while the writers ran
+    key_denied,             // a limited writer was refused
+    key_read_history,       // a read by key returned records up to its end
+    key_read_newest,        // a read of a key's last records did so
+    key_read_kept,          // a read by key returned a record before the log's trim point
+    key_through_gateway,    // an HTTP append with a key condition or an ID was committed
+    read_continued,         // a read returned two batches of one append
+    id_repeated,            // an append received the result of an earlier one with its ID
+    id_repeated_in_flight,  // that append was not committed yet when the repetition was sent
+    id_reused,              // an ID was refused because other records had it
+    id_forgotten,           // an ID was committed again after its record had died
+    id_in_compacted_topic,  // a new ID was refused because its topic is or was compacted
+    run_written,            // a member had a run with rows
+    runs_merged,            // a member had merged runs
+    run_rebuilt,            // a member had replaced a run by one with the same range
+    run_damaged,            // a run was corrupted or deleted
+    run_survived_purge,     // a member reported a purge as done, and had rows from before its end
+    keys_unwritable,        // no member could write to keys/ while a majority had to make progress
     count_,
 };
 inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);

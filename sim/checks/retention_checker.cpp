@@ -56,7 +56,11 @@ void RetentionChecker::on_committed(uint64_t chain) {
     const std::optional<std::pair<Index, Lsn>> checkpoint = find_newest_checkpoint(replayed_);
     replayed_.apply(header, as_bytes(body));
     if (header.kind == EntryKind::batch) apply_batch(header, as_bytes(body));
-    if (header.kind != EntryKind::command) return follow_points(header, pb::Command::default_instance());
+    if (header.kind != EntryKind::command) {
+        follow_points(header, pb::Command::default_instance());
+        if (on_entry) on_entry(header, as_bytes(body));
+        return;
+    }
 
     // Apply the command to the model, and compare the result with the daemon's state.
     const pb::Command command = state::decode_command(as_bytes(body));
@@ -65,6 +69,7 @@ void RetentionChecker::on_committed(uint64_t chain) {
     follow_points(header, command);
     follow_trim_point();
     check_state("the replayed state", replayed_);
+    if (on_entry) on_entry(header, as_bytes(body));
     upkeep_count_ += request.has_keep() || request.has_take_snapshot();
     if (request.keep().has_advance()) check_advance(checkpoint);
 
@@ -87,6 +92,7 @@ void RetentionChecker::on_committed(uint64_t chain) {
 void RetentionChecker::restore(ByteView entries) {
     for (EntryCursor cursor(entries); const EntryHeader* header = cursor.next();) {
         if (header->kind == EntryKind::batch) apply_batch(*header, cursor.body());
+        if (header->kind == EntryKind::batch && on_entry) on_entry(*header, cursor.body());
         if (header->kind == EntryKind::command) apply_command(*header, state::decode_command(cursor.body()).request());
     }
 

@@ -23,6 +23,8 @@ public:
 
     /// If set, is called when the entry `at` claims that `member` has finished `round`.
     std::function<void(Index at, uint32_t member, uint64_t round)> on_confirmed;
+    /// If set, is called after each committed entry has been applied, and for each restored batch.
+    std::function<void(const EntryHeader& header, ByteView body)> on_entry;
 
     /// Remembers an encoded entry that a leader has created. Call on_committed() if the entry is committed.
     void on_created(ByteView entry);

@@ -9,6 +9,7 @@
 namespace raftd::sim {
 
 class GatewayClient;
+class KeyRequests;
 
 /// A group member's claim to partitions.
 struct Ownership {
@@ -116,6 +117,8 @@ std::unique_ptr<GatewayClient> make_http_list_appender(ClientContext& context, u
 /// Returns a client that uploads JSON lines whose topic changes among `topics`.
 std::unique_ptr<GatewayClient> make_http_uploader(ClientContext& context, uint32_t number,
                                                   std::vector<std::string> topics);
+/// Returns a client that sends the appends and reads of `requests`, and reports to their checker.
+std::unique_ptr<GatewayClient> make_http_key_client(ClientContext& context, uint32_t number, KeyRequests& requests);
 /// Returns a client that follows `topic`.
 std::unique_ptr<GatewayClient> make_http_reader(ClientContext& context, uint32_t number, std::string topic);
 

@@ -1,5 +1,6 @@
 // The simulated HTTP clients, which follow docs/reference/http.md. Each has one request in flight, and moves to the
 // next gateway after an error.
+#include "sim/actors/key_requests.h"
 #include "sim/gateways/client.h"
 
 namespace raftd::sim {
@@ -25,7 +26,7 @@ protected:
     void reset() override {
         if (connection_) context_.fleet.close(*std::exchange(connection_, nullptr));
     }
-    void send(std::string method, std::string target, std::string body = {}) {
+    void send(std::string method, std::string target, std::string body = {}, io::HttpHeaders headers = {}) {
         if (gateway_.empty()) gateway_ = bootstrap_gateway();
         if (trace_.enabled) trace(fmt::format("sends {} {} {:.20} to {}", method, target, body, gateway_));
         connection_ = connect(gateway_);
@@ -34,6 +35,7 @@ protected:
         request.method = std::move(method);
         request.target = std::move(target);
         request.headers = {{"host", "localhost:7301"}, {"content-length", std::to_string(body.size())}};
+        request.headers.insert(request.headers.end(), headers.begin(), headers.end());
         secret_ = token();
         if (!secret_.empty()) request.headers.emplace_back("authorization", "Bearer " + secret_);
         request.body_bytes = body.size();
@@ -373,7 +375,139 @@ private:
     int64_t next_offset_ = 0;
 };
 
+/// Appends with key conditions and IDs, and reads by key. Repeats an append with an ID until its outcome is known.
+class HttpKeyClient final : public HttpClient {
+public:
+    HttpKeyClient(ClientContext& context, uint32_t number, KeyRequests& requests)
+        : HttpClient(context, number, "keys"), requests_(requests) {
+        on_progress("use keys", {});
+    }
+
+private:
+    void reset() override {
+        HttpClient::reset();
+        attempt_ = nullptr;
+    }
+
+    void send_next() override {
+        began_at_ = now();
+        if (attempt_ == nullptr && random_.chance(0.25)) return send_read();
+
+        const KeyedAppend& append = attempt_ != nullptr ? attempt_->append : requests_.next_append(random_);
+        read_.reset();
+        attempt_ = &requests_.checker().on_sent(append);
+        io::HttpHeaders headers;
+        if (!append.id.empty())
+            headers.emplace_back("idempotency-key", random_.chance(0.5) ? append.id : '"' + append.id + '"');
+
+        // Both forms must give an append the same stored ID as the native clients do.
+        if (const std::optional<std::string> query = find_query(append); query && random_.chance(0.7))
+            return send("POST", "/v1/records?" + *query, append.records[0].is_tombstone ? "" : append.value(), headers);
+        send("POST", "/v1/records?format=jsonl&atomic", to_lines(append), headers);
+    }
+
+    /// Returns the parameters that describe `append`, if it has one record and no condition on another key.
+    static std::optional<std::string> find_query(const KeyedAppend& append) {
+        if (append.records.size() > 1) return std::nullopt;
+        const KeyedAppend::Record& record = append.records[0];
+        std::string query = fmt::format("record_key={}&header={}={}", record.key, kSerialHeader, append.serial);
+        if (!record.topic.empty()) query += "&topic=" + record.topic;
+        if (record.is_tombstone) query += "&tombstone";
+
+        for (const KeyedAppend::Condition& condition : append.conditions) {
+            if (condition.topic != record.topic || condition.key != record.key) return std::nullopt;
+            query += fmt::format("&expect_key_lsn={}", condition.version);
+        }
+        return query;
+    }
+
+    static std::string to_lines(const KeyedAppend& append) {
+        std::string body;
+        for (const KeyedAppend::Condition& condition : append.conditions)
+            body += fmt::format("{{\"topic\":\"{}\",\"key\":\"{}\",\"expect_key_lsn\":{}}}\n", condition.topic,
+                                condition.key, condition.version);
+
+        for (const KeyedAppend::Record& record : append.records) {
+            body += fmt::format(R"({{"key":"{}",)", record.key);
+            if (!record.topic.empty()) body += fmt::format(R"("topic":"{}",)", record.topic);
+            if (&record == append.records.data())
+                body += fmt::format(R"("headers":[{{"name":"{}","value":"{}"}}],)", kSerialHeader, append.serial);
+            body += record.is_tombstone ? "\"tombstone\":true}\n" : fmt::format("\"data\":\"{}\"}}\n", append.value());
+        }
+        return body;
+    }
+
+    void send_read() {
+        KeyReadRequest request = requests_.next_read(random_);
+        request.is_linearizable = true;
+        request.to = KeyReadRequest{}.to;
+        if (request.from.number()) request.from = Location::first();
+
+        const std::optional<uint64_t> count = request.from.count();
+        send("GET", fmt::format("/v1/records?topic={}&record_key={}&{}", request.scope, *request.key,
+                                count ? fmt::format("last={}", *count) : "from=first"));
+        read_.emplace(requests_.checker().history(), coverage_, std::move(request), host());
+    }
+
+    bool on_response(const fakes::FakeResponse& response) override {
+        if (response.status == 400) checker_.fail(GatewayCheck::protocol, "a valid request failed: {}", response.body);
+        if (!read_) return on_append_response(response);
+        if (response.status != 200) return false;
+
+        // The response does not say which losses the gateway has accepted.
+        constexpr std::string_view kField = "\"lsn\":";
+        const std::string& body = response.body;
+        for (size_t at = body.find(kField); at != body.npos; at = body.find(kField, at + 1))
+            read_->on_record(Lsn{std::strtoull(&body[at + kField.size()], nullptr, 10)}, false, Lsn{UINT64_MAX});
+        read_->on_complete(Lsn{UINT64_MAX});
+        return true;
+    }
+
+    bool on_append_response(const fakes::FakeResponse& response) {
+        const KeyedAnswer answer = to_answer(response);
+        const KeyedAppend& append = attempt_->append;
+        requests_.checker().on_answer(*attempt_, answer);
+        if (response.status == 424 && !append.id.empty())
+            checker_.fail(GatewayCheck::protocol, "an append with an ID is not safe to repeat: {}", response.body);
+        coverage_.hit(CoveragePoint::key_through_gateway, response.status == 200 && append.is_checked());
+
+        // A refusal that only the leader can have decided also shows that the gateway works.
+        const bool is_decided = response.status == 200 || answer.error.reason != Reason::none;
+        if (is_decided) on_progress("use keys", began_at_);
+        if (answer.outcome != Outcome::unknown || append.id.empty()) attempt_ = nullptr;
+        return is_decided;
+    }
+
+    static KeyedAnswer to_answer(const fakes::FakeResponse& response) {
+        const auto number = [&](const char* name) { return std::strtoull(response.value(name).c_str(), nullptr, 10); };
+        const int status = response.status;
+        if (status == 0 || status == 424 || status == 502 || status == 504) return {};
+        if (status == 200)
+            return {Outcome::committed,       response.value("repeated") == "true",
+                    Lsn{number("first_lsn")}, Position{number("first_position")},
+                    Term{number("term")},     number("timestamp_ms")};
+
+        KeyedAnswer answer{.outcome = Outcome::refused, .version = Lsn{number("key_lsn")}};
+        answer.error.message = response.body;
+        const std::string code = response.value("code");
+        if (status == 412) answer.error.reason = Reason::key_changed;
+        if (code == "id_reused") answer.error.reason = Reason::id_reused;
+        if (code == "indexing") answer.error.reason = Reason::indexing;
+        if (code == "topic_compacted") answer.error.reason = Reason::topic_compacted;
+        return answer;
+    }
+
+    KeyRequests& requests_;
+    KeyChecker::Attempt* attempt_ = nullptr;  // the one in flight, or the one to repeat
+    std::optional<KeyRead> read_;
+    Instant began_at_{};
+};
+
 }  // namespace
+
+std::unique_ptr<GatewayClient> make_http_key_client(ClientContext& context, uint32_t number, KeyRequests& requests) {
+    return std::make_unique<HttpKeyClient>(context, number, requests);
+}
 
 std::unique_ptr<GatewayClient> make_http_appender(ClientContext& context, uint32_t number, std::string topic,
                                                   bool is_sequenced) {

@@ -19,7 +19,7 @@ bool is_gateway_check(std::string_view name) { return parse_gateway_check(name).
 
 class GatewayWorkload::Impl : public SimActor {
 public:
-    Impl(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped);
+    Impl(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped, KeyRequests* keys);
 
     std::string inject(uint64_t seed);
     void heal();
@@ -59,7 +59,8 @@ private:
     std::set<uint32_t> group_members_;           // the clients that commit the offsets of one group
 };
 
-GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped)
+GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped,
+                            KeyRequests* keys)
     : SimActor(context),
       cluster_(cluster),
       random_(context.kernel.random.next()),
@@ -86,6 +87,7 @@ GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& 
     add(make_http_reader, random_.chance(0.5) ? kKeptHttpTopic : kRecreatedHttpTopic);
     add(make_http_list_appender, kKeptHttpTopic, kRecreatedHttpTopic);
     add(make_http_uploader, std::vector<std::string>{kKeptHttpTopic, kRecreatedHttpTopic, "imports"});
+    for (int i = 0; i < 2 && keys != nullptr; ++i) add(make_http_key_client, std::ref(*keys));
     add(make_kafka_admin);  // the last client gets the admin permission
 
     if (!knobs.cluster.use_tls) return;
@@ -374,8 +376,8 @@ void GatewayWorkload::Impl::check_shutdown() {
 }
 
 GatewayWorkload::GatewayWorkload(SimContext& context, Cluster& cluster, const Knobs& knobs,
-                                 std::set<std::string> skipped)
-    : impl_(std::make_unique<Impl>(context, cluster, knobs, std::move(skipped))) {}
+                                 std::set<std::string> skipped, KeyRequests* keys)
+    : impl_(std::make_unique<Impl>(context, cluster, knobs, std::move(skipped), keys)) {}
 GatewayWorkload::~GatewayWorkload() = default;
 void GatewayWorkload::inject(Schedule::Event& event) { event.description = impl_->inject(event.seed); }
 const std::map<std::string, uint64_t>& GatewayWorkload::counts() const { return impl_->counts; }

@@ -10,6 +10,8 @@
 
 namespace raftd::sim {
 
+class KeyRequests;
+
 /// The start of every record of a gateway's client.
 inline constexpr std::string_view kGatewayRecordPrefix = "gw-";
 
@@ -20,8 +22,10 @@ bool is_gateway_check(std::string_view name);
 /// if a check fails.
 class GatewayWorkload {
 public:
-    /// Requires that no member has started. `skipped` has the names of checks that must not fail the run.
-    GatewayWorkload(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped);
+    /// Requires that no member has started. `skipped` has the names of checks that must not fail the run. Unless
+    /// `keys` is null, two more HTTP clients send its requests.
+    GatewayWorkload(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped,
+                    KeyRequests* keys);
     ~GatewayWorkload();
 
     /// Injects a fault that the event's seed chooses, and describes the fault in `event.description`.

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/layout.h"
+#include "sim/monitors/run_checker.h"
 #include "sim/world/files.h"
 
 namespace raftd::sim {
@@ -302,6 +303,9 @@ std::string FileChecker::find_record(uint32_t member, const std::function<bool(L
                 return fmt::format("has the unreadable file {}: {}", path, content.error().message);
             if (content) std::ranges::copy(oracle_.find_records(as_bytes(*content)), std::back_inserter(lsns));
         }
+        // K4: a row of the key index confirms a guess at the record's key.
+        if (path.starts_with(layout::keys_dir(Cluster::kDataDir)))
+            for (const snapshot::KeyRow& row : RunContent::of(path, bytes).rows) lsns.push_back(row.lsn);
         for (const Lsn lsn : lsns)
             if (is_due(lsn)) return fmt::format("has not erased {} from {}", model_.describe(lsn), path);
     }

@@ -72,16 +72,13 @@ struct Machine::Workers : io::Worker {
         if (job == nullptr) {
             job = std::move(queues_[queue].front());
             queues_[queue].pop_front();
-            const bool has_timed_reads = machine_.disk_model_.read_bytes_per_second != 0;
-            if (!has_timed_reads && !queues_[queue].empty()) schedule(queue);
             const Duration read_time = run(*job);
-            if (has_timed_reads) {
+            if (machine_.disk_model_.read_bytes_per_second != 0 || read_time != Duration{}) {
                 reading_jobs_[queue] = std::move(job);
                 return machine_.kernel_.schedule_in(read_time, machine_.actor_, job_done, queue);
             }
-        } else if (!queues_[queue].empty()) {
-            schedule(queue);
         }
+        if (!queues_[queue].empty()) schedule(queue);
 
         io::Completed done{io::Token{}, 0, io::kNoFile, std::move(job)};
         machine_.post({machine_.local_now(), std::move(done)}, kCompletions);
@@ -95,6 +92,7 @@ private:
     /// Runs the job and returns how long its reads take. The queue stays busy for that time.
     Duration run(io::Job& job) {
         const uint64_t read_before = machine_.storage_.bytes_read();
+        const Duration delay_before = machine_.storage_.total_delay;
         machine_.files_.set_in_job(true);
         job.run(machine_.files_);
         machine_.files_.set_in_job(false);
@@ -104,8 +102,10 @@ private:
         if (machine_.files_.pending_exit()) throw ProcessExit(*machine_.files_.pending_exit());
 
         const uint64_t rate = machine_.disk_model_.read_bytes_per_second;
-        if (rate == 0) return {};
-        return {static_cast<int64_t>((machine_.storage_.bytes_read() - read_before) * 1'000'000'000 / rate)};
+        const Duration delay = machine_.storage_.total_delay - delay_before;
+        if (rate == 0) return delay;
+        const uint64_t bytes = machine_.storage_.bytes_read() - read_before;
+        return delay + Duration{static_cast<int64_t>(bytes * 1'000'000'000 / rate)};
     }
 
     Machine& machine_;

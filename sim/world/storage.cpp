@@ -101,13 +101,19 @@ DiskFault SimStorage::begin_call(const DiskCall& call) {
     if (is_down_) return {EIO, false, 0};
     if (recording_) recorded_calls_.push_back({call.op, std::string(call.path), call.offset, call.bytes});
 
-    if (!fault_hook) return {};
-    DiskFault fault = fault_hook(call_count_, call);
+    DiskFault fault = fault_hook ? fault_hook(call_count_, call) : DiskFault{};
     if (fault.cut_power || fault.kill) {
         is_down_ = true;
         killed_ = fault.kill;
         fault.error = EIO;
     }
+
+    if (lasting_fault && fault.error == 0) {
+        const DiskFault lasting = lasting_fault(call);
+        fault.error = lasting.error;
+        fault.delay = fault.delay + lasting.delay;
+    }
+    total_delay = total_delay + fault.delay;
     return fault;
 }
 

@@ -19,6 +19,7 @@
 #include <vector>
 
 #include "base/random.h"
+#include "raftd/instant.h"
 #include "sim/world/file_image.h"
 
 namespace raftd::sim {
@@ -54,6 +55,7 @@ struct DiskFault {
     uint64_t bytes_max = UINT64_MAX;  // shorten a read or write to this length
     bool skip_sync = false;           // report a sync as successful without performing it
     bool kill = false;                // like cut_power, but only the process dies (see revive_after_kill())
+    Duration delay{};                 // postpone the completion of the job that makes the call
 };
 
 /// The probabilities with which a power loss keeps unsynced changes. The defaults allow every combination.
@@ -209,6 +211,11 @@ public:
     const std::vector<RecordedCall>& recorded_calls() const { return recorded_calls_; }
     /// If set, called before each file system call to choose a fault. `number` counts the calls from 1.
     std::function<DiskFault(uint64_t number, const DiskCall& call)> fault_hook;
+    /// Like `fault_hook`, for a fault that outlasts processes and power losses. Applies to the calls for which
+    /// `fault_hook` injects no error. Is not copied.
+    std::function<DiskFault(const DiskCall& call)> lasting_fault;
+    /// The sum of DiskFault::delay over all calls.
+    Duration total_delay{};
     /// If set, called after a file was renamed, or with an empty `to` after it was removed. Is not copied.
     std::function<void(std::string_view from, std::string_view to)> on_name_changed;
 
