@@ -11,7 +11,6 @@
 #include <cstdlib>
 #include <filesystem>
 #include <optional>
-#include <random>
 
 #include "base/check.h"
 #include "base/format.h"
@@ -547,8 +546,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     }
 
     node_options.accepts_joins = arguments.accepts_joins;
-    std::random_device entropy("/dev/urandom");
-    for (uint64_t& word : node_options.key_entropy) word = std::uniform_int_distribution<uint64_t>()(entropy);
+    node_options.key_entropy = {io::asio::random_seed(), io::asio::random_seed()};
     node_options.disk_check_interval = seconds(1);
     node_options.wal_idle_time = seconds(20);
     node_options.version = RAFTD_VERSION;

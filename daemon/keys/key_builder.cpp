@@ -126,8 +126,10 @@ LogPoint KeyBuilder::choose_start(const LogRange& target) const {
 void KeyBuilder::on_scanned(const KeyRange& piece, KeyScan::Outcome& outcome) {
     scan_.reset();
     if (!outcome.error.empty()) {
-        std::optional<LogPoint>& end = piece.part ? pass_.rebuilds_end : pass_.gaps_end;
-        end = piece.before;
+        if (piece.part)
+            pass_.rebuilds_end = piece.before;
+        else
+            pass_.gaps_end = piece.before;
         pass_.error = outcome.error;
     }
     if (outcome.range.first() > outcome.range.last()) return;
@@ -141,7 +143,10 @@ void KeyBuilder::on_scanned(const KeyRange& piece, KeyScan::Outcome& outcome) {
     }
     index_.ranges().add(std::move(part));
 
-    ++(piece.part ? index_.counts.rebuilt_runs : index_.counts.filled_gaps);
+    if (piece.part)
+        ++index_.counts.rebuilt_runs;
+    else
+        ++index_.counts.filled_gaps;
     if (has_erased_parts_) ++erasure_progress_;
 }
 

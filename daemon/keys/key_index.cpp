@@ -1,6 +1,7 @@
 #include "daemon/keys/key_index.h"
 
 #include <algorithm>
+#include <cerrno>
 
 #include "base/check.h"
 #include "base/layout.h"
@@ -207,14 +208,16 @@ void KeyIndex::find(const KeySearch& request, std::function<void(KeyMatches)> do
     auto on_done = [this, then = std::move(done)](std::unique_ptr<Search> search) {
         if (!search->error) return then(std::move(search->matches));
 
-        // A run that was replaced in the meantime may have been removed. A corrupt run is a gap in the next search.
+        // A run that was replaced in the meantime may have been removed. An unreadable run is a gap in the next one.
         const Search::Step& failed = search->steps[search->next];
-        if (search->error->code == Errc::damaged) drop_corrupt(failed.part, search->error->message);
+        const int err = search->error->error_number;
+        const bool lacks_resources = err == EMFILE || err == ENFILE || err == ENOMEM;
+        if (!lacks_resources) drop_corrupt(failed.part, search->error->message);
         if (!ranges_.contains(failed.part)) return find(search->request, then);
 
-        // The run may be intact, for example if this process has too many open files.
+        // The run is not at fault, so a later search may succeed.
         search->matches.gap = failed.lsns;
-        search->matches.is_gap_brief = false;
+        search->matches.is_gap_brief = true;
         then(std::move(search->matches));
     };
     context_.world.worker.submit(io::WorkQueue::read, std::make_unique<Search>(plan(request)), std::move(on_done));
@@ -274,8 +277,8 @@ uint64_t KeyIndex::stored_weight(const LogRange& range) const {
 
 /// A first build raises no alarm by itself, because it concerns only the clients that use keys.
 void KeyIndex::add_alarms(std::vector<std::string>& alarms) const {
-    if (open_ && (has_refused_ || has_lost_rows_) && has_lasting_gaps())
-        alarms.push_back(format_alarm(AlarmKind::indexing));
+    const bool needs_attention = has_refused_ || has_lost_rows_;
+    if (open_ && needs_attention && has_lasting_gaps()) alarms.push_back(format_alarm(AlarmKind::indexing));
 }
 
 KeyIndexReport KeyIndex::report() const {

@@ -62,14 +62,14 @@ private:
     Instant deadline_ = kNever, armed_ = kNever;
 };
 
+}  // namespace
+
 uint64_t random_seed() {
     uint64_t seed = 0;
     while (seed == 0)
         if (::getrandom(&seed, sizeof seed, 0) != sizeof seed) seed = 0;
     return seed;
 }
-
-}  // namespace
 
 struct Loop::Impl {
     Impl(const LoopOptions& options, LogSink& log)

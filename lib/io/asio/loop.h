@@ -19,6 +19,9 @@ namespace raftd::io::asio {
 
 class Directory;
 
+/// Returns 64 random bits from the kernel, which are never all zero.
+uint64_t random_seed();
+
 /// The default limit on what the kernel holds for all clients of one server to read. It fills 1 GB/s at a round trip
 /// of 50 ms.
 inline constexpr uint64_t kSendBufferBytesMax = 64u << 20;
