@@ -19,6 +19,7 @@
 #include "sim/monitors/erasure_waiter.h"
 #include "sim/monitors/file_checker.h"
 #include "sim/monitors/progress_checker.h"
+#include "sim/monitors/run_checker.h"
 #include "sim/world/files.h"
 
 namespace raftd::sim {
@@ -30,6 +31,32 @@ constexpr Duration kFinalCleanDelay = milliseconds(100);
 constexpr Duration kRestMin = seconds(10);  // exceeds every delay that follows from kFinalCleanDelay
 
 [[noreturn]] void fail_liveness(const std::string& description) { throw Violation(FailureKind::liveness, description); }
+
+/// L4: returns true if the leader's active configuration is committed and not joint, and no leadership
+/// transfer is in progress.
+bool is_config_stable(Cluster& cluster) {
+    const InvariantChecker& checker = cluster.checker();
+    const uint32_t leader = checker.leader();
+    return leader != 0 && checker.configs.active(leader) == checker.configs.committed() &&
+           !checker.configs.committed_config().membership.is_joint() &&
+           cluster.node(leader)->core().accepts_proposals();
+}
+
+/// L8: returns a description of the member's overdue snapshots or unreferenced files, or an empty string if
+/// there are none.
+std::string pending_cleanup(Cluster& cluster, uint32_t member) {
+    if (const uint64_t overdue = cluster.count_overdue_snapshots(member))
+        return fmt::format("has {} overdue snapshots", overdue);
+
+    SimStorage image = cluster.storage(member);
+    SimFiles files(image);
+    const std::string dir = std::string(Cluster::kDataDir) + "/snapshot";
+    const auto current = snapshot::read_current(files, dir);
+    if (!current) return current.error().message;
+    const auto leftovers = snapshot::find_leftovers(files, dir, *current);
+    if (!leftovers) return leftovers.error().message;
+    return leftovers->empty() ? "" : "did not remove " + leftovers->front();
+}
 
 class Simulation {
 public:
@@ -63,7 +90,6 @@ private:
     bool have_converged(const std::set<uint32_t>& healed) const;
     std::set<uint32_t> members_in(const std::set<uint32_t>& healed) const;
     std::set<uint32_t> all_members() const;
-    bool is_config_stable() const;
     void check_reconfiguration(const std::set<uint32_t>& healed);
     void check_full_reads(const std::set<uint32_t>& healed);
     SimClient& add_idle_client(const std::set<uint32_t>& healed);
@@ -74,7 +100,6 @@ private:
     void check_reader_failover(const std::set<uint32_t>& all);
     void check_dns_outage(const std::set<uint32_t>& all);
     void check_disk_reserve(const std::set<uint32_t>& all);
-    std::string pending_cleanup(uint32_t member) const;
     void wait_for_each(const std::set<uint32_t>& members, const std::function<std::string(uint32_t)>& find_problem,
                        Duration interval = seconds(1));
     void check_cleaning(const std::set<uint32_t>& all);
@@ -124,6 +149,7 @@ private:
     std::optional<GreedyClient> greedy_client_;
     std::optional<NameRivals> rivals_;
     std::optional<KeyWorkload> keys_;
+    std::optional<RunChecker> run_checker_;
     std::unique_ptr<ProgressChecker> progress_;
     std::optional<GatewayWorkload> gateways_;
 };
@@ -211,6 +237,7 @@ void Simulation::set_up() {
 void Simulation::set_up_retention() {
     cluster_->add_retention_checker();
     if (knobs_.keys) keys_.emplace(context_, *cluster_, *oracle_, knobs_);
+    if (keys_) run_checker_.emplace(context_, *cluster_, keys_->requests().checker().history());
     oracle_->has_keyed_appends = keys_.has_value();
     if (source_) source_->replay(*cluster_->checker().retention);
     restored_at_ = cluster_->checker().retention->committed();
@@ -365,15 +392,6 @@ bool Simulation::have_converged(const std::set<uint32_t>& healed) const {
     return true;
 }
 
-/// L4: returns true if the leader's active configuration is committed and not joint, and no leadership
-/// transfer is in progress.
-bool Simulation::is_config_stable() const {
-    const InvariantChecker& checker = cluster_->checker();
-    const uint32_t leader = checker.leader();
-    return leader != 0 && checker.configs.active(leader) == checker.configs.committed() &&
-           !committed_membership().is_joint() && cluster_->node(leader)->core().accepts_proposals();
-}
-
 /// Starts a client that generates no load and knows only the members in `healed`.
 SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
     ClientLoad load = knobs_.load;
@@ -421,7 +439,7 @@ void Simulation::converge(const std::set<uint32_t>& healed, const char* descript
     expect_append(healed, description);
     wait_for(recovery_timeout(),
              fmt::format("{}: a membership change or leadership transfer did not finish", description),
-             [&] { return is_config_stable(); });
+             [&] { return is_config_stable(*cluster_); });
     check_reconfiguration(healed);
     wait_for(catch_up_timeout(), fmt::format("{}: the members did not converge", description),
              [&] { return have_converged(healed); });
@@ -516,7 +534,7 @@ void Simulation::check_stable_leader() {
     };
 
     wait_for(recovery_timeout(), "leadership did not move to the member with the highest priority", [&] {
-        return is_config_stable() && std::ranges::none_of(committed_membership().current, outranks_leader);
+        return is_config_stable(*cluster_) && std::ranges::none_of(committed_membership().current, outranks_leader);
     });
 
     if (profile_ == Profile::keys) return;  // the other profiles cover the rest, which would double the cost
@@ -528,22 +546,6 @@ void Simulation::check_stable_leader() {
     kernel_.run_until(kernel_.now() + seconds(60));
     if (checker.elections() != elections) fail_liveness("an election took place after all faults were healed");
     if (checker.term_max() != term) fail_liveness("the term increased after all faults were healed");
-}
-
-/// L8: returns a description of the member's overdue snapshots or unreferenced files, or an empty string if
-/// there are none.
-std::string Simulation::pending_cleanup(uint32_t member) const {
-    if (const uint64_t overdue = cluster_->count_overdue_snapshots(member))
-        return fmt::format("has {} overdue snapshots", overdue);
-
-    SimStorage image = cluster_->storage(member);
-    SimFiles files(image);
-    const std::string dir = std::string(Cluster::kDataDir) + "/snapshot";
-    const auto current = snapshot::read_current(files, dir);
-    if (!current) return current.error().message;
-    const auto leftovers = snapshot::find_leftovers(files, dir, *current);
-    if (!leftovers) return leftovers.error().message;
-    return leftovers->empty() ? "" : "did not remove " + leftovers->front();
 }
 
 /// Fails the run unless `find_problem` eventually returns an empty string for each of `members`.
@@ -851,7 +853,7 @@ void Simulation::run() {
         if (node.state().applied() != node.core().commit()) fail_liveness("the replicated state is not up to date");
         cluster_->checker().check_state(i, node.state());
         if (const auto* snapshot = node.snapshot()) cluster_->checker().check_archives(i, snapshot->archives);
-        wait_for_each({i}, std::bind_front(&Simulation::pending_cleanup, this));
+        wait_for_each({i}, std::bind_front(pending_cleanup, std::ref(*cluster_)));
         cluster_->check_recovery(i);
     }
 

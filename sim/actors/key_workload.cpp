@@ -222,7 +222,6 @@ KeyWorkload::KeyWorkload(SimContext& context, Cluster& cluster, ClientOracle& or
       checker_(cluster.checker(), context.coverage),
       requests_(checker_, load_.topics),
       faults_(context, cluster),
-      runs_(context, cluster, checker_.history()),
       operator_(context.kernel, context.network, kKeyOperatorHost) {
     const auto limit_if = [&](bool is_last, uint32_t host) {
         if (!is_last || !knobs.cluster.use_tls) return false;

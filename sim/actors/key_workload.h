@@ -9,7 +9,6 @@
 #include "sim/actors/key_faults.h"
 #include "sim/actors/key_requests.h"
 #include "sim/checks/client_oracle.h"
-#include "sim/monitors/run_checker.h"
 
 namespace raftd::sim {
 
@@ -47,7 +46,6 @@ private:
     KeyChecker checker_;
     KeyRequests requests_;
     KeyFaults faults_;
-    RunChecker runs_;
     ControlClient operator_;
     std::vector<std::unique_ptr<Writer>> writers_;  // the first one is never limited
     std::vector<std::unique_ptr<Reader>> readers_;  // likewise

@@ -19,6 +19,13 @@ double random_chance(Random& random, double max) {
 
 bool has_rules_always(Profile profile) { return profile == Profile::kept || profile == Profile::keys; }
 
+uint32_t random_member_count(Random& random, Profile profile) {
+    static constexpr uint32_t kCounts[] = {3, 3, 3, 5, 5, 2, 4, 1};
+    const uint32_t count = kCounts[random.below(std::size(kCounts))];
+    if (profile == Profile::gateways || profile == Profile::names) return 3;
+    return profile == Profile::keys ? std::min(count, 3u) : count;
+}
+
 void randomize_network(Random& random, NetModel& net) {
     net.delay_min = random_time(random, microseconds(20), milliseconds(2));
     net.delay_spread = random_time(random, microseconds(50), milliseconds(random.chance(0.3) ? 80 : 5));
@@ -93,6 +100,7 @@ void randomize_fault_groups(Random& random, Profile profile, Knobs& knobs) {
             knobs.topology = random.chance(0.3);
             knobs.process = random.chance(0.3);
             break;
+
         case Profile::keys:
             knobs.network = random.chance(0.2);
             knobs.topology = random.chance(0.4);
@@ -655,13 +663,10 @@ std::string_view text_of(Profile profile) { return kProfiles[static_cast<size_t>
 Knobs Knobs::generate(uint64_t seed, Profile profile, uint32_t members, std::optional<Duration> length) {
     Random random(seed * 0x2545f4914f6cdd1du + 7);
     Knobs knobs;
-    static constexpr uint32_t kCounts[] = {3, 3, 3, 5, 5, 2, 4, 1};
 
     // Always draw the count, so that overriding it does not affect the other random values.
-    const uint32_t random_count = kCounts[random.below(std::size(kCounts))];
+    const uint32_t random_count = random_member_count(random, profile);
     knobs.cluster.members = members != 0 ? members : random_count;
-    if ((profile == Profile::gateways || profile == Profile::names) && members == 0) knobs.cluster.members = 3;
-    if (profile == Profile::keys && members == 0) knobs.cluster.members = std::min(random_count, 3u);
 
     if (profile == Profile::speed) {
         knobs.cluster.members = members != 0 ? members : 5;

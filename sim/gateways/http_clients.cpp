@@ -481,7 +481,8 @@ private:
     static KeyedAnswer to_answer(const fakes::FakeResponse& response) {
         const auto number = [&](const char* name) { return std::strtoull(response.value(name).c_str(), nullptr, 10); };
         const int status = response.status;
-        if (status == 0 || status == 424 || status == 502 || status == 504) return {};
+        const bool is_unknown = status == 0 || status == 424 || status == 502 || status == 504;
+        if (is_unknown) return {};
         if (status == 200)
             return {Outcome::committed,       response.value("repeated") == "true",
                     Lsn{number("first_lsn")}, Position{number("first_position")},
