@@ -223,11 +223,6 @@ void KeyIndex::find(const KeySearch& request, std::function<void(KeyMatches)> do
     context_.world.worker.submit(io::WorkQueue::read, std::make_unique<Search>(plan(request)), std::move(on_done));
 }
 
-bool KeyIndex::has_gap(const state::LsnRange& lsns) const {
-    const auto is_gap = [&](const KeyRange& range) { return !range.part && !clip_lsns(range, lsns).empty(); };
-    return open_ ? std::ranges::any_of(ranges_.all(), is_gap) : is_gap({{LogPoint{}, state_.point()}});
-}
-
 void KeyIndex::report_wrong_row(Lsn lsn) {
     if (lsn >= open_range_.before.lsn_next) close_open_rows();
     const auto range =

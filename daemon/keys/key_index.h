@@ -56,8 +56,6 @@ public:
     /// Runs `request` as one short job on io::WorkQueue::read, and calls `done` in a later turn. The caller should hold
     /// a slot of DiskQueue. A run that cannot be read becomes a gap.
     void find(const KeySearch& request, std::function<void(KeyMatches)> done);
-    /// Returns true if a gap overlaps `lsns` now. To judge the result of a search, use KeyMatches::gap instead.
-    bool has_gap(const state::LsnRange& lsns) const;
     /// Discards the rows around `lsn`, because they do not match the records. The builder computes them again.
     void report_wrong_row(Lsn lsn);
     /// Records that this leader has refused an append because of a lasting gap. Until its gaps are filled, the member

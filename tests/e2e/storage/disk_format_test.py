@@ -175,7 +175,7 @@ class DiskFormat(unittest.TestCase):
             self.assertEqual(keys_of(*(cluster.dir / "backup").glob("state-*")),
                              {"n/", *state_keys().values()} - {"i/"})
             self.assertEqual({path.name for path in data.iterdir()},
-                             {"boots", "erased", "identity.toml", "origin", "snapshot", "state", "wal"})
+                             {"boots", "erased", "identity.toml", "keys", "origin", "snapshot", "state", "wal"})
             segments = [path.read_bytes() for path in data.glob("wal/*.wal")]
             for magic in b"rwalseg", b"rwalgrp", b"rwalend", b"rwalidx":
                 self.assertTrue(any(magic in segment for segment in segments), magic)

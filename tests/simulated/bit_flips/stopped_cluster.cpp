@@ -1,6 +1,7 @@
 #include "tests/simulated/bit_flips/stopped_cluster.h"
 
 #include "base/checksum.h"
+#include "base/layout.h"
 #include "snapshot/leveldb_store.h"
 #include "tests/support/raw_client.h"
 #include "tests/support/sim_env.h"
@@ -100,6 +101,8 @@ BitSpace::BitSpace(const StoppedCluster& stopped) {
         for (const std::string& path : disk->durable_paths()) {
             const std::vector<std::byte> bytes = disk->durable_bytes(path);
             if (!path.starts_with(Cluster::kDataDir) || bytes.empty()) continue;
+            // No peer repairs a run of the key index. tests/unit/snapshot/key_run_test.cpp corrupts those files.
+            if (path.starts_with(layout::keys_dir(Cluster::kDataDir))) continue;
             files_.push_back({path, bytes.size()});
             bits_ += bytes.size() * 8;
             checksum_ = raftd::checksum(bytes, raftd::checksum(as_bytes(path), checksum_));
