@@ -477,6 +477,9 @@ void shorten_for_keys(Random& random, Knobs& knobs) {
     knobs.cluster.state.archive.entries = uint64_t{16} << random.below(3);
     knobs.cluster.segment_bytes = 32u << 10;
     if (random.chance(0.6)) knobs.cluster.wal_keep_bytes = 0;
+
+    // The log and the index compete for the last few segments of each disk.
+    if (random.chance(0.1)) knobs.disk_room_bytes = 4 * knobs.cluster.segment_bytes + random.below(128u << 10);
 }
 
 /// Some of the general runs with topics have keys, and runs of a few rows. Some of those start below the feature level.
