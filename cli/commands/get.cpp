@@ -16,6 +16,7 @@ namespace {
 struct GetOptions {
     std::string location;
     std::string topic;
+    std::string key;
     DataEncoding data = DataEncoding::automatic;
     MetadataColumns columns;
     bool stale = false;
@@ -78,6 +79,7 @@ Error missing_record_error(Client& client, const Tail& tail, const Scope& scope,
     if (!cause && scope.is_topic() && from.number())
         return error(Errc::not_found, "compaction has removed the record",
                      fmt::format("raftctl tail{} --from {} --count 1", topic_flag(scope), *from.number()));
+    if (!cause && scope.record_key() && from.count()) return no_value_error(scope, Lsn{});
     if (!cause) return error(Errc::not_found, "there is no such record");
 
     Error failure = *cause;
@@ -89,7 +91,8 @@ Error missing_record_error(Client& client, const Tail& tail, const Scope& scope,
 
 Result<Report> run_get(const Context& context, const GetOptions& options) {
     const DataOutputGuard guard(!context.is_json());
-    const Scope named = named_scope(options.topic);
+    const Scope named = keyed_scope(named_scope(options.topic), options.key);
+    TRY_VOID(check_record_key(named));
     TRY_VOID(check_data_flag(context, options.data,
                              fmt::format("raftctl get{} {}", topic_flag(named), shell_quote(options.location))));
     TRY(location, parse_location_argument(options.location));
@@ -97,7 +100,8 @@ Result<Report> run_get(const Context& context, const GetOptions& options) {
 
     TRY(connection, connect(context, {}, options.stale ? Requirement::member : Requirement::leader));
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
-    TRY(scope, find_scope(connection.client, options.topic));
+    // The member that serves a read by key also looks up the topic.
+    TRY(scope, named.record_key() ? Result<Scope>(named) : find_scope(connection.client, options.topic));
     if (!context.is_json()) connection.admin.omit_topic_names();
 
     // A get is a tail that ends with its first record.
@@ -111,6 +115,8 @@ Result<Report> run_get(const Context& context, const GetOptions& options) {
     Tail tail = connection.client.tail(from, tail_options);
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
+        const bool is_value_read = scope.record_key() && from.count();
+        if (is_value_read && record && *record && (*record)->is_tombstone) return no_value_error(scope, (*record)->lsn);
         if (record && *record) return report_record(context, options, tail, **record);
         if (is_interrupted()) return interrupted_error();
     }
@@ -132,9 +138,13 @@ void add_get(Command& raftctl) {
         .add_string("LOCATION", options.location,
                     "the record's LSN (with --topic, its position), first, @TIME, -2h, or end for the last record")
         .required();
-    add_topic_flag(command, options.topic,
-                   "read from this topic, or by LSN from the topics that match a pattern such as 'order/*'",
-                   Patterns::accepted);
+    Flag topic = add_topic_flag(
+        command, options.topic,
+        "read from this topic, or by LSN from the topics that match a pattern such as 'order/*'", Patterns::accepted);
+    command
+        .add_string("--key KEY", options.key,
+                    "read by LSN among the records with this key; end is the key's value, whose LSN -o json shows")
+        .needs(topic);
     add_data_flag(command, options.data);
     options.columns.add_flags(command);
     command.add_flag("--stale", options.stale, "read the member's local copy without contacting the leader");

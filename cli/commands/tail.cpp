@@ -27,6 +27,7 @@ struct TailFlags {
     Framing framing = Framing::lines;             // --format
     DataEncoding data = DataEncoding::automatic;  // --data, for json and jsonl output
     std::string topic;                            // --topic
+    std::string key;                              // --key
     bool all_partitions = false;
     bool with_lsn = false;
     bool with_topic = false;
@@ -85,7 +86,7 @@ Result<void> set_range_start(const TailFlags& options, int64_t now_ms, TailRange
                          fmt::format("invalid value `{}` for -n: expected a number or `all`", options.lines));
 
         const uint64_t count = std::stoull(options.lines);
-        if (is_pattern && count != 0)
+        if (is_pattern && count != 0 && !range.scope.record_key())
             return error(Errc::bad_input, "-n cannot count back from the end of a pattern; use a time instead",
                          fmt::format("raftctl tail{} --from -1h", topic_flag(range.scope)));
         range.from = count == 0 ? From::end() : From::last(count);
@@ -123,9 +124,10 @@ Result<void> check_output_flags(const Context& context, const TailFlags& options
 /// Validates the flags and converts them to a range, without contacting the cluster. resolve_range() supplies the rest.
 Result<TailRange> parse_tail_range(const Context& context, const TailFlags& options, int64_t now_ms) {
     TailRange range;
-    range.scope = named_scope(options.topic);
+    range.scope = keyed_scope(named_scope(options.topic), options.key);
     range.count = options.count;
 
+    TRY_VOID(check_record_key(range.scope));
     TRY_VOID(check_output_flags(context, options));
     if (options.follow && context.output == Output::json)
         return error(Errc::bad_input, "-f cannot be used with -o json, which prints a single document",
@@ -206,7 +208,8 @@ Result<void> resolve_range_end(Client& client, TailRange& range, bool stale) {
     // If even the first record is after --to, the range is empty.
     if (*range.to == Position{}) range.count = 0;
 
-    if (!range.counts_back_from_to) return {};
+    // The member counts the records of a key back from the end of the read.
+    if (!range.counts_back_from_to || range.scope.record_key()) return {};
     range.from = *after - std::min(*range.from.count(), raw(*range.to));
     return {};
 }
@@ -262,7 +265,7 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
     Client& client = connection.client;
     if (!options.node.empty()) TRY_VOID(check_member_running(connection, options.node));
     TRY(scope, find_scope(client, options.topic));
-    range.scope = scope;
+    range.scope = keyed_scope(scope, options.key);
 
     // Remember -n first, because resolve_range_end() replaces it with a position.
     const std::optional<uint64_t> last_count = options.cursor.empty() ? range.from.count() : std::nullopt;
@@ -272,7 +275,8 @@ Result<TailRange> resolve_range(const Context& context, const TailFlags& options
     // Only the leader reports where the log has gaps, so a read of it that need not reach the leader counts LSNs.
     const bool can_find_gaps = (!options.stale && options.node.empty()) || !range.scope.is_log();
     if (can_find_gaps && options.cursor.empty()) TRY_VOID(note_earlier_topics(context, client, range));
-    if (last_count && can_find_gaps && range.count != 0) {
+    const bool needs_count = last_count && range.count != 0 && !range.scope.record_key();
+    if (needs_count && can_find_gaps) {
         range.options.topic = range.scope;
         TRY(start, count_back_over_gaps(client, range.options, range.to, *last_count));
         range.from = start.value_or(range.from);
@@ -737,6 +741,10 @@ void add_tail(Command& raftctl) {
         .add_flag("--all-partitions", options.all_partitions,
                   "read all partitions of --topic; short for 'TOPIC@*', whereas TOPIC@0 is only partition 0")
         .needs(topic);
+    Flag key = command
+                   .add_string("--key KEY", options.key,
+                               "read only the records with this key, by LSN as for a pattern; -n counts those records")
+                   .needs(topic);
     command.add_string("--from LOCATION", options.from, "where to start: an LSN, first, end, @TIME or -2h");
     command.add_string("--to LOCATION", options.to, "where to stop, inclusive: an LSN, end, @TIME or -2h");
     command.add_number("--count N", options.count, "stop after this many records");
@@ -775,6 +783,7 @@ void add_tail(Command& raftctl) {
     Flag node = command.add_string("--member MEMBER", options.node, "read from this member");
 
     for (Flag flag : {exec, skip_trimmed, allow_gaps}) flag.needs(cursor);
+    key.excludes(cursor);
     for (Flag flag : {format, with_lsn, with_topic, with_position, with_time, with_key, with_headers, stale, node})
         exec.excludes(flag);
     for (Flag flag : {skip_trimmed, allow_gaps}) flag.excludes(strict);

@@ -5,6 +5,7 @@
 #include <string>
 
 #include "base/bare_name.h"
+#include "base/key_scope.h"
 #include "base/pattern.h"
 #include "base/topic.h"
 #include "cli/framework/flags.h"
@@ -22,7 +23,15 @@ inline Scope named_scope(const std::string& name, TopicId id = kNoTopic) {
 /// Returns the flag that selects `scope` in a hint, with a leading space, or an empty string.
 inline std::string topic_flag(const Scope& scope) {
     if (scope.is_log()) return {};
-    return (scope.name().starts_with('-') ? " --topic=" : " --topic ") + shell_quote(scope.text());
+    const auto flag = [](const std::string& name, const std::string& value) {
+        return name + (value.starts_with('-') ? "=" : " ") + shell_quote(value);
+    };
+    return flag(" --topic", scope.text()) + (scope.record_key() ? flag(" --key", *scope.record_key()) : "");
+}
+
+/// Returns `scope` with the value of --key, which is empty if the flag was not given.
+inline Scope keyed_scope(const Scope& scope, const std::string& key) {
+    return key.empty() ? scope : with_record_key(scope, key);
 }
 
 /// Returns named_scope() with the topic's current ID, if it is a topic. Fails with the errors of client::find_topic().

@@ -334,6 +334,10 @@ void KeyTail::report_progress() {
     if (has_unreported_progress() && (is_last_frame || context_.now >= report_at_)) send({});
 }
 
+/// A read to the end reports the end at which it stops. A gateway takes that LSN for the end of its response, and would
+/// need a second tail for the records that were appended during the read.
+Lsn KeyTail::last_lsn() const { return follows_ || to_ != Lsn{} || countdown_ ? PatternTail::last_lsn() : stop_ - 1; }
+
 /// The frame also reports the progress that needs no further read.
 void KeyTail::send(const Frame& frame) {
     pass_other_keys();

@@ -86,6 +86,7 @@ private:
 
     bool take_batch(const EntryHeader& header, ByteView entry, proto::PatternBatch description, Frame& frame) override;
     void report_progress() override;
+    Lsn last_lsn() const override;
     void send(const Frame& frame) override;
 
     const KeySelection selection_;

@@ -74,7 +74,7 @@ bool PatternTail::serve(uint64_t& budget) {
     return false;
 }
 
-void PatternTail::finish(uint64_t&) { end_at(TailCode::end, state_.point().lsn_next - 1); }
+void PatternTail::finish(uint64_t&) { end_at(TailCode::end, last_lsn()); }
 
 void PatternTail::read_next(uint64_t& budget) {
     if (next_ > found_.upto || should_end_scan())
@@ -382,8 +382,8 @@ void PatternTail::send(const Frame& frame) {
     const uint64_t extra_bytes = frame.descriptions.view().size() + names.view().size();
     ByteWriter fixed;
     fixed.put(proto::PatternData{static_cast<uint32_t>(sizeof(proto::PatternData) + extra_bytes), flags,
-                                 frame.batches.size(), has_start ? next_lsn_ : Lsn{}, state_.point().lsn_next - 1,
-                                 accepted_loss_, as_of_});
+                                 frame.batches.size(), has_start ? next_lsn_ : Lsn{}, last_lsn(), accepted_loss_,
+                                 as_of_});
     fixed.put_bytes(frame.descriptions.view());
     fixed.put_bytes(names.view());
 

@@ -49,6 +49,8 @@ protected:
     virtual bool take_batch(const EntryHeader& header, ByteView entry, proto::PatternBatch description, Frame& frame);
     /// Sends a frame without entries if the client should learn the tail's position.
     virtual void report_progress();
+    /// Returns the LSN that the client is told is the last one.
+    virtual Lsn last_lsn() const { return state_.point().lsn_next - 1; }
     void on_unreadable() override;
     void send(const Frame& frame) override;
 

@@ -6,6 +6,7 @@
 
 #include "base/bare_name.h"
 #include "base/format.h"
+#include "base/key_scope.h"
 #include "base/pattern.h"
 #include "base/text.h"
 #include "base/topic.h"
@@ -31,8 +32,8 @@ const Parameter kPrecondition{"precondition", ParamType::opaque,
 
 const Parameter kTopicId{"topic_id", ParamType::number,
                          "fail unless the topic still has this ID, which changes if it is deleted and created again"};
-const Parameter kReadTopic{"topic", ParamType::topic,
-                           "read only this [topic](#topics), and use its positions in place of LSNs"};
+const Parameter kReadKey{"record_key", ParamType::bytes,
+                         "with `topic`, read only the records with this [key](#reading-by-key), by LSN"};
 const Parameter kCursorTopic{"topic", ParamType::pattern, "the topic or the pattern to which the cursor belongs"};
 const Parameter kAcceptedLoss{"accepted_loss", ParamType::lsn_or_zero,
                               "with a [pattern](#patterns), accept that records before this LSN were trimmed"};
@@ -107,9 +108,10 @@ const std::vector<Route> kRoutes{
        "64 KiB is also truncated, and `key_size` gives its length"},
       {"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
       {"max_lag", ParamType::duration, "with `stale`: fail if the member may be lagging by more than this duration"},
-      {kReadTopic.name, ParamType::pattern,
+      {"topic", ParamType::pattern,
        "read only this [topic](#topics), and use its positions in place of LSNs; or read the topics that match a "
        "[pattern](#patterns)"},
+      kReadKey,
       kTopicId,
       kAcceptedLoss,
       kAsOf,
@@ -127,7 +129,9 @@ const std::vector<Route> kRoutes{
      "`Raftd-Tombstone` marks a tombstone, and `Raftd-Has-Metadata` a record with a key or headers.",
      {{"format", ParamType::format, "respond like `GET /v1/records`"},
       {"stale", ParamType::flag, "read from any member without contacting the leader; the result may be stale"},
-      kReadTopic,
+      {"topic", ParamType::pattern,
+       "read only this [topic](#topics), and use its positions in place of LSNs; a pattern requires `record_key`"},
+      kReadKey,
       kTopicId},
      "URL/v1/records/1"},
     {"GET",
@@ -630,8 +634,22 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     return std::nullopt;
 }
 
+/// Checks the parameters of a read that depend on whether it has a key.
+std::optional<HttpError> check_read_key(const ParsedRequest& parsed) {
+    const Scope scope = parsed.scope();
+    if (parsed.route->operation == Operation::get_record && scope.is_pattern() && !scope.record_key())
+        return bad_request(
+            "invalid value for `topic`: without `record_key`, this request needs one topic, not a pattern");
+    if (scope.record_key() && !parsed.has("topic"))
+        return bad_request("`record_key` requires `topic`", "pass topic=* to read the key in all topics");
+    if (const Result<void> valid = check_record_key(scope); !valid)
+        return bad_request("invalid value for `record_key`: " + valid.error().message);
+    return std::nullopt;
+}
+
 /// Checks the parameters for keys and compaction that depend on each other.
 std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
+    if (parsed.is_read()) return check_read_key(parsed);
     for (const char* name : {"record_key", "header", "tombstone"})
         if (parsed.has(name) && parsed.has("format"))
             return bad_request(fmt::format("cannot combine `{}` and `format`", name),
@@ -671,11 +689,13 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
     }
 
     const Scope scope = parsed.scope();
-    const bool has_topic = scope.is_topic();
-    // A pattern has no single topic and no positions, and only a pattern has losses to accept.
-    for (const char* name : {"topic_id", "position", "expect_position", "last"})
-        if (parsed.has(name) && scope.is_pattern())
+    const bool has_topic = without_record_key(scope).is_topic();
+    // A pattern has no single topic and no positions, and only a pattern or a key has losses to accept.
+    for (const char* name : {"topic_id", "position", "expect_position"})
+        if (parsed.has(name) && scope.is_pattern() && !has_topic)
             return bad_request(fmt::format("cannot use `{}` with a pattern", name));
+    if (parsed.has("last") && scope.is_pattern() && !scope.record_key())
+        return bad_request("cannot use `last` with a pattern");
     for (const char* name : {"accepted_loss", "as_of"})
         if (parsed.has(name) && !scope.is_pattern())
             return bad_request(fmt::format("`{}` requires a pattern as `topic`", name));
@@ -719,6 +739,11 @@ std::span<const std::string_view> choices_of(ParamType type) {
         case ParamType::encoding: return kEncodings;
         default: return {};
     }
+}
+
+Scope ParsedRequest::scope() const {
+    const Scope topic = has("topic") ? Scope(text("topic"), TopicId{number("topic_id")}) : Scope();
+    return is_read() && has("record_key") ? with_record_key(topic, text("record_key")) : topic;
 }
 
 uint64_t ParsedRequest::number(std::string_view name) const {

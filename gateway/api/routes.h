@@ -133,8 +133,12 @@ struct ParsedRequest {
     std::string text(std::string_view name) const { return has(name) ? params.find(name)->second : ""; }
     /// Returns the value of a numeric query parameter, or 0 if the parameter is absent.
     uint64_t number(std::string_view name) const;
-    /// Returns the scope that the parameters `topic` and `topic_id` select.
-    Scope scope() const { return has("topic") ? Scope(text("topic"), TopicId{number("topic_id")}) : Scope(); }
+    /// Returns true if the request reads records.
+    bool is_read() const {
+        return route->operation == Operation::read_records || route->operation == Operation::get_record;
+    }
+    /// Returns the scope that the parameters `topic` and `topic_id` select, and `record_key` in a read.
+    Scope scope() const;
     /// Returns true if the request is an append whose lines choose their own topics.
     bool has_topics_in_body() const {
         return route->operation == Operation::append && text("format") == "jsonl" && !has("topic") &&

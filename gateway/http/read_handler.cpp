@@ -14,12 +14,15 @@
 // the entire log, whose gaps are never silent: a notice takes their place among the encoded records, or the headers
 // announce them, or the response is aborted.
 //
+// A read by key works like that of a pattern, except that its one topic, if it names one, is looked up first.
+//
 // With `format=packed`, notices replace the headers and the event IDs. They tell the client all that it needs to
 // resume.
 #include <algorithm>
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/key_scope.h"
 #include "base/pattern.h"
 #include "base/record_metadata.h"
 #include "gateway/backend/caller_requests.h"
@@ -65,6 +68,10 @@ HttpError gap_error(Position missing) {
 
 bool has_loss(const Scope& scope, const Error& failure) {
     return scope.is_pattern() && failure.reason == Reason::trimmed;
+}
+
+bool is_tombstone(const client::StreamRecord& record) {
+    return RecordMetadata::decode(record.metadata).value_or(RecordMetadata()).is_null;
 }
 
 /// Sends the records that one request asks for.
@@ -155,7 +162,8 @@ public:
     std::optional<TopicId> awaited_topic() const override {
         if (is_awaiting_topic_ && topic_.deadline() == kNever) return kFutureTopic;
         const bool is_waiting = channel_ && channel_->can_serve(awaited()) && !channel_->has_record(awaited());
-        return is_waiting ? std::optional(topic_.id()) : std::nullopt;
+        if (!is_waiting) return std::nullopt;
+        return scope().is_topic() ? topic_.id() : kNoTopic;
     }
     Instant deadline() const override {
         if (is_awaiting_topic_) return topic_.deadline();
@@ -193,7 +201,8 @@ private:
     /// Returns true if the response has ended, and false if the reader waits for its topic to be created.
     bool handle_lookup_error(const HttpError& http_error, Instant now) {
         // Only a reader that follows a topic by name waits for the topic to be created.
-        if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || topic_.required_id() != kNoTopic)
+        const bool is_bound_to_topic = topic_.required_id() != kNoTopic || query_.tail.as_of != Index{};
+        if (http_error.error.reason != Reason::no_topic || !query_.tail.follow || is_bound_to_topic)
             return has_begun_ ? abort() : respond_error(http_error);
 
         if (!is_awaiting_topic_) {
@@ -329,7 +338,8 @@ private:
         const bool is_searching =
             is_empty && !tail.has_ended() && tail.last_position() != Position{} && tail.next_position() != Position{};
         const Instant begin_at = is_resumable() ? opened_at_ + kProgressInterval : headers_timeout_.deadline();
-        if (!has_begun_ && is_searching && now >= begin_at) {
+        const bool can_begin = !has_begun_ && !query_.is_single;
+        if (can_begin && is_searching && now >= begin_at) {
             if (!query_.tail.follow) last_ = std::min(last_, tail.last_position());
             set_start_without_records(tail, now);
         }
@@ -342,6 +352,11 @@ private:
     /// later one, so that the response lacks its key. Returns true if the response has ended.
     bool check_end(Instant now) {
         if (!end_query_) {
+            // If one tail has read a key from start to end, its member has made the check, and would have read on.
+            const client::TailStream* whole = tail_ && reads_whole_key_ ? &context_.session.tail(*tail_) : nullptr;
+            const bool has_ended = whole != nullptr && whole->has_ended() && !whole->failure();
+            if (has_ended && whole->next_position() <= last_ + 1) return finish(now, End::checked);
+
             close_tail();
             end_query_.emplace(context_.session, usage_);
             query_topics({});
@@ -383,6 +398,7 @@ private:
     /// Returns true if `topic` is a compacted topic of the reader, and has records after the range.
     bool is_table_with_later_records(const pb::TopicInfo& topic) const {
         if (scope().is_topic()) return Position{topic.next_position()} > last_ + 1;
+        if (topic_.id() != kNoTopic && TopicId{topic.id()} != topic_.id()) return false;
         return topic.has_gaps() && Lsn{topic.end_lsn()} > as_lsn(last_) + 1 && pattern().covers(topic.name());
     }
 
@@ -427,6 +443,7 @@ private:
 
         tail_bytes_ = bytes;
         tail_ = open_caller_tail(context_.session, usage_, options);
+        reads_whole_key_ = scope().record_key() && next_ == Position{};
         opened_at_ = now;
         has_used_slice_ = needs_channel_ = false;
         return true;
@@ -474,6 +491,8 @@ private:
 
     /// Sends the headers when the first record has arrived. Returns true if that completes the response.
     bool set_start(const client::StreamRecord& first, const client::TailStream& tail, Instant now) {
+        if (query_.is_value_read() && is_tombstone(first)) return respond_error(no_value_error(scope(), first.lsn));
+
         if (!query_.tail.follow) last_ = std::min(last_, std::max(tail.last_position(), first.position_in(scope())));
         log_last_ = tail.caught_up_lsn();
         set_position(first.position_in(scope()));
@@ -766,7 +785,9 @@ private:
     bool handle_tail_end(const client::TailStream& tail, Instant now) {
         const auto& failure = tail.failure();
         const bool is_deleted = failure && failure->reason == Reason::no_topic;
-        const bool can_look_up = is_deleted && topic_.invalidate();
+        // A read by key that resumes needs the topic of its `as_of`, which a further lookup cannot bring back.
+        const bool accepts_new_topic = query_.tail.as_of == Index{} || topic_.is_unconfirmed();
+        const bool can_look_up = is_deleted && topic_.invalidate() && accepts_new_topic;
         if (has_begun_ && failure) return abort();
 
         if (can_look_up) {  // The cached ID was stale, and the name may belong to a newer topic.
@@ -795,7 +816,8 @@ private:
 
         const bool is_in_gap = query_.is_single && has_gaps_ && (start || query_.tail.from.count());
         if (is_in_gap && scope().is_log()) return respond_error(gap_error(start.value_or(tail.last_position())));
-        if (is_in_gap && start)
+        if (query_.is_value_read()) return respond_error(no_value_error(scope(), Lsn{}));
+        if (is_in_gap && start && scope().is_topic())
             return respond_error(
                 error(Errc::not_found, fmt::format("the record at position {} was removed by compaction", *start),
                       fmt::format("GET /v1/records?topic={}&from={} returns the next records", topic_.name(), *start)));
@@ -863,6 +885,7 @@ private:
     std::vector<PendingItem> pending_items_;  // one for each item in pending_
     uint64_t pending_sent_ = 0;               // the index in pending_ of the record at next_
     bool needs_channel_ = false;              // tail_ reads a topic and has caught up, but TailFanout has rejected it
+    bool reads_whole_key_ = false;            // tail_ reads a key from the start of the range
     bool is_last_chunk_ = false;              // the record after pending_ is beyond the range
     bool has_used_slice_ = false;             // the reader has sent data or caught up since it opened tail_
     std::shared_ptr<TailFanout::Channel> channel_;

@@ -4,6 +4,7 @@
 #include <charconv>
 
 #include "base/format.h"
+#include "base/key_scope.h"
 #include "conf/units.h"
 #include "gateway/http/middleware.h"
 #include "view/location.h"
@@ -99,8 +100,8 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
         parse_error = bad_request("cannot combine `from` and `last`", "remove one of them");
     tail.from = From::last(parsed.has("last") ? parsed.number("last") : kDefaultRecordCount);
     // Without a start, a read that ends returns all that the log has, or the complete history of a topic or an error. A
-    // pattern cannot count back from its end.
-    if (tail.scope.is_pattern()) tail.from = Lsn{1};
+    // pattern can count back from its end only with a key.
+    if (tail.scope.is_pattern() && !parsed.has("last")) tail.from = Lsn{1};
     const bool reads_all = !tail.follow && !parsed.has("last");
     if (reads_all && tail.scope.is_topic()) tail.from = Position{1};
     if (reads_all && tail.scope.is_log()) tail.from = From::first();
@@ -141,7 +142,8 @@ std::string ReadQuery::start_in_future_topic() {
     return std::string(kAnyClusterPrefix) + "0" + id_suffix(count);
 }
 
-void ReadQuery::set_source(const std::string& cluster, const Scope& scope) {
+void ReadQuery::set_source(const std::string& cluster, const Scope& source) {
+    const Scope scope = with_record_key(source, tail.scope.record_key());
     record_format.scope = tail.scope = scope;
     if (record_format.kind != FormatKind::event_stream) return;
     record_format.id_prefix = scope.is_topic() ? fmt::format("{}.{}-", cluster, scope.id()) : cluster + "-";

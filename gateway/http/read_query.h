@@ -22,7 +22,8 @@ struct ReadQuery {
     bool resume(const std::string& id, const std::string& cluster);
     /// Selects the scope, with its ID if it is a topic. An event ID then starts with "CLUSTER.TOPIC-" or "CLUSTER-",
     /// or with "CLUSTER.LOSSpINDEX-" for a pattern, where LOSS is tail.accepted_loss and INDEX is tail.as_of.
-    void set_source(const std::string& cluster, const Scope& scope);
+    /// A read by key keeps its key, and counts as a pattern.
+    void set_source(const std::string& cluster, const Scope& source);
     /// Returns the part of an event ID after the position: "-COUNT-TIME" if a count or a time bounds the
     /// stream, and an empty string otherwise. A bound that does not apply is left empty. `count_left` is the
     /// number of records that remain after the event.
@@ -37,6 +38,8 @@ struct ReadQuery {
     /// reconnecting client keeps that start, or an empty string if the start has not changed.
     std::string start_in_future_topic();
 
+    /// Returns true if the request is for the newest record of a key, so that a tombstone counts as no record.
+    bool is_value_read() const { return is_single && tail.scope.record_key() && tail.from.count(); }
     bool is_packed() const { return record_format.kind == RecordFormat::Kind::packed; }
 
     RecordFormat record_format;

@@ -29,7 +29,7 @@ TopicSelector::TopicSelector(client::Session& session, const ParsedRequest& pars
       name_(selected_name(parsed)),
       timeout_(session.pool(), kDistantPast),
       is_append_(parsed.route->operation == Operation::append),
-      is_read_(parsed.route->operation == Operation::read_records || parsed.route->operation == Operation::get_record),
+      is_read_(parsed.is_read()),
       can_read_(has_permission(parsed.permissions(), Permission::read) || parsed.permissions().is_limited()),
       caller_(parsed.caller),
       required_id_{parsed.number("topic_id")},

@@ -37,4 +37,12 @@ inline Result<void> check_record_key(const Scope& scope) {
     return {};
 }
 
+/// Returns the error for a read of the newest record of the key in `scope`, if that key has no value. `tombstone` is
+/// the LSN of the record that has deleted the key, or 0 if the key has no record.
+inline Error no_value_error(const Scope& scope, Lsn tombstone) {
+    if (tombstone == Lsn{}) return error(Errc::not_found, "the key has no record in " + scope.text());
+    return error(Errc::not_found,
+                 "the key was deleted from " + scope.text() + " at LSN " + std::to_string(raw(tombstone)));
+}
+
 }  // namespace raftd
