@@ -41,6 +41,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
         loses = self.server.loses
         self.server.authorization = self.headers["Authorization"]
+        headers = {name: value for name, value in self.headers.items() if name == "Idempotency-Key"}
         if loses == "request":
             return
         if "precondition=new" in self.path and loses in ("answer", "one answer", "time", "delay"):
@@ -49,7 +50,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
             self.server.loses = ""
         if loses in ("duplicate", "timeout") or (isinstance(loses, int) and loses >= 500):
             with contextlib.closing(http.client.HTTPConnection(self.server.gateway, timeout=TIMEOUT)) as connection:
-                connection.request(self.command, self.path, body)
+                connection.request(self.command, self.path, body, headers)
                 connection.getresponse().read()
         if isinstance(loses, int):
             self.send_error(loses)
@@ -63,7 +64,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
             self.server.resume.wait(TIMEOUT)
         with contextlib.closing(http.client.HTTPConnection(self.server.gateway, timeout=TIMEOUT)) as connection:
             accept = self.headers["Accept"] if self.path.startswith("/v1/records") else None
-            connection.request(self.command, self.path, body, {"Accept": accept} if accept else {})
+            connection.request(self.command, self.path, body, headers | ({"Accept": accept} if accept else {}))
             response = connection.getresponse()
             if loses in ("answer", "one answer", "time", "delay"):
                 response.read()

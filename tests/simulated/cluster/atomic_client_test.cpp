@@ -245,6 +245,98 @@ TEST_F(SimAtomicClient, EachTopicNeedsAGrant) {
     EXPECT_EQ(log(), "a1 b1 c1 a2");
 }
 
+TEST_F(SimAtomicClient, AFalseKeyConditionNamesItsKeyAndVersion) {
+    const Record keyed{.data = "x", .key = "k"};
+    ASSERT_TRUE(writer.append(keyed, {.topic = "a", .expected_keys = {{"a", "k", Lsn{}}}}));
+    ASSERT_TRUE(writer.append(keyed, {.topic = "b"}));
+
+    // The leader numbers the key conditions after the drafts, whose number differs in these cases.
+    const std::vector<ExpectedKey> both{{"a", "j", Lsn{}}, {"a", "k", Lsn{1}}, {"b", "k", Lsn{1}}};
+    for (const auto& [topics, options] : std::vector<std::pair<const char*, AppendOptions>>{
+             {"b", {.expected_keys = {{"b", "j", Lsn{}}, {"b", "k", Lsn{}}}}},
+             {"-", {.expected_keys = both}},
+             {"aba", {.expected_keys = both}},
+             {"b", {.expected_positions = {{"a", Position{2}}}, .expected_keys = both}}}) {
+        const auto result = expect_refusal(records_for(topics), options, Errc::conflict, R"("k" in topic b is LSN 2)");
+        EXPECT_TRUE(result->refused_topic == "b" && result->refused_key == "k" && result->key_lsn == Lsn{2}) << topics;
+        EXPECT_EQ(result->error.value_or(Error{}).reason, Reason::key_changed);
+    }
+
+    expect_refusal(records_for("c"), {.expected_keys = {{"c", "k", Lsn{1}}}}, Errc::not_found, "c does not exist");
+    EXPECT_TRUE(writer.append(records_for("a"), {.expected_keys = {{"a", "k", Lsn{1}}, {"b", "k", Lsn{2}}}}));
+    EXPECT_EQ(log(), "a1 b1 a2");
+}
+
+TEST_F(SimAtomicClient, BadKeyConditionsAndIdsNameThePart) {
+    std::vector<ExpectedKey> many;
+    for (size_t i = 0; i < kAtomicConditionsMax; ++i) many.push_back({"a", std::to_string(i), Lsn{}});
+    for (const auto& [options, words] : std::vector<std::pair<AppendOptions, const char*>>{
+             {{.expected_keys = {{Scope(), "k", Lsn{}}}}, R"(key "k" requires a topic)"},
+             {{.expected_keys = {{"a", "k", Lsn{1}}, {"a", "k", Lsn{2}}}}, "in topic a has two expected LSNs"},
+             {{.expected_keys = {{"a", std::string(70'000, 'k'), Lsn{}}}}, "the key conditions are too large"},
+             {{.expected_positions = {{"a", Position{1}}}, .expected_keys = many}, R"("63" in topic a is number 65)"},
+             {{.id = ""}, "must not be empty"}})
+        expect_refusal(records_for("a"), options, Errc::bad_input, words);
+    EXPECT_TRUE(writer.append(records_for("a"), {.expected_keys = many}));
+
+    // Keys and IDs belong to one partition, whose two names are equivalent.
+    ASSERT_TRUE(other.create_topics({"p", "p:1"}));
+    expect_refusal(records_for("p"), {.id = "1"}, Errc::bad_input, "ambiguous");
+    expect_refusal(records_for("a"), {.expected_keys = {{"p", "k", Lsn{}}}}, Errc::bad_input, "ambiguous");
+    EXPECT_TRUE(writer.append("x", {.topic = "p@0", .id = "1"}));
+    EXPECT_EQ(log(), "a1 p1");
+}
+
+// A known ID uses no sequence number, so the batches after it need new ones.
+TEST_F(SimAtomicClient, AKnownIdSucceedsBetweenOtherAppends) {
+    ASSERT_EQ(other.append("x", {.topic = "a", .id = "1"}).first_lsn, Lsn{1});
+    ASSERT_EQ(other.append(records_for("ab"), {.id = "2"}).first_lsn, Lsn{2});
+    const Record plain{.data = "x", .key = "k"};
+    ASSERT_TRUE(writer.submit("x", {.topic = "a", .id = "1"}) && writer.submit(plain, {.topic = "a"}));
+    ASSERT_TRUE(writer.submit("y", {.topic = "a", .id = "1"}) && writer.submit(records_for("ab"), {.id = "2"}));
+    ASSERT_TRUE(writer.submit("x", {.topic = "b", .id = "1"}));
+
+    std::string outcomes;
+    while (writer.pending_appends() > 0) {
+        for (const AppendResult& result : writer.poll(std::chrono::seconds(1))) {
+            outcomes += result ? std::to_string(raw(result.first_lsn.value_or(Lsn{}))) : "refused";
+            outcomes += result.is_repeated ? " again," : ",";
+            EXPECT_TRUE(result ? result.is_repeated != result.id.has_value()
+                               : result.error->reason == Reason::id_reused);
+        }
+    }
+    EXPECT_EQ(outcomes, "1 again,4,refused,2 again,5,");
+    EXPECT_EQ(log(), "a1 a2 b1 a3 b2");
+}
+
+TEST_F(SimAtomicClient, ALostAttemptWithAnIdIsRepeatedOnlyIfAnotherAppendCameFirst) {
+    ASSERT_TRUE(writer.append(records_for("a")));
+    ASSERT_TRUE(other.append(records_for("a"), {.id = "known"}));
+    const uint32_t old_leader = leader();
+    network.block_link(old_leader, kWriterHost, true);
+    ASSERT_TRUE(writer.submit(records_for("a"), {.id = "new"}) && writer.submit(records_for("a"), {.id = "known"}));
+    ASSERT_TRUE(writer.poll(std::chrono::milliseconds(100)).empty());
+    ASSERT_EQ(log(), "a1 a2 a3");
+    cluster.kill(old_leader);
+
+    std::vector<AppendResult> results;
+    while (writer.pending_appends() > 0)
+        for (const AppendResult& result : writer.poll(std::chrono::seconds(1))) results.push_back(result);
+    EXPECT_TRUE(results.at(0).first_lsn == Lsn{3} && !results.at(0).is_repeated);
+    EXPECT_TRUE(results.at(1).first_lsn == Lsn{2} && results.at(1).is_repeated);
+    EXPECT_EQ(writer.append(records_for("a")).first_lsn, Lsn{4});
+}
+
+TEST(SimAtomicClientBelowLevel, KeyConditionsAndIdsNameTheRaise) {
+    AtomicWorld world(5);
+    for (const AppendOptions& options :
+         {AppendOptions{.expected_keys = {{"a", "k", Lsn{}}}}, AppendOptions{.id = "1"}}) {
+        const Error cause = world.writer.append(records_for("a"), options).error.value_or(Error{});
+        EXPECT_TRUE(cause.code == Errc::too_new && cause.hint == "raftctl feature raise") << cause.message;
+    }
+    EXPECT_EQ(world.log(), "");
+}
+
 TEST(SimAtomicClientBelowLevel, OnlyOneTopicWorks) {
     AtomicWorld world(kAtomicAppendLevel - 1);
     const AppendResult result = world.writer.append(records_for("ab"));

@@ -17,10 +17,13 @@ std::string condition(const std::string& topic, uint64_t position, const std::st
                        id.empty() ? "" : R"(,"topic_id":)" + id) +
            "\n";
 }
+std::string key_condition(const std::string& topic, const std::string& key, uint64_t lsn) {
+    return fmt::format(R"({{"topic":"{}","key":"{}","expect_key_lsn":{}}})", topic, key, lsn) + "\n";
+}
 /// Returns the status, followed by those fields of the response that describe an error.
 std::string outcome(const FakeResponse& response) {
     std::string text = std::to_string(response.status);
-    for (const char* field : {"code", "record", "topic", "next_position"})
+    for (const char* field : {"code", "record", "topic", "next_position", "key", "key_lsn"})
         if (response.status != 200 && !response.value(field).empty()) text += " " + response.value(field);
     return text;
 }
@@ -239,6 +242,78 @@ TEST_F(SimGatewayAtomic, ConcurrentConditionsAreDecidedByTheLeader) {
     EXPECT_EQ(finish(server.responses.at(requests[0])).status, 412);
     for (size_t at = 0; at < cases.size(); ++at)
         EXPECT_EQ(outcome(finish(server.responses.at(requests[at + 1]))), cases[at].second) << at;
+}
+
+TEST_F(SimGatewayAtomic, KeyConditionsNameTheirPart) {
+    const auto put = [&](const std::string& query) { return outcome(http(caller, "POST /v1/records?" + query, "x")); };
+    EXPECT_EQ(put("topic=a&record_key=k&expect_key_lsn=1"), "404 no_topic a");
+    EXPECT_EQ(put("topic=a&record_key=k&expect_key_lsn=0"), "200");
+    EXPECT_EQ(put("topic=a&record_key=k&expect_key_lsn=0"), "412 key_changed a k 1");
+    for (const char* query : {"topic=a&expect_key_lsn=0", "record_key=k&expect_key_lsn=0", "id="})
+        EXPECT_EQ(put(query), "400 bad_input");
+
+    std::string many;
+    for (size_t number = 0; number <= kAtomicConditionsMax; ++number)
+        many += key_condition("a", std::to_string(number), 0);
+    const std::string numbered = open_producer() + "1";
+    for (const std::string& query : {std::string("&atomic"), numbered, std::string("&id=1")}) {
+        for (const auto& [body, expected] : std::vector<std::pair<std::string, std::string>>{
+                 {record("b") + key_condition("b", "k", 0) + key_condition("a", "k", 7), "412 key_changed a k 1"},
+                 {record("a") + key_condition("a", "j", 7) + condition("a", 2), "412 key_changed a j 0"},
+                 {record("a") + key_condition("c", "k", 0), "404 no_topic c"},
+                 {R"({"data":""})"
+                  "\n" +
+                      key_condition("c", "k", 0),
+                  "404 no_topic c"},
+                 {key_condition("c", "k", 0) + record("a"), "404 no_topic c"},
+                 {record("a") + key_condition("a", "k", 1) + key_condition("a", "k", 2), "400 bad_input"},
+                 {record("a") + key_condition("a", std::string(70'000, 'k'), 0), "413 too_large 2"},
+                 {record("a") + many, "413 too_large 66"}})
+            EXPECT_EQ(outcome(post(body, query)), expected) << query;
+    }
+    EXPECT_EQ(outcome(post(record("a") + key_condition("a", "k", 1), "")), "400 bad_input 2");
+    EXPECT_EQ(outcome(post(record("a"), numbered + "&id=1")), "400 bad_input");
+    EXPECT_EQ(outcome(http(caller, "POST /v1/records?id=1", key_condition("a", "k", 7))), "400 bad_input");
+    EXPECT_EQ(record_count(), 1u);
+}
+
+TEST_F(SimGatewayAtomic, AKeyConditionNeedsReadOnItsRealTopic) {
+    const std::string foreign = elsewhere("POST /v1/records?topic=bank&record_key=k", "x").value("topic_id");
+    for (const char* topic : {"shop", "inbox"}) fill(topic);
+    caller = identity("shop", "append:shop+append:inbox+read:shop");
+    EXPECT_EQ(outcome(post(record("inbox") + key_condition("inbox", "k", 0))), "403 denied 2");
+    EXPECT_EQ(outcome(http(caller, "POST /v1/records?topic=inbox&record_key=k&expect_key_lsn=0", "x")), "403 denied");
+    EXPECT_EQ(outcome(post(record("inbox"), "&id=1")), "200");
+
+    // A request with a sequence number reaches the leader even if its topic ID belongs to another name.
+    const std::string numbered = open_producer() + "1";
+    for (const std::string& other : {std::string(), record("inbox")}) {
+        for (const uint64_t version : {0u, 1u}) {
+            const std::string body = other + record("shop") + condition("shop", 0, foreign);
+            EXPECT_EQ(outcome(post(body + key_condition("shop", "k", version), numbered)), "404 no_topic shop");
+        }
+    }
+}
+
+TEST_F(SimGatewayAtomic, AnIdMakesAnUnknownOutcomeRepeatable) {
+    fill("c");
+    const std::string body = record("a") + record("b") + key_condition("c", "k", 0);
+    ASSERT_EQ(outcome(post(body, "&id=first")), "200");
+    for (const uint32_t member : {1u, 2u, 3u}) block_responses(member, gate, true);
+    const FakeResponse& unknown = post(body, "&id=second");
+    EXPECT_EQ(outcome(unknown) + unknown.value("resolve") + unknown.value("committed"), "504 unknown_outcome");
+    cut_off(gate, false);
+
+    // The retry succeeds through either gateway, although its condition can no longer be checked.
+    remove("c");
+    for (const int32_t number : {1 - gate, gate}) {
+        gate = number;
+        const FakeResponse& retry = post(body, "&id=second");
+        EXPECT_EQ(retry.value("repeated") + retry.value("first_lsn") + retry.value("last_lsn"), "true45") << retry.body;
+        EXPECT_EQ(outcome(post(body, "&id=third")), "404 no_topic c");
+    }
+    EXPECT_EQ(outcome(post(record("a", "other"), "&id=second")), "422 id_reused");
+    EXPECT_EQ(record_count(), 5u);
 }
 
 TEST(SimGatewayAtomicLevel, SeveralTopicsNeedTheRaise) {

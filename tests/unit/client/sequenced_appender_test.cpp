@@ -54,6 +54,22 @@ TEST_F(SequencedAppend, CommitsInOrderExactlyOnce) {
     EXPECT_EQ(cluster.log().records().size(), 20u);
 }
 
+// Without a producer, nothing can stop a lost attempt, and a deleted topic may have received it.
+TEST_F(SequencedAppend, OnlyAReusedIdRefusesABatchAfterALostAttempt) {
+    for (const auto& [code, outcome] :
+         {std::pair{AppendCode::id_reused, Outcome::refused}, std::pair{AppendCode::repeated_id, Outcome::committed},
+          std::pair{AppendCode::no_topic, Outcome::unknown}, std::pair{AppendCode::key_changed, Outcome::unknown},
+          std::pair{AppendCode::indexing, Outcome::unknown}}) {
+        results.clear();
+        cluster.member(1).scripted_codes = {AppendCode::unknown, code};
+        appender->submit(EncodedBatch::join({EncodedBatch::encode(as_bytes("x"))}, {}, "id").value(), {},
+                         cluster.now());
+        end_turn(cluster.now());
+        EXPECT_EQ(wait_for_result(0).outcome, outcome);
+        EXPECT_EQ(wait_for_result(0).is_repeated_id, code == AppendCode::repeated_id);
+    }
+}
+
 // A gateway cancels a batch when its client disconnects, which can be sooner than the silence timeout.
 TEST_F(SequencedAppend, LeavesPausedLeaderEvenIfEachBatchIsCanceled) {
     cluster.election_timeout_ms = 1000;

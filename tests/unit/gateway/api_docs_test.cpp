@@ -179,8 +179,9 @@ A line with a `topic` goes to that topic, which is created if missing. Other lin
 
 ## Atomic appends
 
-With `atomic` or `sequence`, the lines of all topics are committed with consecutive LSNs, or none is. A line without
-data is a condition, which gives a topic's next position before the append, its `topic_id`, or both:
+With `atomic`, `sequence` or an ID, the lines of all topics are committed with consecutive LSNs, or none is. A line
+without data is a condition, which gives a topic's next position before the append, its `topic_id`, or the
+[version](../guides/topics.md#keys-and-ids) of a `key` as `expect_key_lsn`:
 
 ```
 $ curl --data-binary @- 'URL/v1/records?format=jsonl&atomic' <<END
@@ -191,19 +192,26 @@ END
 ```
 
 The response lists the names and IDs in `topics`, and a 404 or 412 names its `topic`. A topic that has only a condition
-needs `read` or `append`. To retry safely, add a [sequence number](#appending-exactly-once), which a 412 does not use
-up. [Guarantee P16](guarantees.md#p16-atomic-appends) has the limits.
+needs `read` or `append`, and a key condition always needs `read`. To retry safely, add an ID or a
+[sequence number](#appending-exactly-once), neither of which a 412 uses up.
+[Guarantee P16](guarantees.md#p16-atomic-appends) has the limits.
+
+## Retrying with an ID
+
+The header `Idempotency-Key`, quoted or not, or the parameter `id` makes a request atomic and safe to repeat, as with
+`curl --retry`. A repetition appends nothing, and returns the first result with `"repeated":true`. An ID excludes
+`producer`. In `POST /v1/appends`, each item has its own `id`.
 
 ## Large bodies and partial results
 
-With `atomic` or `sequence`, a body must fit in `batch_bytes_max` bytes (4 MiB by default), and **each record takes its
-length plus 4 bytes**. Otherwise it is split into batches if it takes **more than 1 MiB** or a lower `batch_bytes_max`,
+An atomic body must fit in `batch_bytes_max` bytes (4 MiB by default), and **each record takes its length plus 4
+bytes**. Any other body is split into batches if it takes **more than 1 MiB** or a lower `batch_bytes_max`,
 has no `Content-Length`, or names several topics. A broken upload can then leave the first batches in the log. The
 response includes `batches`, and `interleaved` if other records were committed between them. A busy cluster fails an
 upload only after five minutes without progress.
 
-The committed records are always a prefix of the body. If an append without a `sequence` fails, the status gives their
-number:
+The committed records are always a prefix of the body. If an append without a `sequence` or an ID fails, the status
+gives their number:
 
 | status | committed records | what to do |
 |---|---|---|
@@ -214,9 +222,9 @@ number:
 The `resolve` request works through any gateway and returns the final value of `committed`. Its `outcome` describes the
 unknown records: `committed`, `partial`, `aborted`, or `forgotten` if the cluster has dropped the gateway's producer in
 the meantime. Neither `curl --retry` nor common proxies retry 422 or 424. However, they may retry after a timeout, a
-lost connection or a proxy's own error, and only a `sequence` makes that safe.
+lost connection or a proxy's own error, and only a `sequence` or an ID makes that safe.
 
-The gateway rejects `Content-Encoding`, `Content-Range`, `Idempotency-Key`, `If-Match` and multipart bodies.
+The gateway rejects `Content-Encoding`, `Content-Range`, `If-Match` and multipart bodies.
 
 ## Trimmed records
 
@@ -340,22 +348,26 @@ An error response has the body `{"schema":1,"error":{"code":…,"message":…,"h
 | 409 | `conflict` | the cursor belongs to another pattern |
 | 409 | `held` | the hold of the cursor `held_by` has stopped a trim; only the records before `first_lsn` are deleted |
 | 409 | `topic_limit`, `rule_limit`, `cursor_limit` | the cluster cannot hold more topics, retention rules or cursors |
-| 409 | `too_new` | an atomic append needs `raftctl feature raise` |
+| 409 | `too_new` | the append needs `raftctl feature raise` |
+| 409 | `topic_compacted` | the topic cannot remember an ID; use a key condition |
 | 409 | `wrong_cluster` | `Raftd-Cluster`, `Last-Event-ID`, `key`, `receipt` or `precondition` is another cluster's |
 | 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
 | 410 | `trimmed` | the LSN `gap_lsn` is in a [gap](#gaps), or a hold or checkpoint would precede `gapless_lsn` |
 | 410 | `trimmed` | a topic that matches the pattern has lost records; `accepted_loss` allows the read to continue |
 | 411 | `bad_input` | the request needs a `Content-Length`; send 0 to append an empty record |
 | 412 | `condition_failed` | an append's condition is false; `next_lsn` or `next_position` gives the actual value |
+| 412 | `key_changed` | a key condition is false; `key_lsn` gives the version of `key` |
 | 412 | `condition_failed` | the cursor is not at `expect_lsn` or `expect_position`; nothing changed |
 | 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` holds a new value |
 | 413 | `too_large` | a record, batch or checkpoint exceeds the size limit; `record` identifies the record |
 | 416 | `beyond_end` | the record does not exist yet; `last_lsn` or `last_position` gives the newest record |
 | 421 | `denied` | the `Host` header is not a loopback name or an allowed host (plain HTTP only) |
 | 422 | `partially_committed` | only the first `committed` records of the body were appended |
+| 422 | `id_reused` | an earlier append had this ID and other records |
 | 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |
 | 429, 503, 507 | `busy`, `unavailable`, `disk_full` | **the request had no effect**; retry after `Retry-After` |
 | 502 | `failed`, `damaged` | a member sent an invalid response, or the stored data is corrupt |
+| 503 | `indexing` | nothing was appended, because the index of keys and IDs is incomplete or turned off |
 | 504 | `unknown_outcome` | the request may have taken effect, and repeating it is safe |
 
 )";

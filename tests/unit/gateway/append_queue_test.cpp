@@ -54,6 +54,26 @@ TEST_F(AppendQueueTest, ASmallWriterOvertakesLargeBatchesInFlight) {
     EXPECT_TRUE(queue->is_idle());
 }
 
+TEST_F(AppendQueueTest, KeyConditionsTakeTurnsOnlyWithTheSameKeyAndAreLeftToTheLeader) {
+    const auto submit_conditional = [&](const char* key, Lsn expected_lsn) {
+        client::EncodedBatch batch = client::EncodedBatch::encode(as_bytes("x"));
+        batch.expected_lsn = expected_lsn;
+        if (key != nullptr) batch.key_conditions = {{key, Lsn{}}};
+        if (key != nullptr) batch.topic_id = TopicId{7};
+        return queue->submit(std::move(batch), {}, {"caller", queue->create_writer(), 0});
+    };
+    const uint64_t by_lsn = submit_conditional(nullptr, Lsn{1});
+    const uint64_t first = submit_conditional("a", {}), second = submit_conditional("a", {});
+    const uint64_t other = submit_conditional("b", {});
+    end_turn(cluster.now());
+
+    // The commit of the first batch reveals the next LSN, which says nothing about the waiting key condition.
+    EXPECT_EQ(lsn_of(by_lsn), Lsn{1});
+    EXPECT_EQ(lsn_of(first), Lsn{2});
+    EXPECT_EQ(lsn_of(other), Lsn{3});
+    EXPECT_EQ(lsn_of(second), Lsn{4});
+}
+
 TEST_F(AppendQueueTest, ASmallProducerOvertakesOtherProducersButNotItself) {
     const uint64_t bulk = cluster.log().open_producer("bulk", 0)->id, other = cluster.log().open_producer("b", 0)->id;
     const uint64_t large = submit(bulk, kLargeBytes, {{bulk, 1, 1}});

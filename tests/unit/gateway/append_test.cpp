@@ -206,6 +206,11 @@ TEST_F(GatewayTest, HeadersThatWouldBeIgnoredAreRejected) {
         EXPECT_EQ(status({{"content-type", type}}), 415) << type;
     for (const char* name : {"x-idempotency-key", "content-range", "if-match", "if-none-match"})
         EXPECT_EQ(status({{name, "x"}}), 400) << name;
+    for (const char* id : {"", R"("")", R"("a)", R"("a"b)", R"("a\b")"})
+        EXPECT_EQ(status({{"idempotency-key", id}}), 400) << id;
+    EXPECT_EQ(status({{"idempotency-key", "a"}, {"idempotency-key", "b"}}), 400);
+    EXPECT_EQ(wait_for_response(http.send_request("POST", "/v1/appends", "1\na", {{"idempotency-key", "x"}})).status,
+              400);
     EXPECT_EQ(wait_for_response(http.send_request("DELETE", "/v1/cursors/c", {}, {{"if-match", "x"}})).status, 400);
     EXPECT_EQ(post("/v1/producers", "name=job").status, 400);
     EXPECT_TRUE(cluster.log().records().empty());

@@ -182,7 +182,12 @@ TEST(RecordJson, GapIsNoRecord) {
 TEST(RecordJson, ConditionHasOnlyItsTopic) {
     const InputRecord line = parse_record_json(R"({"topic":"a","topic_id":12,"expect_position":7})").value().value();
     EXPECT_TRUE(line.is_condition() && line.topic_id == TopicId{12} && line.expected_position == Position{7});
-    for (const char* json : {R"({"expect_position":7})", R"({"topic":"a","expect_position":7,"data":""})",
+    const InputRecord keyed = parse_record_json(R"({"topic":"a","key_base64":"/w==","expect_key_lsn":0})")->value();
+    EXPECT_TRUE(keyed.is_condition() && keyed.key == "\xff" && keyed.expected_key_lsn == Lsn{});
+    for (const char* json : {R"({"topic":"a","expect_key_lsn":1})", R"({"key":"k","expect_key_lsn":1})",
+                             R"({"topic":"a","key":"k","expect_key_lsn":null,"data":""})",
+                             R"({"topic":"a","key":"k","expect_key_lsn":0,"data":""})", R"({"expect_position":7})",
+                             R"({"topic":"a","expect_position":7,"data":""})",
                              R"({"topic":"a","expect_position":0,"data":""})", R"({"topic":"a*","topic_id":1})",
                              R"({"topic":"a","topic_id":1,"key":"k"})", R"({"topic":"a","expect_position":"7"})"})
         EXPECT_FALSE(parse_record_json(json)) << json;
