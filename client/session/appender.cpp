@@ -395,7 +395,8 @@ void Appender::finish_without_append(Pending& pending, const proto::AppendRespon
     // The sequence number is free for the next batch only if no earlier attempt of this batch can be committed. That is
     // certain if other data has taken the number. Otherwise reopening the producer settles the doubt.
     bool is_reused = item.code == AppendCode::sequence_reused;
-    if (sequence != 0 && !is_reused && (pending.is_in_doubt || producer_.is_in_doubt(sequence))) {
+    const bool is_in_doubt = sequence != 0 && (pending.is_in_doubt || producer_.is_in_doubt(sequence));
+    if (is_in_doubt && !is_reused) {
         pending.deferred_error = std::move(cause);
         producer_.require_reopen();
         return stall(pending);

@@ -12,7 +12,7 @@ from tests.e2e.gateway.python_test import OneMember
 from tests.harness.cluster import TIMEOUT, main
 from tests.harness.helpers import last_hint
 from tests.harness.lossy_proxy import LossyProxy
-from tests.harness.tiers import long_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 
 class CheckedAppends(OneMember):
@@ -29,6 +29,7 @@ class CheckedAppends(OneMember):
             log.append(*records, **options)
         return caught.exception
 
+    @fast_tier
     def test_one_id_is_stored_once_through_every_interface(self) -> None:
         proxy, path, name = self.enterContext(LossyProxy(self.url)), "/v1/records?topic=once", 'a "b"+c'
         proxy.loses = "one answer"
