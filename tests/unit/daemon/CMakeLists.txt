@@ -61,6 +61,7 @@ raftd_add_unit_tests(daemon ci
         storage/snapshotter_test.cpp
         storage/state_mismatch_test.cpp
         tails/kept_tail_test.cpp
+        tails/key_tail_test.cpp
         tails/selective_read_test.cpp
         tails/tail_requests_test.cpp
         tails/topic_tail_test.cpp

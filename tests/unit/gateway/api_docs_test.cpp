@@ -302,6 +302,12 @@ reported as `trimmed`, and an advance past the lost records without `as_of` fail
 While other records pass, an event stream sends at most one event per second that is named `progress`. Its data is
 `{"schema":1,"next_lsn":N}`, and a consumer can advance its cursor to that LSN.
 
+## Reading by key
+
+With `record_key`, a read returns that key's records in `topic`, including tombstones. It works like a read of a
+[pattern](#patterns), except that `last` counts those records. `GET /v1/records/end?topic=users&record_key=17` returns
+the key's value, with its version in `Raftd-Lsn`, or 404 if the key is absent or deleted.
+
 ## Checkpoints
 
 To restore an application's state, download `/v1/checkpoints/latest?name=NAME` and then read the records from

@@ -75,6 +75,18 @@ TEST(Routes, AcceptPatternsOnlyForRangesAndCursors) {
               "/v1/cursors/NAME c");
 }
 
+TEST(Routes, ReadByKeyCountsLikeAPatternAndNeedsATopic) {
+    for (const std::string good :
+         {"topic=a&last=1", "topic=a*&last=1", "topic=a&topic_id=1&accepted_loss=1&as_of=1", "topic=a&format=packed"})
+        EXPECT_EQ(describe_routing("GET", "/v1/records?record_key=&" + good), "/v1/records") << good;
+    EXPECT_EQ(describe_routing("GET", "/v1/records/end?record_key=k&topic=a@*"), "/v1/records/LSN end");
+
+    EXPECT_TRUE(describe_routing("GET", "/v1/records?record_key=k").starts_with("400 `record_key` requires `topic`"));
+    EXPECT_TRUE(describe_routing("GET", "/v1/records?record_key=k&topic=a*&topic_id=1").starts_with("400 cannot use"));
+    EXPECT_TRUE(describe_routing("GET", "/v1/records/end?topic=a&record_key=" + std::string(65'537, 'k'))
+                    .starts_with("400 invalid value for `record_key`"));
+}
+
 TEST(Routes, AllowGapsOnlyInTheEntireLog) {
     EXPECT_EQ(describe_routing("GET", "/v1/records?allow_gaps=false"), "/v1/records");
     for (const std::string topic : {"t", "t*"})
