@@ -45,6 +45,19 @@ struct Request {
 // Each operation writes the words of its result to `out`, and throws Exception if the request fails.
 using Operation = void (*)(Client& client, const Request& request, std::ostream& out);
 
+void append(Client& client, const Request& request, std::ostream& out) {
+    Record record{.data = request.text("data")};
+    AppendOptions options{.topic = request.scope()};
+    if (request.has("key")) record.key = request.text("key");
+    if (request.has("id")) options.id = request.text("id");
+    if (const std::optional<uint64_t> version = request.number("expect"))
+        options.expected_keys = {{request.scope(), request.text("key"), Lsn{*version}}};
+
+    const AppendResult result = client.append(record, options);
+    if (result.error) throw Exception(*result.error);
+    out << ' ' << result.first_lsn.value_or(Lsn{});
+}
+
 void set_cursor(Client& client, const Request& request, std::ostream& /*out*/) {
     CursorOptions options{.must_not_exist = request.number("expect") == 0, .topic = request.scope()};
     if (request.has("hold")) options.hold = request.text("hold") == "true";
@@ -91,6 +104,7 @@ void read_records(Client& client, const Request& request, std::ostream& out) {
 
 Operation find_operation(const std::string& name) {
     const std::map<std::string, Operation> operations{
+        {"append", append},
         {"trim", [](Client& client, const Request& request,
                     std::ostream&) { client.trim(request.location("at").value(), request.scope()).value(); }},
         {"erase", [](Client& client, const Request& request,

@@ -27,7 +27,7 @@ LIMITS = "age", "bytes", "records"  # of the default policy
 FOREVER_MS = 2**53 - 1
 # raftctl has one exit code for several errors of the HTTP API.
 EXIT_CODES = {"bad_input": 2, "not_found": 6, "no_topic": 6, "trimmed": 6, "beyond_end": 6, "conflict": 7, "held": 7,
-              "condition_failed": 7}
+              "condition_failed": 7, "key_changed": 7, "id_reused": 7, "topic_compacted": 7}
 
 
 def ok(*words: object) -> str:
@@ -53,6 +53,8 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
     hold = {None: [], "true": ["--hold"], "false": ["--no-hold"]}[arguments.get("hold")]
     start = flags(at="from", last="lines") or ["--from=1"]
     command = {
+        "append": ["append", arguments.get("data"), *topic, *flags(key="key", expect="expect-key-lsn", id="id"),
+                   "-o", "json"],
         "trim": ["trim", *flags(at="before"), *topic, "--yes"],
         "erase": ["trim", "--erase", "--yes", f"--timeout={arguments.get('timeout', TIMEOUT)}s"],
         "set_cursor": ["cursor", "set", name, arguments.get("at"), *topic, *hold,
@@ -75,8 +77,8 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
     done = cluster.run(*command, stdin=arguments.get("data", ""), check=False)
     if done.returncode != 0:
         return f"exit {done.returncode}"
-    if operation == "topic":
-        return ok(json.loads(done.stdout)["next_position"])
+    if operation in ("append", "topic"):
+        return ok(json.loads(done.stdout)["first_lsn" if operation == "append" else "next_position"])
     if operation == "topics":
         return ok(*(topic["name"] for topic in json.loads(done.stdout)["topics"]))
     return ok(*done.stdout.split()) if operation in ("cursor", "load_checkpoint", "read") else ok()
@@ -97,6 +99,7 @@ def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
     unit, topic, name = unit_of(arguments), rename(arguments, topic="topic"), rename(arguments, name="name")
     cursor, checkpoint = f"cursors/{arguments.get('name')}", f"checkpoints/{arguments.get('upto', 'latest')}"
     method, path, query = {
+        "append": ("POST", "records", topic | rename(arguments, key="record_key", expect="expect_key_lsn", id="id")),
         "trim": ("POST", "trim", topic | rename(arguments, at="before")),
         "erase": ("POST", "erase", {"ticket": "new"}),
         "set_cursor": ("PUT", cursor, topic | rename(arguments, at=unit, expect="expect_" + unit, hold="hold")),
@@ -122,6 +125,8 @@ def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
 
     if status >= 300:
         return json.loads(body)["error"]["code"]
+    if operation == "append":
+        return ok(json.loads(body)["first_lsn"])
     if operation == "erase":
         return {"done": ok(), "blocked": "conflict"}[json.loads(body)["state"]]
     if operation in ("cursor", "topic"):
@@ -141,6 +146,8 @@ def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
     name, topic = values.get("name"), options("topic")
     expect = {"expect_" + unit_of(arguments): values.get("expect")}
     call = {
+        "append": lambda: log.append(values["data"], **options("topic", "key", "id"),
+                                     expect_key_lsn=values.get("expect")).first_lsn,
         "trim": lambda: log.trim(values["at"], **topic),
         "erase": lambda: log.erase(wait=True, **options("timeout")),
         "set_cursor": lambda: log.set_cursor(name, values["at"], **options("topic", "hold"), **expect),
@@ -167,7 +174,7 @@ def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
     except raftd.Error as error:
         return error.code
 
-    if operation in ("cursor", "topic"):
+    if operation in ("append", "cursor", "topic"):
         return "not_found" if result is None else ok(result)
     if operation == "load_checkpoint":
         return ok(result.data.decode()) if result else "not_found"
