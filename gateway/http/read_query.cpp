@@ -112,10 +112,12 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
         return;
     }
 
-    if (!parsed.has("from") && !reads_all)
+    // A member counts the records of a key back from the LSN at which the read ends.
+    const Location to = *view::parse_location(parsed.text("to"), now_ms);
+    const bool counts_back_from_to = tail.scope.record_key() && to.number() && !tail.follow;
+    if (!parsed.has("from") && !reads_all && !counts_back_from_to)
         parse_error = bad_request("`to` requires `from` in a read that follows the log or has `last`",
                                   "pass from=first to start at the oldest record");
-    const Location to = *view::parse_location(parsed.text("to"), now_ms);
     if (to == Location::first())
         parse_error = bad_request("invalid value for `to`: expected a number, `end` or a time");
     to_ms = to.time_ms().value_or(kUnbounded);

@@ -1,6 +1,6 @@
 """Checks of the arguments of Log's methods. Each function raises TypeError or ValueError for an invalid argument."""
 
-from ._topics import is_pattern, key_of, topic_query
+from ._topics import AnyTopic, is_pattern, key_of, topic_query, with_key
 from ._types import Record
 
 
@@ -64,6 +64,13 @@ def check_topic_name(name):
     check_text("the topic name", name)
     if is_pattern(name):
         raise ValueError(f"expected the name of one topic, got the pattern {name}")
+
+
+def select_key(topic: AnyTopic, key: object) -> AnyTopic:
+    """Returns what the arguments `topic` and `key` of a read select."""
+    if key is not None and not isinstance(key, str | bytes | bytearray | memoryview):
+        raise TypeError(f"key must be bytes or a string, got {type(key).__name__}")
+    return with_key(topic, None if key is None else to_bytes(key))
 
 
 def gap_query(topic, allow_gaps):

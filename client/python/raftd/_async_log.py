@@ -12,6 +12,7 @@ from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from ._appends import Append
+from ._arguments import select_key
 from ._calls import Action, attempt, is_progress
 from ._deadline import Deadline
 from ._lanes import LANES_MAX, CallQueue
@@ -192,7 +193,8 @@ class AsyncLog:
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
-             topic: str | Topic | None = None, allow_gaps: bool = False) -> AsyncGenerator[Record, None]:
+             topic: str | Topic | None = None, allow_gaps: bool = False,
+             key: bytes | str | None = None) -> AsyncGenerator[Record, None]:
         """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors.
 
         This call does not block. A start such as `end` is determined in the background, at once, and before any later
@@ -200,8 +202,9 @@ class AsyncLog:
         """
         resources = contextlib.ExitStack()
         reader, thread = resources.enter_context(self._open_reader())
-        tail = AsyncTail(lambda: reader._tail_batches(start, follow, last, to, timeout, topic, allow_gaps),
-                         thread, resources.close, reader._state, follow)
+        tail = AsyncTail(
+            lambda: reader._tail_batches(start, follow, last, to, timeout, select_key(topic, key), allow_gaps),
+            thread, resources.close, reader._state, follow)
         self._starts[tail.started] = os.getpid()
         tail.started.add_done_callback(self._starts.pop)
         return tail

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from ._responses import read_bytes
-from ._topics import (AnyTopic, Pattern, TopicIds, check_bare_name, is_pattern, key_of, topic_path, topic_query,
-                      unit_of)
+from ._topics import (AnyTopic, Pattern, TopicIds, as_pattern, check_bare_name, is_pattern, key_of, name_of,
+                      record_key_of, topic_path, topic_query, unit_of)
 from ._types import Refused, Topic
 
 
@@ -38,7 +38,7 @@ class Locator:
         """Returns the Topic or Pattern, the number of the location `start`, and the last number. The number of an
         absolute time that no record has reached yet is None. `query` is from gap_query()."""
         if is_pattern(topic) and isinstance(start, str):
-            return self._locate_in_pattern(start, topic_query(topic)["topic"])
+            return self._locate_in_pattern({"from": start}, topic)
 
         topic, newest = self.find_last(topic)
         if isinstance(start, int):
@@ -66,6 +66,11 @@ class Locator:
             end = min(end, to)
         elif to is not None and to != "end":
             end = self.find_end_of_time(to, topic, end)
+
+        if record_key_of(topic) is not None:  # Only a member can count the records of a key.
+            start: dict[str, Any] = {"last": count, "to": end} if count and end else {"from": "end"}
+            topic, number, _ = self._locate_in_pattern(start, topic)
+            return topic, min(number or end + 1, end + 1), end
         return topic, max(self.find_first(topic), end + 1 - count), end
 
     def find_last(self, topic: AnyTopic) -> tuple[Any, int]:
@@ -95,7 +100,7 @@ class Locator:
         gapless = log["gapless_lsn"]
 
         if is_pattern(topic):
-            prefix = topic_query(topic)["topic"].removesuffix("*").removesuffix("@")
+            prefix = str(name_of(topic_query(topic)["topic"])).removesuffix("*").removesuffix("@")
             is_overtaken = gapless > stop + 1 and any(each.has_gaps for each in self.list_topics(prefix))
             return log["last_lsn"] if is_overtaken else None
 
@@ -121,15 +126,18 @@ class Locator:
                 return found
             query["after"] = found[-1].name
 
-    def _locate_in_pattern(self, start: str, pattern: str) -> tuple[Pattern, int | None, int]:
-        """Like locate(), but returns a Pattern that accepts the losses so far."""
-        found = self._get("/v1/records", {"topic": pattern, "from": start, "count": 1, "bytes": 1}, read=read_bytes)
+    def _locate_in_pattern(self, start: dict[str, Any], topic: AnyTopic) -> tuple[Pattern, int | None, int]:
+        """Like locate(), but for the parameters in `start`, and returns a Pattern that accepts the losses so far."""
+        query = {**topic_query(topic), "accepted_loss": 0, "as_of": 0, **start, "count": 1, "bytes": 1}
+        found, location = self._get("/v1/records", query, read=read_bytes), start.get("from", "first")
         headers, newest = found["headers"], int(found["headers"]["Raftd-Last-Lsn"])
-        if "Raftd-Trimmed-Before" in headers and start not in ("first", "end"):
-            warn_of_trim(pattern, int(headers["Raftd-Trimmed-Before"]))
-        unreached = None if start.startswith("@") else newest + 1
+        if "Raftd-Trimmed-Before" in headers and location not in ("first", "end"):
+            warn_of_trim(topic, int(headers["Raftd-Trimmed-Before"]))
+
+        unreached = None if location.startswith("@") else newest + 1
         number = json.loads(found["data"])["lsn"] if found["data"] else unreached
-        return Pattern(pattern, int(headers["Raftd-Accepted-Loss"]), int(headers["Raftd-As-Of"])), number, newest
+        numbers = [int(headers.get(name, 0)) for name in ("Raftd-Accepted-Loss", "Raftd-As-Of", "Raftd-Topic-Id")]
+        return as_pattern(topic, *numbers), number, newest
 
     def _find_start(self, start: str, topic: AnyTopic, newest: int, query: dict[str, Any] | None = None) -> int | None:
         """Converts `start` to an LSN or position, so that reconnecting before the first record does not move the start.

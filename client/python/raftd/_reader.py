@@ -14,7 +14,8 @@ from ._deadline import Deadline
 from ._http import PAUSE_MAX_S, PAUSE_MIN_S, Gateways, _NoResponse
 from ._responses import Document
 from ._stream import stream
-from ._topics import AnyTopic, Pattern, TopicIds, is_pattern, key_of, name_of, topic_query
+from ._topics import (AnyTopic, TopicIds, as_pattern, is_pattern, key_of, name_of, record_key_of, topic_query,
+                      unresolved_name)
 from ._types import Error, ReadTimeout, Record, Topic
 
 _EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
@@ -128,11 +129,12 @@ class Reader:
         """Keeps later streams from selecting another topic, start or end than the stream that sent `notice`."""
         self._has_notice = True
         self.has_gaps |= notice.get("has_gaps", False)
-        if "accepted_loss" in notice:
-            self.topic = Pattern(topic_query(self.topic)["topic"], notice["accepted_loss"], notice["as_of"])
-        elif isinstance(self.topic, str) and "topic_id" in notice:
-            name = name_of(self.topic) or ""
+        name = name_of(topic_query(self.topic).get("topic")) or ""
+        if "topic_id" in notice and unresolved_name(self.topic):
             self._topic_ids.remember(name, notice["topic_id"])
+        if "accepted_loss" in notice:
+            self.topic = as_pattern(self.topic, notice["accepted_loss"], notice["as_of"], notice.get("topic_id", 0))
+        elif isinstance(self.topic, str) and "topic_id" in notice:
             self.topic = Topic(name, notice["topic_id"], 0, is_partition=name != self.topic)
 
         self._next = self._next or notice.get("next", 0)
@@ -143,4 +145,5 @@ class Reader:
         elif self.stop == math.inf:
             self.stop = notice["last"]
             self._next = self._next or notice["last"] + 1  # No record has reached the start.
-            self.stop = min(self.stop, self._next - 1 + self._query.get("last", math.inf))
+            if record_key_of(self.topic) is None:  # The records of a key are not consecutive.
+                self.stop = min(self.stop, self._next - 1 + self._query.get("last", math.inf))

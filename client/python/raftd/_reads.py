@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator
 from types import EllipsisType
 from typing import Any, TypeVar, cast
 
-from ._arguments import check_location, check_number, check_seconds, choose_location, gap_query
+from ._arguments import check_location, check_number, check_seconds, choose_location, gap_query, select_key
 from ._deadline import Deadline
 from ._http import PAUSE_MAX_S, Gateways, _NoResponse
 from ._locator import Locator, warn_of_trim
@@ -20,7 +20,7 @@ from ._reader import Reader, make_read_timeout
 from ._responses import TEMPORARY_CODES
 from ._stream import read_items, stream
 from ._tails import Batches, Tail
-from ._topics import AnyTopic, TopicIds, is_name, is_pattern, topic_query
+from ._topics import AnyTopic, TopicIds, is_pattern, record_key_of, topic_query, unresolved_name, with_key
 from ._types import Error, Record, Refused, Topic
 
 _T = TypeVar("_T")
@@ -66,26 +66,33 @@ class ReadMethods:
     _get: Callable[..., Any]
     _get_producer: Callable[..., Any]
 
-    def get(self, at: int | str | None = None, *, topic: str | Topic | None = None, lsn: int | None = None) -> Record:
+    def get(self, at: int | str | None = None, *, topic: str | Topic | None = None, lsn: int | None = None,
+            key: bytes | str | None = None) -> Record:
         """Returns the record at the location `at`, or the last one for `end`. Without a topic, `lsn` can replace `at`.
+
+        With `key`, only that key's records in `topic` count, and a number is an LSN. The record at `end` then is the
+        key's value, and its `lsn` is the key's version.
 
         Raises:
             Refused: With the code `trimmed` if the record was trimmed or is in a gap of the log, `beyond_end` if it
-                does not exist yet, or `not_found` if compaction has removed it from `topic`.
+                does not exist yet, or `not_found` if compaction has removed it from `topic`, or if `key` is absent or
+                deleted.
         """
-        at, query = choose_location(at, lsn, topic), topic_query(topic)
+        source = select_key(topic, key)
+        at, query = choose_location(at, lsn, source), topic_query(source)
         path = f"/v1/records/{at if isinstance(at, int) else urllib.parse.quote(str(at), safe='')}"
         read = functools.partial(read_items, self._get_gateways(), query)
         notice, records, _ = self._get(path, {"format": "packed", **query}, read=read)["items"]
 
-        if topic is not None:
+        if "topic_id" in notice:
             self._topic_ids.remember(query["topic"], notice["topic_id"])
         record: Record = records[0]
         return record
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
-             topic: str | Topic | None = None, allow_gaps: bool = False) -> Generator[Record, None, None]:
+             topic: str | Topic | None = None, allow_gaps: bool = False,
+             key: bytes | str | None = None) -> Generator[Record, None, None]:
         """Returns an iterator over the records in order, without duplicates, and by default without gaps.
 
         If the start is `end`, a relative time or `last`, this call determines it, so the tail includes every later
@@ -114,6 +121,8 @@ class ReadMethods:
             topic: If set, the tail returns only this topic's records, and `start` and `to` are positions. The tail
                 never continues in a newer topic with the same name, and skips what compaction has removed.
             allow_gaps: Without `topic`, whether to skip the LSNs whose records were deleted from their topics.
+            key: If set, the tail returns only this key's records in `topic`, including tombstones. It works like the
+                tail of a pattern, except that `last` counts those records.
 
         Raises:
             Refused: The next record was trimmed or is in a gap, `start` is after the log's next LSN and `follow` is
@@ -123,7 +132,8 @@ class ReadMethods:
             ValueError: close() interrupted a tail with `follow=False`.
             RuntimeError: An earlier exception, such as one of these or KeyboardInterrupt, has ended the tail.
         """
-        return Tail(self._tail_batches(start, follow, last, to, timeout, topic, allow_gaps), self._state, follow)
+        source = select_key(topic, key)
+        return Tail(self._tail_batches(start, follow, last, to, timeout, source, allow_gaps), self._state, follow)
 
     def _tail_batches(self, start: int | str | EllipsisType, follow: bool, last: int | None, to: int | str | None,
                       timeout: float | None, topic: AnyTopic, allow_gaps: bool) -> Batches:
@@ -136,7 +146,7 @@ class ReadMethods:
         check_location("start", start)
         if last is not None:
             check_number("last", last, minimum=0)
-            if is_pattern(topic):
+            if is_pattern(topic) and record_key_of(topic) is None:
                 raise ValueError("last cannot be used with a pattern; start at a time instead")
         if to is not None:
             check_location("to", to)
@@ -190,7 +200,9 @@ class ReadMethods:
                     if is_call_waiting:
                         yield None
 
-        if not options.follow and options.to is None and topic is not None:
+        # The member that finds the last records of a key also takes account of compaction.
+        is_counted = options.last is not None and record_key_of(topic) is not None
+        if not options.follow and options.to is None and topic is not None and not is_counted:
             yield from self._complete_table(reader, options)
 
     def _find_range(self, options: _TailOptions) -> Generator[None, None, tuple[AnyTopic, int | str, float]]:
@@ -200,17 +212,17 @@ class ReadMethods:
             try:
                 located = self._locate_start(options)
             except Refused as refusal:
-                if refusal.code != "no_topic" or not options.follow or not is_name(topic):
+                if refusal.code != "no_topic" or not options.follow or not unresolved_name(topic):
                     raise
                 # All records of the topic will be newer than this call.
                 options = dataclasses.replace(options, start=1, last=None)
             yield None
 
-        if not located and options.follow and is_name(topic):
+        if not located and options.follow and (name := unresolved_name(topic)):
             to_time = options.to if isinstance(options.to, str) else None
-            if not (created := self._wait_for_topic(str(topic), options.timeout, to_time)):
+            if not (created := self._wait_for_topic(name, options.timeout, to_time)):
                 return topic, 1, 0
-            options = dataclasses.replace(options, topic=created)
+            options = dataclasses.replace(options, topic=with_key(created, record_key_of(topic)))
         topic, number, newest = located or self._locate_start(options)
 
         stop = options.to if isinstance(options.to, int) else math.inf

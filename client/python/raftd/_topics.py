@@ -12,11 +12,16 @@ _REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
 @dataclasses.dataclass(frozen=True)
 class Pattern:
     """A pattern whose reader accepts that records before the LSN `accepted_loss` are lost, and disregards the topics
-    that were deleted up to the entry `as_of`."""
+    that were deleted up to the entry `as_of`.
+
+    A read of one `key` counts in LSNs and reports losses in the same way, so it is a Pattern even if `name` is that of
+    one topic. `topic_id` is then the ID of that topic, once it is known."""
 
     name: str
     accepted_loss: int = 0
     as_of: int = 0
+    key: bytes | None = None
+    topic_id: int = 0
 
 
 AnyTopic = str | Topic | Pattern | None
@@ -27,7 +32,10 @@ def topic_query(topic):
     if topic is None:
         return {}
     if isinstance(topic, Pattern):
-        return {"topic": topic.name, "accepted_loss": topic.accepted_loss, "as_of": topic.as_of}
+        query = {"topic": topic.name, "accepted_loss": topic.accepted_loss, "as_of": topic.as_of}
+        if topic.key is not None:
+            query["record_key"] = topic.key
+        return query | {"topic_id": topic.topic_id} if topic.topic_id else query
     if isinstance(topic, Topic):
         return {"topic": topic.name + ("@0" if topic.is_partition else ""), "topic_id": topic.id}
     if not isinstance(topic, str):
@@ -35,6 +43,31 @@ def topic_query(topic):
     if not topic:
         raise ValueError("topic must not be empty")
     return {"topic": topic}
+
+
+def with_key(topic: AnyTopic, key: bytes | None) -> AnyTopic:
+    """Returns what selects the records with `key` in `topic`, or `topic` itself if `key` is None."""
+    if key is None:
+        return topic
+    if topic is None:
+        raise ValueError("key requires a topic; pass topic='*' to read the key in all topics")
+    query = topic_query(topic)
+    return Pattern(query["topic"], key=key, topic_id=query.get("topic_id", 0))
+
+
+def record_key_of(topic: AnyTopic) -> bytes | None:
+    return topic.key if isinstance(topic, Pattern) else None
+
+
+def unresolved_name(topic: AnyTopic) -> str | None:
+    """Returns the name if `topic` selects one topic, or a key in one topic, which has yet to be looked up."""
+    name = topic.name if isinstance(topic, Pattern) and not topic.topic_id else topic
+    return name if isinstance(name, str) and is_name(name) else None
+
+
+def as_pattern(topic: AnyTopic, accepted_loss: int, as_of: int, topic_id: int = 0) -> Pattern:
+    """Returns the pattern or the key `topic` with the numbers that a gateway has reported for its read."""
+    return Pattern(topic_query(topic)["topic"], accepted_loss, as_of, record_key_of(topic), topic_id)
 
 
 def name_of(text: str | None) -> str | None:
