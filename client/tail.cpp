@@ -21,8 +21,10 @@ Result<void> check_tail_arguments(const Location& from, const TailOptions& optio
         if (*to == Location::first() || to->count() || follows_to_end)
             return error(Errc::bad_input, "a tail can end only at a number, a time or, unless it follows, the end");
 
-        // Members count back from the end, so an earlier `to` would silently leave too few records.
-        if (from.count() && *to != Location::end() && !can_bound_last)
+        // Members count back from the end, so an earlier `to` would silently leave too few records. Only the records of
+        // a key are counted back from the LSN in `to`.
+        const bool counts_from_to = can_bound_last || (options.topic.record_key() && to->number());
+        if (from.count() && *to != Location::end() && !counts_from_to)
             return error(Errc::bad_input, "From::last() counts back from the end, so it cannot be combined with `to`",
                          "to read the N records that end at `to`, start at the number `to` - N + 1");
     }

@@ -265,7 +265,7 @@ struct TailOptions {
     bool follow = false;
     /// If set, the tail ends after the record with this number, or before the first record that is newer than this
     /// time. Location::end() is the default, and cannot be combined with `follow`. The other forms are invalid.
-    /// A tail from From::last() cannot end at a number or a time.
+    /// A tail from From::last() cannot end at a time, or at a number unless it has a `key`.
     std::optional<Location> to = {};
     /// If set, the tail may omit appends that were acknowledged less than this long ago, which usually saves a round
     /// trip to the leader. Must be positive, and cannot be combined with `follow`. milliseconds::max() accepts any

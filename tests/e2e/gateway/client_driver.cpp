@@ -38,7 +38,8 @@ struct Request {
         if (value == "first") return Location::first();
         if (value == "end") return Location::end();
         if (value.starts_with('@')) return Location::unix_ms(std::stoull(value.substr(1)) * 1000);
-        return scope().is_topic() ? Location::position(std::stoull(value)) : Location::lsn(std::stoull(value));
+        const bool is_position = scope().is_topic() && !has("key");
+        return is_position ? Location::position(std::stoull(value)) : Location::lsn(std::stoull(value));
     }
 };
 
@@ -95,8 +96,8 @@ void delete_checkpoint(Client& client, const Request& request, std::ostream& /*o
 }
 
 void read_records(Client& client, const Request& request, std::ostream& out) {
-    const TailOptions options{
-        .to = request.location("to"), .topic = request.scope(), .allow_gaps = request.scope().is_log()};
+    TailOptions options{.to = request.location("to"), .topic = request.scope(), .allow_gaps = request.scope().is_log()};
+    if (request.has("key")) options.key = request.text("key");
     const std::optional<Location> from =
         request.has("last") ? Location::last(request.number("last").value()) : request.location("at");
     for (const Record& record : from ? client.tail(*from, options) : client.tail(options)) out << ' ' << record.data;

@@ -71,7 +71,7 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         "put_checkpoint": ["checkpoint", "put", "-", *flags(name="name", upto="upto")],
         "load_checkpoint": ["checkpoint", "get", "-", *flags(name="name")],
         "delete_checkpoint": ["checkpoint", "delete", arguments.get("upto"), *flags(name="name"), "--yes"],
-        "read": ["tail", *start, *flags(to="to"), *topic],
+        "read": ["tail", *start, *flags(to="to", key="key"), *topic],
     }[operation]
 
     done = cluster.run(*command, stdin=arguments.get("data", ""), check=False)
@@ -115,7 +115,8 @@ def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         "put_checkpoint": ("PUT", checkpoint, name),
         "load_checkpoint": ("GET", checkpoint, name),
         "delete_checkpoint": ("DELETE", checkpoint, name),
-        "read": ("GET", "records", topic | rename(arguments, at="from", to="to", last="last") | {"format": "lines"}),
+        "read": ("GET", "records",
+                 topic | rename(arguments, at="from", to="to", last="last", key="record_key") | {"format": "lines"}),
     }[operation]
 
     status, body = send_query(cluster, method, path, query, arguments.get("data", ""))
@@ -164,7 +165,7 @@ def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
         "load_checkpoint": lambda: log.load_checkpoint(name=name),
         "delete_checkpoint": lambda: log.delete_checkpoint(values["upto"], name=name),
         "read": lambda: [record.data.decode() for record in
-                         log.tail(**options("start", "to", "last", "topic"), allow_gaps=not topic)],
+                         log.tail(**options("start", "to", "last", "topic", "key"), allow_gaps=not topic)],
     }[operation]
 
     try:

@@ -99,6 +99,16 @@ class RollingUpgrade(unittest.TestCase):
             version("topic", "delete", "customer", "--erase", "--yes", "--timeout", f"{TIMEOUT}s")
             self.assertFalse(any(search(cluster, name, "SECRET") for name in cluster.names))
 
+    def test_a_read_by_key_finds_an_upgraded_member(self):
+        with using(OLD):
+            self.cluster = self.enterContext(Cluster(3, gateways=0))
+        self.old("append", "--topic", "t", "--key-separator", "=", stdin="k=1\nk=2\nother=3\n")
+        read = "get", "end", "--topic", "t", "--key", "k"
+        self.assertIn("too old to read by key", self.new(*read, check=4).stderr)
+        self.upgrade("n3")
+        self.new("transfer-leader", "n1")
+        self.assertEqual(self.new(*read).stdout, "2")
+
     def test_both_versions_expire_and_compact_alike(self):
         self.start_old_cluster(flags=[])
         self.old("retention", "set", "--topic", "short", "--compact", "--age", "1s", "--yes")

@@ -97,6 +97,20 @@ class Sharing(unittest.TestCase):
             self.assertIn("hint: ", run(line, check=DENIED).stderr, line)
 
     @long_tier
+    def test_a_read_by_key_needs_a_read_grant(self):
+        for topic in "keyed.a", "keyed.b":
+            self.cluster.run("append", "--topic", topic, "--key", "k", topic)
+        grants = allow("read:keyed.a", "append:keyed.b")
+        run, log = self.certificate("keyed", grants), self.log(self.token("keyed", grants))
+        self.assertEqual(run("get end --topic keyed.a --key k").stdout, "keyed.a")
+        self.assertEqual([record.data for record in log.tail(topic="keyed.a@*", key="k")], [b"keyed.a"])
+        for topic in "keyed.b", "keyed.*", "secret", "missing":
+            run(f"get end --topic {topic} --key k", check=DENIED)
+            with self.assertRaises(raftd.Refused) as caught:
+                log.get("end", topic=topic, key="k")
+            self.assertEqual(caught.exception.code, "denied")
+
+    @long_tier
     def test_a_writer_cannot_add_partitions(self):
         run = self.certificate("writer", allow("append:written"))
         run("topic create written --partitions 2")
