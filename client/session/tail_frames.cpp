@@ -277,6 +277,7 @@ void TailStream::on_pattern_data(Slice payload, Instant now) {
     // A member that searches for the last records of a key reports that it is at work, without a position.
     const bool is_searching = data.next == Lsn{} && tail_options_.from.count();
     if (as_position(data.next) > received_.topic_position || is_searching) note_progress(now);
+    if (is_searching) progress_.transfer_at = now;
     received_.topic_position = as_position(data.next);
     tail_options_.accepted_loss = data.accepted_loss;
     tail_options_.as_of = data.as_of;
