@@ -48,6 +48,10 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         requests/feature_requests.cpp
         requests/gateway_service.cpp
         requests/join_service.cpp
+        requests/key_checker.cpp
+        requests/key_checks.cpp
+        requests/key_watcher.cpp
+        requests/lookup_queue.cpp
         requests/member_requests.cpp
         requests/membership_plan.cpp
         requests/pending_requests.cpp

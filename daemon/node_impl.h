@@ -57,7 +57,9 @@ struct Node::Impl {
     PendingRequests pending{context, replica, disk_admission, disk, applier.state(), clients};
     ProducerService producers{context, replica, applier.state(), ages, clients, pending};
     TopicService topics{context, replica, applier.state(), clients, pending};
-    AppendService appends{context, replica, applier.state(), disk, snapshotter, peers, clients, producers, topics};
+    KeyChecker key_checker{context, replica, applier.state(), reader, key_index, topics};
+    AppendService appends{context, replica, applier.state(), disk,   snapshotter,
+                          peers,   clients, producers,       topics, key_checker};
     TopicIndex topic_index{context, applier.state(), reader};
     TailService tails{context, replica, reader, topic_index, key_index, clients, applier.state()};
     FollowerLatencies follower_latencies;

@@ -14,6 +14,10 @@ using proto::AppendCode;
 
 // Bodies of at least this size stay in their receive buffer instead of being copied.
 constexpr uint32_t kInPlaceBytesMin = 64u << 10;
+// The memory that one key condition or ID takes while its append waits, rounded up.
+constexpr uint64_t kKeyCheckBytes = 320;
+constexpr uint32_t kKnownFlags =
+    proto::kAppendResume | proto::kAppendAtomic | proto::kAppendKeyConditions | proto::kAppendId;
 
 ByteView body_of(const io::Frame& frame) { return frame.bytes.view().subspan(proto::fixed_size(frame.bytes.view())); }
 
@@ -25,6 +29,11 @@ proto::AppendRequest request_of(const io::Frame& frame) {
 }
 
 bool is_atomic(const proto::AppendRequest& append) { return (append.flags & proto::kAppendAtomic) != 0; }
+
+/// Returns false while a member cannot propose anything, so that no append needs to wait for a lookup.
+bool can_propose(const Context& context, const raft::Core& core) {
+    return core.role() == raft::Role::leader && !context.stopping && core.accepts_proposals();
+}
 
 /// Returns the header for a client's batch, with only the fields that a client may choose and without a producer.
 EntryHeader sanitize(const EntryHeader& draft) {
@@ -43,7 +52,7 @@ EntryHeader sanitize(const EntryHeader& draft) {
 
 AppendService::AppendService(Context& context, Replica& replica, const state::State& state, const DiskMonitor& disk,
                              const Snapshotter& snapshotter, Peers& peers, Clients& clients, ProducerService& producers,
-                             TopicService& topics)
+                             TopicService& topics, KeyChecker& keys)
     : LogListener(context),
       context_(context),
       replica_(replica),
@@ -54,7 +63,9 @@ AppendService::AppendService(Context& context, Replica& replica, const state::St
       clients_(clients),
       producers_(producers),
       topics_(topics),
+      keys_(keys),
       refusals_(context, replica),
+      lookups_(context, clients),
       window_(context, clients),
       exempt_bytes_({.name = "exempt_appends"}, context.delays()) {}
 
@@ -63,17 +74,56 @@ bool AppendService::on_frame(ClientConn& conn, const io::Frame& frame) {
     if (!proto::read_fixed(frame.bytes.view(), append)) return false;
     if (body_of(frame).size() != append.draft.body_bytes) return false;
 
-    // A batch waits while the window is full, unless it will be refused anyway.
-    const uint64_t bytes = frame.bytes.size();
-    if (window_.must_wait(conn, bytes) && !is_queue_full(conn, bytes) && refusal_reason().empty()) {
-        window_.add_waiting(conn, frame);
-        return true;
+    if (has_key_checks(append) || lookups_.has_waiting(conn))
+        await_lookups(conn, frame, append);
+    else
+        enter_window(conn, {frame});
+    return true;
+}
+
+/// Starts the lookups of an append, and queues it behind the appends of its connection that wait for theirs.
+void AppendService::await_lookups(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append) {
+    // process() later refuses a frame that fails these checks.
+    const bool is_open = can_propose(context_, replica_.core());
+    const ByteView body = body_of(frame);
+    ReceivedAppend received{frame};
+    uint64_t bytes = frame.bytes.size();
+    const bool needs_lookups = is_open && has_key_checks(append);
+    if (needs_lookups && !check_format(append, body.size()) && !read_drafts(append, body)) {
+        const ByteView fixed = frame.bytes.view().first(proto::fixed_size(frame.bytes.view()));
+        received.checks = std::make_shared<KeyChecks>(parse_key_checks(fixed, drafts_, keys_.index()));
+        bytes += received.checks->checks.size() * kKeyCheckBytes;
+    }
+    const bool has_lookups = received.checks && !received.checks->malformed;
+    if (!has_lookups && !lookups_.has_waiting(conn)) return enter_window(conn, std::move(received));
+
+    // An empty queue must have room for the append, or it would be refused forever.
+    bytes = std::min(bytes, context_.options.settings.limits.append_queue_bytes_max);
+    if (!is_queue_full(conn, bytes)) {
+        if (has_lookups) keys_.start(conn, received.checks);
+        return lookups_.push(conn, std::move(received), bytes);
     }
 
+    // A producer's retry needs no lookup to get its result. Any other append with checks is refused.
+    if (!lookups_.has_waiting(conn)) return enter_window(conn, {frame});
+
+    // The earlier appends continue, so that a client which sends too much at once still makes progress. The run ends
+    // after them.
+    const bool was_broken = conn.pipeline_broken;
+    refuse(conn, frame.stream, {unknown_if_pending(AppendCode::busy, append.draft)}, append.draft.producer != 0);
+    conn.pipeline_broken = was_broken;
+    lookups_.end_run(conn);
+}
+
+void AppendService::enter_window(ClientConn& conn, ReceivedAppend received) {
+    // A batch waits while the window is full, unless it will be refused anyway.
+    const uint64_t bytes = received.frame.bytes.size();
+    if (window_.must_wait(conn, bytes) && !is_queue_full(conn, bytes) && refusal_reason().empty())
+        return window_.add_waiting(conn, std::move(received));
+
     // A batch must not overtake the earlier batches of its connection, so those stop waiting too.
-    for (const io::Frame& earlier : window_.pop_waiting(conn)) process(conn, earlier, request_of(earlier));
-    process(conn, frame, append);
-    return true;
+    for (const ReceivedAppend& earlier : window_.pop_waiting(conn)) process(conn, earlier);
+    process(conn, received);
 }
 
 bool AppendService::admit_waiting(Index settled) {
@@ -81,32 +131,48 @@ bool AppendService::admit_waiting(Index settled) {
     bool has_admitted = false;
     while (window_.waiting_bytes() != 0) {
         // While all appends are refused, there is no point in waiting for room.
-        const std::optional<io::Frame> frame = refusal_reason().empty() ? window_.pop_admitted() : window_.pop_any();
-        if (!frame) break;
-        ClientConn& conn = *clients_.find(frame->conn);
-        process(conn, *frame, request_of(*frame));
+        const std::optional<ReceivedAppend> next =
+            refusal_reason().empty() ? window_.pop_admitted() : window_.pop_any();
+        if (!next) break;
+        ClientConn& conn = *clients_.find(next->frame.conn);
+        process(conn, *next);
         clients_.update_backpressure(conn);
+        has_admitted = true;
+    }
+
+    const bool has_progress = keys_.take_progress();
+    if (lookups_.waiting_bytes() == 0) return has_admitted;
+    const bool is_open = can_propose(context_, replica_.core());
+    if (is_open && !has_progress) return has_admitted;
+    for (ReceivedAppend& next : is_open ? lookups_.pop_ready() : lookups_.pop_all()) {
+        ClientConn& conn = *clients_.find(next.frame.conn);
+        enter_window(conn, std::move(next));
         has_admitted = true;
     }
     return has_admitted;
 }
 
 /// Proposes or refuses a batch whose turn has come.
-void AppendService::process(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append) {
-    const ByteView body = body_of(frame);
+void AppendService::process(ClientConn& conn, const ReceivedAppend& received) {
+    const proto::AppendRequest append = request_of(received.frame);
+    const ByteView body = body_of(received.frame);
     bool sequenced = append.draft.producer != 0;
 
-    // A producer's batch may be a retry, which must get its original result even if there is no capacity. admit()
-    // therefore checks its capacity later.
+    // A batch with a producer or an ID may be a retry, which must get its original result even if there is no capacity.
+    // admit() therefore checks its capacity later.
+    const bool may_be_retry = sequenced || (received.checks && (append.flags & proto::kAppendId) != 0);
     auto code = check_format(append, body.size());
     if (!code) code = check_leadership(conn, append);
-    if (!code && !sequenced) code = check_capacity(conn, body.size());
+    if (!code && !may_be_retry) code = check_capacity(conn, body.size());
 
     // Verifying the body reads all of it, so this check comes after the cheap ones.
     std::optional<AppendRefusal> refusal =
         code ? AppendRefusal{unknown_if_pending(*code, append.draft)} : read_drafts(append, body);
-    if (!refusal) return admit(conn, frame, append);
-    refuse(conn, frame.stream, *refusal, sequenced);
+    if (refusal)
+        refuse(conn, received.frame.stream, *refusal, sequenced);
+    else
+        admit(conn, received, append);
+    if (received.ends_run) conn.pipeline_broken = true;
 }
 
 /// Verifies the body of `append`, and sets drafts_ to its parts. An ordinary request has one.
@@ -132,7 +198,7 @@ std::optional<AppendRefusal> AppendService::read_drafts(const proto::AppendReque
 std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest& append, uint64_t body_bytes) const {
     const auto& settings = context_.options.settings;
     const EntryHeader& draft = append.draft;
-    if ((append.flags & ~(proto::kAppendResume | proto::kAppendAtomic)) != 0) return AppendCode::bad_batch;
+    if ((append.flags & ~kKnownFlags) != 0) return AppendCode::bad_batch;
     if (draft.kind != EntryKind::batch || check_header_format(draft) != EntryError::none) return AppendCode::bad_batch;
     const bool has_two_conditions = draft.position != Position{} && append.expect_lsn != 0;
     const bool lacks_producer = draft.producer == 0 && (draft.producer_epoch != 0 || draft.sequence != 0);
@@ -156,7 +222,7 @@ std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn
     // After a refusal, the batches that were already on their way must not overtake the refused one. The client marks
     // the batch with which it resumes.
     if (conn.pipeline_broken && (append.flags & proto::kAppendResume) == 0) return AppendCode::retry;
-    if (context_.stopping || !replica_.core().accepts_proposals()) return AppendCode::retry;
+    if (!can_propose(context_, replica_.core())) return AppendCode::retry;
 
     // Deduplication and the check of the owner need the producers' state at the end of the log.
     if (append.draft.producer != 0 && !producers_.catch_up()) return AppendCode::retry;
@@ -243,18 +309,27 @@ std::string_view AppendService::refusal_reason() const {
     return has_failed_disk() ? "disk_failed" : "disk_full";
 }
 
-/// Checks for a duplicate, for the feature level, for capacity, for the topics and for the expected LSN or positions
-/// (H12), in that order, and then proposes drafts_. A retry therefore gets its result even if no name is left to
-/// authorize. Requires leadership.
-void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append) {
+/// Checks for a producer's duplicate, for the feature level, for a known ID, for capacity, for the topics and for the
+/// conditions (H12), in that order, and then proposes drafts_. A producer's retry therefore gets its result even if no
+/// name is left to authorize. Requires leadership.
+void AppendService::admit(ClientConn& conn, const ReceivedAppend& received, const proto::AppendRequest& append) {
+    const io::Frame& frame = received.frame;
     const bool sequenced = append.draft.producer != 0;
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
     const auto reject = [&](const AppendRefusal& refusal) { refuse(conn, frame.stream, refusal, sequenced); };
 
     // Until this leader has applied an entry of its own term, its state may lack a raise that is already committed.
-    if (is_atomic(append) && state_.feature_level() < kAtomicAppendLevel) {
+    const bool has_checks = has_key_checks(append);
+    const uint32_t key_level = has_checks ? kKeyIndexLevel : 0;
+    if (state_.feature_level() < std::max(key_level, is_atomic(append) ? kAtomicAppendLevel : 0)) {
         if (state_.point().term != replica_.core().term()) return reject({AppendCode::retry});
-        return reject({.code = AppendCode::needs_feature, .depends_on = state_.applied()});
+        return reject({.code = AppendCode::needs_feature, .value = key_level, .depends_on = state_.applied()});
+    }
+
+    if (has_checks) {
+        // The append has no lookups if the queue was full when it arrived.
+        if (!received.checks) return reject({AppendCode::busy});
+        if (auto refusal = keys_.check_id(conn.caller->permissions, *received.checks)) return reject(*refusal);
     }
 
     if (auto code = check_capacity(conn, append.draft.body_bytes)) return reject({*code});
@@ -264,6 +339,7 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
     const uint64_t next = raw(replica_.buffer().end().lsn_next);
     if (append.expect_lsn != 0 && append.expect_lsn != next)
         return reject({.code = AppendCode::condition_failed, .value = next, .depends_on = replica_.buffer().last()});
+    if (auto refusal = has_checks ? keys_.check_keys(*received.checks) : std::nullopt) return reject(*refusal);
 
     propose(conn, frame, append);
 }
@@ -306,7 +382,7 @@ void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, 
 
 void AppendService::queue_ready_refusals() {
     for (const DeferredRefusals::Refusal& refusal : refusals_.take_ready())
-        if (ClientConn* conn = clients_.find(refusal.conn)) queue_response(*conn, refusal.item);
+        if (ClientConn* conn = clients_.find(refusal.conn)) queue_response(*conn, refusal.item, refusal.position);
 }
 
 /// Recomputes the free space and write budget of a quorum from the members' latest responses. Every append
@@ -415,7 +491,10 @@ void AppendService::add_pending(ClientConn& conn, uint32_t stream, Index last, u
 }
 
 void AppendService::refuse(ClientConn& conn, uint32_t stream, const AppendRefusal& refusal, bool sequenced) {
-    ++context_.counters.appends_refused;
+    if (refusal.original)
+        ++context_.counters.appends_duplicate;
+    else
+        ++context_.counters.appends_refused;
 
     // A refusal breaks the pipeline, because later batches must not overtake the batch when it is resent. An invalid
     // batch is never resent, so it breaks the pipeline only if it is sequenced: the client must renumber the others.
@@ -426,8 +505,15 @@ void AppendService::refuse(ClientConn& conn, uint32_t stream, const AppendRefusa
     if (refusal.code == AppendCode::disk_failed) item.lsn_first = static_cast<uint64_t>(disk_.failure());
     if (!refusal.depends_on) return queue_response(conn, item);
 
+    Position position{};
+    if (const std::optional<OriginalAppend>& original = refusal.original) {
+        item.term = original->term;
+        item.timestamp_ms = original->timestamp_ms;
+        position = original->position;
+    }
+
     // A refusal that rests on the contents of the log waits until those are committed (H12).
-    const bool is_deferred = refusals_.try_add(conn.client, {conn.id, item, *refusal.depends_on});
+    const bool is_deferred = refusals_.try_add(conn.client, {conn.id, item, *refusal.depends_on, position});
     if (!is_deferred) queue_response(conn, {stream, AppendCode::retry, 0, 0, 0});
 }
 

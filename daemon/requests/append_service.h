@@ -7,7 +7,8 @@
 // same result. The topic and the expected LSN or position are checked afterwards, against the end of the log
 // including uncommitted entries (H12).
 //
-// An atomic append (base/atomic_append.h) is admitted, deduplicated and answered like one batch.
+// An atomic append (base/atomic_append.h) is admitted, deduplicated and answered like one batch. An append with key
+// conditions or an ID first waits for its lookups (daemon/requests/lookup_queue.h).
 //
 // While archiving is behind, batches beyond the write budget are refused as `busy`. Small writers are exempt up to a
 // limit, which is renewed once archiving has made up for their bytes.
@@ -27,6 +28,8 @@
 #include "daemon/requests/append_conditions.h"
 #include "daemon/requests/append_window.h"
 #include "daemon/requests/deferred_refusals.h"
+#include "daemon/requests/key_checker.h"
+#include "daemon/requests/lookup_queue.h"
 #include "daemon/requests/producer_service.h"
 #include "daemon/requests/topic_service.h"
 #include "daemon/storage/snapshotter.h"
@@ -43,15 +46,15 @@ class AppendService final : public LogListener {
 public:
     AppendService(Context& context, Replica& replica, const state::State& state, const DiskMonitor& disk,
                   const Snapshotter& snapshotter, Peers& peers, Clients& clients, ProducerService& producers,
-                  TopicService& topics);
+                  TopicService& topics, KeyChecker& keys);
 
     /// Handles an append frame. Returns false if the frame is malformed, in which case the caller closes the
     /// connection.
     bool on_frame(ClientConn& conn, const io::Frame& frame);
     /// Refuses the append on `stream` because the client lacks the append permission.
     void deny(ClientConn& conn, uint32_t stream) { refuse(conn, stream, {proto::AppendCode::denied}, false); }
-    /// Handles the waiting appends for which there is room, now that the entries up to `settled` are committed and
-    /// locally durable. Returns true if there were any.
+    /// Handles the waiting appends whose lookups have ended and for which there is room, now that the entries up to
+    /// `settled` are committed and locally durable. Returns true if there were any.
     bool admit_waiting(Index settled);
     const AppendWindow& window() const { return window_; }
     /// Queues the responses for all pending batches up to and including the committed index `upto`.
@@ -97,9 +100,13 @@ private:
         std::optional<Shares::Claim> claim{};  // for `bytes`; set by add_pending()
     };
 
-    void process(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append);
+    void await_lookups(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append);
+    void enter_window(ClientConn& conn, ReceivedAppend received);
+    void process(ClientConn& conn, const ReceivedAppend& received);
     /// Returns the size of the batches that are in the log and await a response.
-    uint64_t pending_bytes() const { return clients_.admitted_bytes() - window_.waiting_bytes(); }
+    uint64_t pending_bytes() const {
+        return clients_.admitted_bytes() - window_.waiting_bytes() - lookups_.waiting_bytes();
+    }
     std::optional<proto::AppendCode> check_format(const proto::AppendRequest& append, uint64_t body_bytes) const;
     std::optional<AppendRefusal> read_drafts(const proto::AppendRequest& append, ByteView body);
     std::optional<proto::AppendCode> check_leadership(const ClientConn& conn, const proto::AppendRequest& append);
@@ -109,7 +116,7 @@ private:
     bool has_failed_disk() const;
     std::optional<proto::AppendCode> check_capacity(const ClientConn& conn, uint64_t body_bytes) const;
     bool pass_throttle(const ClientConn& conn, uint64_t entry_bytes);
-    void admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append);
+    void admit(ClientConn& conn, const ReceivedAppend& received, const proto::AppendRequest& append);
     bool deduplicate(ClientConn& conn, const io::Frame& frame, const EntryHeader& draft);
     void wait_for_original(ClientConn& conn, const io::Frame& frame, Index index);
     void add_pending(ClientConn& conn, uint32_t stream, Index last, uint32_t bytes, bool is_duplicate);
@@ -131,7 +138,9 @@ private:
     Clients& clients_;
     ProducerService& producers_;
     TopicService& topics_;
+    KeyChecker& keys_;
     DeferredRefusals refusals_;
+    LookupQueue lookups_;
     AppendWindow window_;
     std::vector<Draft> drafts_;          // scratch; the parts of the request in progress
     std::deque<PendingAppend> pending_;  // sorted by index

@@ -46,47 +46,47 @@ bool AppendWindow::must_wait(const ClientConn& conn, uint64_t bytes) const {
     return !lanes_[lane].waiting.empty() || !has_room(lane, conn.id);
 }
 
-void AppendWindow::add_waiting(ClientConn& conn, const io::Frame& frame) {
-    const uint64_t bytes = frame.bytes.size();
+void AppendWindow::add_waiting(ClientConn& conn, ReceivedAppend append) {
+    const uint64_t bytes = append.frame.bytes.size();
     conn.waiting_lane = lane_of(conn, bytes);
     ++conn.waiting_appends;
     waiting_bytes_ += bytes;
-    lanes_[conn.waiting_lane].waiting.push(conn.appends.client(), {frame, conn.appends.add_claim(bytes)});
+    lanes_[conn.waiting_lane].waiting.push(conn.appends.client(), {std::move(append), conn.appends.add_claim(bytes)});
     clients_.update_backpressure(conn);
 }
 
-io::Frame AppendWindow::pop(LaneId lane) {
-    io::Frame frame = lanes_[lane].waiting.take()->frame;
-    --clients_.find(frame.conn)->waiting_appends;
-    waiting_bytes_ -= frame.bytes.size();
-    return frame;
+ReceivedAppend AppendWindow::pop(LaneId lane) {
+    ReceivedAppend append = std::move(lanes_[lane].waiting.take()->append);
+    --clients_.find(append.frame.conn)->waiting_appends;
+    waiting_bytes_ -= append.frame.bytes.size();
+    return append;
 }
 
-std::optional<io::Frame> AppendWindow::pop_admitted() {
+std::optional<ReceivedAppend> AppendWindow::pop_admitted() {
     // Small writers go first.
     for (const LaneId lane : {kSmall, kBulk})
         if (!lanes_[lane].waiting.empty() && has_room(lane, io::kNoConn)) return pop(lane);
     return std::nullopt;
 }
 
-std::vector<io::Frame> AppendWindow::remove_waiting(const ClientConn& conn) {
-    std::vector<io::Frame> frames;
-    if (conn.waiting_appends == 0) return frames;
+std::vector<ReceivedAppend> AppendWindow::remove_waiting(const ClientConn& conn) {
+    std::vector<ReceivedAppend> appends;
+    if (conn.waiting_appends == 0) return appends;
 
-    lanes_[conn.waiting_lane].waiting.erase_if([&](const WaitingAppend& append) {
-        if (append.frame.conn == conn.id) frames.push_back(append.frame);
-        return append.frame.conn == conn.id;
+    lanes_[conn.waiting_lane].waiting.erase_if([&](const WaitingAppend& waiting) {
+        if (waiting.append.frame.conn == conn.id) appends.push_back(waiting.append);
+        return waiting.append.frame.conn == conn.id;
     });
-    for (const io::Frame& frame : frames) waiting_bytes_ -= frame.bytes.size();
-    return frames;
+    for (const ReceivedAppend& append : appends) waiting_bytes_ -= append.frame.bytes.size();
+    return appends;
 }
 
-std::vector<io::Frame> AppendWindow::pop_waiting(ClientConn& conn) {
+std::vector<ReceivedAppend> AppendWindow::pop_waiting(ClientConn& conn) {
     if (conn.waiting_appends == 0) return {};
-    std::vector<io::Frame> frames = remove_waiting(conn);
+    std::vector<ReceivedAppend> appends = remove_waiting(conn);
     conn.waiting_appends = 0;
     clients_.update_backpressure(conn);
-    return frames;
+    return appends;
 }
 
 void AppendWindow::on_client_closed(const ClientConn& conn) { remove_waiting(conn); }

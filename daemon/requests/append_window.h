@@ -8,6 +8,7 @@
 
 #include <array>
 #include <deque>
+#include <memory>
 #include <optional>
 #include <vector>
 
@@ -15,6 +16,15 @@
 #include "daemon/clients/clients.h"
 
 namespace raftd::daemon {
+
+struct KeyChecks;
+
+/// An append frame on its way to the log.
+struct ReceivedAppend {
+    io::Frame frame;
+    std::shared_ptr<KeyChecks> checks{};  // null if the frame states none, or if their lookups could not start
+    bool ends_run = false;                // the connection's next append has been refused while this one waited
+};
 
 /// Decides when a batch may enter the leader's log. An entry is *settled* once it is committed and locally durable.
 ///
@@ -27,14 +37,14 @@ public:
 
     /// Returns true if a batch of `bytes` from `conn` must wait, because its lane is full or others are before it.
     bool must_wait(const ClientConn& conn, uint64_t bytes) const;
-    /// Queues the append `frame`, charges it to the client's share of the append queue, and pauses `conn`.
-    void add_waiting(ClientConn& conn, const io::Frame& frame);
+    /// Queues `append`, charges it to the client's share of the append queue, and pauses `conn`.
+    void add_waiting(ClientConn& conn, ReceivedAppend append);
     /// Removes and returns the next waiting append that may enter the log, or std::nullopt if there is none.
-    std::optional<io::Frame> pop_admitted();
+    std::optional<ReceivedAppend> pop_admitted();
     /// Removes and returns the next waiting append, whether or not there is room. Requires that one waits.
-    io::Frame pop_any() { return pop(lanes_[kSmall].waiting.empty() ? kBulk : kSmall); }
+    ReceivedAppend pop_any() { return pop(lanes_[kSmall].waiting.empty() ? kBulk : kSmall); }
     /// Removes and returns the waiting appends of `conn`, in order.
-    std::vector<io::Frame> pop_waiting(ClientConn& conn);
+    std::vector<ReceivedAppend> pop_waiting(ClientConn& conn);
     /// Returns the size of the waiting appends.
     uint64_t waiting_bytes() const { return waiting_bytes_; }
 
@@ -53,7 +63,7 @@ public:
 private:
     enum LaneId : uint8_t { kSmall, kBulk };
     struct WaitingAppend {
-        io::Frame frame;
+        ReceivedAppend append;
         Shares::Claim claim;
     };
     struct Lane {
@@ -69,8 +79,8 @@ private:
 
     LaneId lane_of(const ClientConn& conn, uint64_t bytes) const;
     bool has_room(LaneId lane, io::ConnId conn) const;
-    io::Frame pop(LaneId lane);
-    std::vector<io::Frame> remove_waiting(const ClientConn& conn);
+    ReceivedAppend pop(LaneId lane);
+    std::vector<ReceivedAppend> remove_waiting(const ClientConn& conn);
 
     Clients& clients_;
     RateWindow window_;

@@ -27,8 +27,8 @@ void DeferredRefusals::on_read_confirmed(ReadId read) {
 void DeferredRefusals::on_read_failed(ReadId read) {
     auto found = waiting_.find(read);
     if (found == waiting_.end()) return;
-    found->second.refusal.item = {found->second.refusal.item.stream, AppendCode::retry, 0, 0, 0};
-    ready_.push_back(found->second.refusal);
+    const Refusal& refusal = found->second.refusal;
+    ready_.push_back({refusal.conn, {refusal.item.stream, AppendCode::retry, 0, 0, 0}, refusal.depends_on});
     waiting_.erase(found);
 }
 

@@ -23,7 +23,8 @@ public:
     struct Refusal {
         io::ConnId conn;
         proto::AppendResponseItem item;
-        Index depends_on;  // the last entry that must be committed first
+        Index depends_on;     // the last entry that must be committed first
+        Position position{};  // for `repeated_id`
     };
     static constexpr size_t kWaitingMax = 8192;  // for all clients
     /// Defers `refusal`, starts a ReadIndex round for it and returns true. Returns false if `client` has used up its

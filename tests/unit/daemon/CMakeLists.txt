@@ -67,4 +67,5 @@ raftd_add_unit_tests(daemon ci
         tails/topic_tail_test.cpp
     LINK raftd_daemon raftd_sim raftd_long_log)
 raftd_add_unit_tests(atomic ci SOURCES atomic_log_test.cpp node_harness.cpp requests/atomic_requests_test.cpp
+    requests/key_checks_test.cpp
     LINK raftd_daemon raftd_sim_world)

@@ -1,0 +1,295 @@
+#include "daemon/requests/key_checker.h"
+
+#include "base/append_id.h"
+#include "base/check.h"
+
+namespace raftd::daemon {
+namespace {
+
+using proto::AppendCode;
+
+/// Returns the ID on the first record of the encoded `entry`, or std::nullopt if that record is not the one at `lsn`.
+std::optional<IdRecord> find_id_record(ByteView entry, Lsn lsn) {
+    EntryCursor cursor(entry);
+    const EntryHeader header = *cursor.next();
+    const std::optional<RecordMetadata> metadata = find_metadata(header, cursor.body(), lsn);
+    const std::optional<StoredId> id = metadata ? find_stored_id(*metadata) : std::nullopt;
+    if (!id || Lsn{header.lsn_first} != lsn) return std::nullopt;
+    return IdRecord{std::string(id->content), {header.position, header.term, header.timestamp_ms}};
+}
+
+/// Returns true if `metadata`, from a batch of `topic`, is what the row of `check` describes.
+bool matches_row(const KeyIndex& index, const KeyCheck& check, TopicId topic, const RecordMetadata& metadata) {
+    if (check.is_id()) {
+        const std::optional<StoredId> id = find_stored_id(metadata);
+        return id && index.hash(check.kind, topic, id->id) == check.hash;
+    }
+    const bool has_key = metadata.key && index.hash(check.kind, topic, *metadata.key) == check.hash;
+    return has_key && metadata.is_null == check.row->is_tombstone;
+}
+
+/// Returns true if the watch of `check` has a row that makes the lookup irrelevant.
+bool has_later_row(const KeyCheck& check) {
+    return check.watch->newest() && check.watch->newest()->lsn >= check.applied_end;
+}
+
+}  // namespace
+
+KeyChecker::KeyChecker(Context& context, const Replica& replica, const state::State& state, LogReader& reader,
+                       KeyIndex& index, TopicService& topics)
+    : Component(context),
+      replica_(replica),
+      state_(state),
+      reader_(reader),
+      index_(index),
+      topics_(topics),
+      watcher_(replica, state, index),
+      waiting_("key_lookups", context.delays()) {}
+
+void KeyChecker::start(const ClientConn& conn, const std::shared_ptr<KeyChecks>& append) {
+    append->caller = conn.caller;
+    append->running_lookups = append->checks.size();
+    for (size_t number = 0; number < append->checks.size(); ++number) {
+        append->checks[number].watch = watcher_.watch(append->checks[number].hash);
+        waiting_.push(conn.client, {append, number, conn.id});
+    }
+}
+
+void KeyChecker::end_turn() {
+    watcher_.end_turn();
+    start_lookups();
+}
+
+void KeyChecker::on_client_closed(const ClientConn& conn) {
+    if (conn.in_flight_bytes != 0) waiting_.erase_if([&](const Lookup& lookup) { return lookup.conn == conn.id; });
+}
+
+void KeyChecker::start_lookups() {
+    while (!waiting_.empty() && reads_ < kReadsMax) {
+        const std::optional<Lookup> next = waiting_.take_if([this](const Lookup& lookup) { return is_ready(lookup); });
+        if (!next) return;
+        search(*next);
+    }
+}
+
+bool KeyChecker::is_ready(const Lookup& lookup) const {
+    const std::shared_ptr<KeyChecks> append = lookup.append.lock();
+    if (!append) return true;
+
+    // Until this leader has applied an entry of its own term, its files can be ahead of its state.
+    const bool has_applied_term = state_.point().term == replica_.core().term();
+    return has_applied_term && state_.applied() >= append->checks[lookup.number].watch->barrier();
+}
+
+void KeyChecker::search(const Lookup& lookup) {
+    const std::shared_ptr<KeyChecks> append = lookup.append.lock();
+    if (!append) return;
+    KeyCheck& check = append->checks[lookup.number];
+    const auto end_with = [&](KeyCheck::Lookup outcome) { finish(*append, lookup.number, outcome); };
+    if (replica_.core().role() != raft::Role::leader) return end_with(KeyCheck::Lookup::unfinished);
+
+    // Not even the duration of a request may depend on a topic that the caller cannot use.
+    const std::optional<TopicService::TopicEnd> topic = find_topic(append->caller->permissions, check);
+    if (!topic || topic->next_position == Position{} || !index_.is_enabled())
+        return end_with(KeyCheck::Lookup::unfinished);
+
+    check.applied_end = state_.point().lsn_next;
+    const KeySearch query{{check.hash}, live_range(check.topic)};
+    if (has_later_row(check) || query.lsns.empty()) return end_with(KeyCheck::Lookup::complete);
+
+    // Such files can have a value whose tombstone has no row, because the index was built from later files.
+    const bool has_unswept_files =
+        state_.has_plan() && reader_.finished_round() < state_.cleaning().plan()->swept_round;
+    if (has_unswept_files && is_compacted(check.topic)) return end_with(KeyCheck::Lookup::gap);
+
+    if (const std::optional<KeyMatches> matches = index_.find_in_memory(query)) return on_searched(lookup, *matches);
+    ++reads_;
+    index_.find(query, [this, lookup](const KeyMatches& matches) {
+        --reads_;
+        on_searched(lookup, matches);
+    });
+}
+
+void KeyChecker::on_searched(const Lookup& lookup, const KeyMatches& matches) {
+    const std::shared_ptr<KeyChecks> append = lookup.append.lock();
+    if (!append) return;
+    KeyCheck& check = append->checks[lookup.number];
+    const auto end_with = [&](KeyCheck::Lookup outcome) { finish(*append, lookup.number, outcome); };
+    if (matches.gap) return end_with(matches.is_gap_brief ? KeyCheck::Lookup::unfinished : KeyCheck::Lookup::gap);
+    if (matches.rows.empty()) return end_with(KeyCheck::Lookup::complete);
+    check.row = matches.rows.front();
+
+    // Before `sweep_before`, the row can belong to a removed record whose key's tombstone has lost its row.
+    const Lsn lsn = check.row->lsn;
+    const state::PlanRow* planned = state_.has_plan() ? state_.cleaning().plan()->find(check.topic) : nullptr;
+    const bool may_be_removed = planned != nullptr && lsn < planned->sweep_before;
+    if (!check.is_id() && !may_be_removed) return end_with(KeyCheck::Lookup::complete);
+
+    // The buffer may still have a record that compaction has removed from the kept files.
+    const bool is_in_kept_files = state_.has_plan() && lsn < reader_.base().lsn_next;
+    if (const std::optional<Slice> entry = is_in_kept_files ? std::nullopt : find_buffered(lsn))
+        return end_with(accept_record(check, entry->view()));
+
+    ++reads_;
+    const wal::ReadRequest request{wal::ReadRequest::By::lsn, raw(lsn), 1, state_.applied(), raw(lsn), true};
+    const auto on_done = [this, lookup, is_in_kept_files](const wal::ReadResult& result) {
+        --reads_;
+        on_read(lookup, result, is_in_kept_files);
+    };
+    reader_.read_from_files(request, ReadFrom::any_file, on_done, Sharing::shared);
+}
+
+void KeyChecker::on_read(const Lookup& lookup, const wal::ReadResult& result, bool is_in_kept_files) {
+    const std::shared_ptr<KeyChecks> append = lookup.append.lock();
+    if (!append) return;
+    KeyCheck& check = append->checks[lookup.number];
+    const auto end_with = [&](KeyCheck::Lookup outcome) { finish(*append, lookup.number, outcome); };
+
+    // A record counts as removed only if a successful read has passed its LSN.
+    if (result.code == wal::ReadCode::past_end && is_in_kept_files) {
+        check.row.reset();
+        return end_with(KeyCheck::Lookup::complete);
+    }
+    if (result.code == wal::ReadCode::discarded) return end_with(KeyCheck::Lookup::unfinished);
+    const bool has_passed = result.code == wal::ReadCode::ok && result.after.lsn_next > check.row->lsn;
+    end_with(has_passed ? accept_record(check, result.entries.view()) : KeyCheck::Lookup::gap);
+}
+
+/// Completes `check` with the first stored `entry` that ends after the check's row.
+KeyCheck::Lookup KeyChecker::accept_record(KeyCheck& check, ByteView entry) {
+    EntryCursor cursor(entry);
+    const EntryHeader header = *cursor.next();
+    const std::optional<RecordMetadata> metadata = find_metadata(header, cursor.body(), check.row->lsn);
+    if (!metadata) {
+        check.row.reset();
+        return KeyCheck::Lookup::complete;
+    }
+
+    if (!matches_row(index_, check, header.topic, *metadata)) {
+        index_.report_wrong_row(check.row->lsn);
+        return KeyCheck::Lookup::unfinished;
+    }
+    if (check.is_id()) check.record = find_id_record(entry, check.row->lsn);
+    return KeyCheck::Lookup::complete;
+}
+
+void KeyChecker::finish(KeyChecks& append, size_t number, KeyCheck::Lookup outcome) {
+    append.checks[number].lookup = outcome;
+    --append.running_lookups;
+    if (append.running_lookups == 0) has_progress_ = true;
+}
+
+std::optional<AppendRefusal> KeyChecker::check_id(const Permissions& permissions, const KeyChecks& append) {
+    if (append.malformed) return append.malformed;
+    watcher_.catch_up();
+
+    // A repeated ID gets its result even if the topic of a key condition has been deleted since.
+    std::optional<AppendRefusal> missing_topic;
+    for (const KeyCheck& check : append.checks) {
+        const std::optional<TopicService::TopicEnd> topic = find_topic(permissions, check);
+        if (!topic) return AppendRefusal{AppendCode::retry};
+        if (topic->is_denied) return AppendRefusal{AppendCode::denied, 0, check.part};
+        if (topic->next_position != Position{} || missing_topic) continue;
+        missing_topic = refusal(AppendCode::no_topic, check);
+        if (check.is_id()) return missing_topic;
+    }
+
+    const std::optional<AppendRefusal> original = append.checks.front().is_id() ? find_original(append) : std::nullopt;
+    return original ? original : missing_topic;
+}
+
+/// Returns std::nullopt if the ID of `append` is new and may be stored.
+std::optional<AppendRefusal> KeyChecker::find_original(const KeyChecks& append) {
+    const KeyCheck& check = append.checks.front();
+    const Newest newest = find_newest(check);
+    if (newest.refusal) return newest.refusal;
+
+    // Compaction could remove the record, and with it the ID, before a retry arrives.
+    if (!newest.row && is_compacted(check.topic)) return refusal(AppendCode::topic_compacted, check);
+    if (!newest.row) return std::nullopt;
+
+    // The lookup has not read a record that was appended since. The next attempt will, if it has left the buffer.
+    std::optional<IdRecord> record = check.record;
+    if (has_later_row(check)) {
+        const std::optional<Slice> entry = find_buffered(newest.row->lsn);
+        record = entry ? find_id_record(entry->view(), newest.row->lsn) : std::nullopt;
+    }
+    if (!record) return AppendRefusal{AppendCode::retry};
+    if (record->content != append.content) return refusal(AppendCode::id_reused, check);
+
+    AppendRefusal repeated = refusal(AppendCode::repeated_id, check, raw(newest.row->lsn));
+    repeated.original = record->append;
+    if (!append.has_one_batch) repeated.original->position = {};
+    return repeated;
+}
+
+std::optional<AppendRefusal> KeyChecker::check_keys(const KeyChecks& append) {
+    for (const KeyCheck& check : append.checks) {
+        if (check.is_id()) continue;
+        const Newest newest = find_newest(check);
+        if (newest.refusal) return newest.refusal;
+
+        // A deleted key has the version 0, but the LSN of its tombstone describes the same state.
+        const Lsn version = newest.row && !newest.row->is_tombstone ? newest.row->lsn : Lsn{};
+        const bool is_newest_record = newest.row && newest.row->lsn == check.version;
+        if (check.version != version && !is_newest_record) return refusal(AppendCode::key_changed, check, raw(version));
+    }
+    return std::nullopt;
+}
+
+KeyChecker::Newest KeyChecker::find_newest(const KeyCheck& check) {
+    const Newest unknown{.refusal = AppendRefusal{AppendCode::retry}};
+    if (!check.watch || !check.watch->is_valid()) return unknown;
+
+    const bool is_turned_off = !context_.options.settings.log.index_keys;
+    if (is_turned_off || (check.lookup == KeyCheck::Lookup::gap && !has_later_row(check))) {
+        index_.report_refusal();
+        return {.refusal = refusal(AppendCode::indexing, check, is_turned_off ? 1 : 0)};
+    }
+    if (check.lookup != KeyCheck::Lookup::complete && !has_later_row(check)) return unknown;
+
+    // The floor may have risen since the lookup.
+    const std::optional<snapshot::KeyRow>& row = has_later_row(check) ? check.watch->newest() : check.row;
+    if (!row || row->lsn < live_range(check.topic).begin) return {};
+    return {row};
+}
+
+/// Returns the topic of `check` as the caller may know it. The records without a topic count as one that exists.
+std::optional<TopicService::TopicEnd> KeyChecker::find_topic(const Permissions& permissions, const KeyCheck& check) {
+    if (check.topic == kNoTopic) {
+        const bool is_denied = !has_permission(permissions, Permission::append);
+        return TopicService::TopicEnd{Position{is_denied ? 0u : 1u}, {}, is_denied};
+    }
+
+    // A key condition reveals whether a key exists.
+    return topics_.find_end(check.topic, permissions, check.is_id() ? Permission::append : Permission::read);
+}
+
+/// Returns a range that has the applied live records of `topic`, and that starts after all its dead records.
+state::LsnRange KeyChecker::live_range(TopicId topic) const {
+    if (topic == kNoTopic) return {state_.trim_point(), state_.point().lsn_next};
+    const std::optional<state::NamedTopic> found = state_.topics().describe(topic);
+    return found ? state::live_range_of(found->details, state_.trim_point()) : state::LsnRange{};
+}
+
+/// Returns true if `topic` is or was compacted.
+bool KeyChecker::is_compacted(TopicId topic) const {
+    const std::optional<state::NamedTopic> found = state_.topics().describe(topic);
+    return found && found->details.has_gaps != 0;
+}
+
+/// Returns the entry with the record `lsn`, or std::nullopt if the buffer does not have it.
+std::optional<Slice> KeyChecker::find_buffered(Lsn lsn) const {
+    const std::optional<Index> index = replica_.buffer().index_of(lsn);
+    if (!index) return std::nullopt;
+    std::vector<Slice> entry;
+    replica_.buffer().slices(*index, *index, entry);
+    return entry.front();
+}
+
+/// Any entry could change the outcome of a check, so the response waits for the entire log (H12).
+AppendRefusal KeyChecker::refusal(AppendCode code, const KeyCheck& check, uint64_t value) const {
+    return {code, value, check.part, replica_.buffer().last()};
+}
+
+}  // namespace raftd::daemon

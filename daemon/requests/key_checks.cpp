@@ -1,0 +1,74 @@
+#include "daemon/requests/key_checks.h"
+
+#include <algorithm>
+
+#include "base/append_id.h"
+#include "base/check.h"
+#include "base/compacted_batch.h"
+#include "proto/frame.h"
+#include "proto/key_conditions.h"
+
+namespace raftd::daemon {
+namespace {
+
+using proto::AppendCode;
+using snapshot::KeyKind;
+
+std::optional<AppendRefusal> add_id(std::span<const Draft> drafts, const KeyIndex& index, KeyChecks& out) {
+    const auto first = std::ranges::find_if(drafts, &Draft::has_records);
+    const auto part = static_cast<uint32_t>(first - drafts.begin() + 1);
+    const std::optional<RecordMetadata> metadata =
+        find_metadata(first->header, first->body, Lsn{first->header.lsn_first});
+    const std::optional<StoredId> id = metadata ? find_stored_id(*metadata) : std::nullopt;
+    if (!id) return AppendRefusal{AppendCode::bad_batch, 0, part};
+
+    const TopicId topic = first->header.topic;
+    out.checks.push_back({KeyKind::append_id, topic, index.hash(KeyKind::append_id, topic, id->id), part});
+    out.content = id->content;
+    out.has_one_batch = std::ranges::count_if(drafts, &Draft::has_records) == 1;
+    return std::nullopt;
+}
+
+std::optional<AppendRefusal> add_conditions(ByteView encoded, std::span<const Draft> drafts, const KeyIndex& index,
+                                            KeyChecks& out) {
+    if (encoded.size() > proto::kKeyConditionsBytesMax) return AppendRefusal{AppendCode::too_large};
+    const std::optional<std::vector<proto::KeyCondition>> conditions = proto::decode_key_conditions(encoded);
+    if (!conditions) return AppendRefusal{AppendCode::bad_batch};
+
+    // The conditions on positions and on keys share one limit.
+    const auto has_condition = [](const Draft& draft) { return draft.header.position != Position{}; };
+    auto count = static_cast<size_t>(std::ranges::count_if(drafts, has_condition));
+    auto part = static_cast<uint32_t>(drafts.size());
+    for (const auto& [topic, version, key] : *conditions) {
+        ++count;
+        ++part;
+        if (count > kAtomicConditionsMax) return AppendRefusal{AppendCode::too_large, 0, part};
+        if (topic == kNoTopic) return AppendRefusal{AppendCode::bad_batch, 0, part};
+        out.checks.push_back({KeyKind::key, topic, index.hash(KeyKind::key, topic, key), part, version});
+    }
+    return std::nullopt;
+}
+
+}  // namespace
+
+KeyChecks parse_key_checks(ByteView fixed, std::span<const Draft> drafts, const KeyIndex& index) {
+    proto::AppendRequest append;
+    CHECK(proto::read_fixed(fixed, append));
+
+    KeyChecks parsed;
+    if ((append.flags & proto::kAppendId) != 0) parsed.malformed = add_id(drafts, index, parsed);
+    if (!parsed.malformed && (append.flags & proto::kAppendKeyConditions) != 0)
+        parsed.malformed = add_conditions(fixed.subspan(sizeof append), drafts, index, parsed);
+    if (parsed.malformed) parsed.checks.clear();
+    return parsed;
+}
+
+std::optional<RecordMetadata> find_metadata(const EntryHeader& header, ByteView body, Lsn lsn) {
+    if (header.kind != EntryKind::batch) return std::nullopt;
+    for (BatchReader reader(header, body); const std::optional<BatchRecord> record = reader.next();)
+        if (Lsn{header.lsn_first + record->offset} == lsn)
+            return RecordMetadata::decode(record->metadata).value_or(RecordMetadata{});
+    return std::nullopt;
+}
+
+}  // namespace raftd::daemon
