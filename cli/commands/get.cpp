@@ -115,8 +115,8 @@ Result<Report> run_get(const Context& context, const GetOptions& options) {
     Tail tail = connection.client.tail(from, tail_options);
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
-        const bool is_value_read = scope.record_key() && from.count();
-        if (is_value_read && record && *record && (*record)->is_tombstone) return no_value_error(scope, (*record)->lsn);
+        const bool is_tombstone = record && *record && (*record)->is_tombstone;
+        if (is_tombstone && scope.record_key() && from.count()) return no_value_error(scope, (*record)->lsn);
         if (record && *record) return report_record(context, options, tail, **record);
         if (is_interrupted()) return interrupted_error();
     }
@@ -145,6 +145,7 @@ void add_get(Command& raftctl) {
         .add_string("--key KEY", options.key,
                     "read by LSN among the records with this key; end is the key's value, whose LSN -o json shows")
         .needs(topic);
+
     add_data_flag(command, options.data);
     options.columns.add_flags(command);
     command.add_flag("--stale", options.stale, "read the member's local copy without contacting the leader");

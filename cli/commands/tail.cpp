@@ -717,20 +717,8 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
     return TailCommand(context, options, connection, range).run();
 }
 
-}  // namespace
-
-void add_tail(Command& raftctl) {
-    Command& command = raftctl.add_subcommand({.name = "tail",
-                                               .group = "everyday",
-                                               .summary = "show the last records, or follow the log",
-                                               .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
-    TailFlags& options = command.set_handler(run_tail);
-
-    command.add_string("-n,--lines N", options.lines,
-                       "number of records to show, or `all` for --from first; default 10. With --stale or --member and "
-                       "no --topic, gaps count too");
-    command.add_flag("-f,--follow", options.follow,
-                     "print new records as they arrive; waits for a --topic that does not exist yet");
+/// Declares the flags that select the records. Returns --topic and --key.
+std::pair<Flag, Flag> add_scope_flags(Command& command, TailFlags& options) {
     Flag topic =
         add_topic_flag(command, options.topic,
                        "read only this topic; --from, --to and --cursor then use its positions instead of LSNs. "
@@ -745,6 +733,24 @@ void add_tail(Command& raftctl) {
                    .add_string("--key KEY", options.key,
                                "read only the records with this key, by LSN as for a pattern; -n counts those records")
                    .needs(topic);
+    return {topic, key};
+}
+
+}  // namespace
+
+void add_tail(Command& raftctl) {
+    Command& command = raftctl.add_subcommand({.name = "tail",
+                                               .group = "everyday",
+                                               .summary = "show the last records, or follow the log",
+                                               .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
+    TailFlags& options = command.set_handler(run_tail);
+
+    command.add_string("-n,--lines N", options.lines,
+                       "number of records to show, or `all` for --from first; default 10. With --stale or --member and "
+                       "no --topic, gaps count too");
+    command.add_flag("-f,--follow", options.follow,
+                     "print new records as they arrive; waits for a --topic that does not exist yet");
+    auto [topic, key] = add_scope_flags(command, options);
     command.add_string("--from LOCATION", options.from, "where to start: an LSN, first, end, @TIME or -2h");
     command.add_string("--to LOCATION", options.to, "where to stop, inclusive: an LSN, end, @TIME or -2h");
     command.add_number("--count N", options.count, "stop after this many records");

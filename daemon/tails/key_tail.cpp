@@ -35,7 +35,9 @@ std::vector<BatchRecord> select_key(BatchReader& reader, std::string_view key, u
 KeyTail::KeyTail(TailContext& shared, const TailRequest& request, Pattern pattern, const proto::PatternTailOpen& open,
                  KeySelection selection)
     : PatternTail(shared, request, std::move(pattern), open.accepted_loss, open.as_of),
-      selection_(std::move(selection)) {}
+      selection_(std::move(selection)) {
+    sees_dead_records_ = false;
+}
 
 /// The member looks up the name for the client, so it must not be behind an earlier topic with that name either. Only a
 /// read that accepts stale records may begin with such a topic.

@@ -67,7 +67,6 @@ private:
 
     bool has_lost_topic();
     bool check_deletions() override;
-    bool sees_dead_records() const override { return false; }
 
     void start_countdown(Lsn stop);
     void finish(uint64_t& budget) override;

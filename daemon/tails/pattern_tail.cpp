@@ -77,7 +77,9 @@ bool PatternTail::serve(uint64_t& budget) {
 void PatternTail::finish(uint64_t&) { end_at(TailCode::end, last_lsn()); }
 
 void PatternTail::read_next(uint64_t& budget) {
-    if (next_ > found_.upto || should_end_scan())
+    // A search may also replace the rest of a scan.
+    const bool is_in_scan = is_scanning_ && !found_.ranges.empty() && next_ <= found_.ranges.back().last;
+    if (next_ > found_.upto || (is_in_scan && should_search()))
         find_ranges(budget);
     else
         read_ranges(budget);
@@ -159,7 +161,7 @@ bool PatternTail::check_losses(uint64_t& budget) {
     // on, add_batch() sees every dead record.
     if (shared_.is_lagging_at(next_lsn_)) {
         end(TailCode::lagging);
-    } else if (next_lsn_ < shared_.gapless_lsn() || !sees_dead_records()) {
+    } else if (next_lsn_ < shared_.gapless_lsn() || !sees_dead_records_) {
         update_extent(budget);
         if (has_unaccepted_loss()) end_at(TailCode::trimmed, extent_.loss_end);
     }
@@ -222,11 +224,6 @@ bool PatternTail::should_search() const {
     // A search has to visit the topics, which a tail that follows the log must not do for each append.
     if (shared_.reader.is_in_memory(next_) && state_.applied() - next_ < state_.topics().size()) return false;
     return examined_bytes_ > matched_bytes_ * kScanRatioMax;
-}
-
-/// Returns true if a search should replace the rest of the current scan.
-bool PatternTail::should_end_scan() const {
-    return is_scanning_ && !found_.ranges.empty() && next_ <= found_.ranges.back().last && should_search();
 }
 
 void PatternTail::find_ranges(uint64_t& budget) {

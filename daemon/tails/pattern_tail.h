@@ -39,8 +39,6 @@ protected:
 
     /// Returns true unless a deletion has overtaken the tail, in which case the tail ends.
     virtual bool check_deletions();
-    /// Returns true if the tail reads every batch of its topics, and thus notices a dead record by itself.
-    virtual bool sees_dead_records() const { return true; }
     /// Handles a tail that has reached `stop_`.
     virtual void finish(uint64_t& budget);
     /// Searches or reads the applied entries from `next_` on.
@@ -73,6 +71,7 @@ protected:
     const uint64_t from_value_;      // An LSN, a time or a number of records, depending on from_.
     const Lsn to_;                   // This is the last requested record, or 0 for no limit.
     TopicId only_topic_ = kNoTopic;  // If this is set, the tail reads no other topic that matches.
+    bool sees_dead_records_ = true;  // The tail reads every batch of its topics, and thus notices a loss by itself.
 
     Lsn next_lsn_{};            // All earlier records have been handled.
     Lsn stop_{UINT64_MAX};      // No record at or after this LSN is sent.
@@ -94,7 +93,6 @@ private:
     void advance_past_files();
 
     bool should_search() const;
-    bool should_end_scan() const;
     void find_ranges(uint64_t& budget);
     void list_topics(uint64_t& budget);
     void search(std::function<void()> on_done);

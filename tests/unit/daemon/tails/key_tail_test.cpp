@@ -53,9 +53,10 @@ struct KeyTails : KeptTails, testing::WithParamInterface<Source> {
     }
     Positions lsns_of(const std::set<TopicId>& topics, const std::string& key, uint64_t from, uint64_t to) const {
         Positions lsns;
-        for (const Written& each : written)
-            if (topics.contains(each.topic) && each.key == key && each.lsn >= from && each.lsn <= to)
-                lsns.push_back(each.lsn);
+        for (const Written& each : written) {
+            const bool is_in_range = each.lsn >= from && each.lsn <= to;
+            if (topics.contains(each.topic) && each.key == key && is_in_range) lsns.push_back(each.lsn);
+        }
         return lsns;
     }
 
