@@ -17,7 +17,7 @@ constexpr uint64_t kBudgetPerKeySearch = 4096;  // in bytes
 /// The windows in a gap start small, because a key is often recent, and grow by a factor.
 constexpr uint64_t kFirstWindowLsns = 256, kWindowGrowth = 4;
 /// Limits the LSNs that a tail remembers of one window.
-constexpr uint64_t kWindowRecordsMax = 64u << 10;
+constexpr uint64_t kWindowRecordsMax = 8192;
 
 /// Returns the records of a batch that have `key`, without those in the first `skipped` positions.
 std::vector<BatchRecord> select_key(BatchReader& reader, std::string_view key, uint32_t skipped) {
