@@ -292,4 +292,13 @@ AppendRefusal KeyChecker::refusal(AppendCode code, const KeyCheck& check, uint64
     return {code, value, check.part, replica_.buffer().last()};
 }
 
+bool KeyChecker::check_invariants() const {
+    CHECK_LE(reads_, kReadsMax);
+    const auto can_start = [this](const ClientId&, const Lookup& next) {
+        return !next.append.expired() && is_ready(next);
+    };
+    CHECK_IMPLIES(reads_ < kReadsMax, !waiting_.any_of(can_start));
+    return true;
+}
+
 }  // namespace raftd::daemon

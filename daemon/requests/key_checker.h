@@ -16,6 +16,8 @@
 namespace raftd::daemon {
 
 /// Runs the lookups of appends, for which the clients take turns, and decides their checks.
+///
+/// Invariant, which check_invariants() verifies after each turn: a lookup waits only for its barrier or for a read.
 class KeyChecker final : public Component {
 public:
     /// Limits the searches and reads of files in flight, which share a thread with the reads for replication.
@@ -41,6 +43,7 @@ public:
     void end_turn() override;
     Instant deadline() const override { return has_progress_ ? context_.now : kNever; }
     void on_client_closed(const ClientConn& conn) override;
+    bool check_invariants() const override;
 
 private:
     /// Refers to one check. It does not keep the append alive, because a job can outlive this object.
