@@ -79,8 +79,8 @@ private:
     const state::State& state_;
     const KeyIndex& index_;
     Slots slots_;
-    std::deque<UnappliedRow>
-        unapplied_;  // in log order; has every row of the scanned, unapplied entries after barrier_
+    /// In log order. Has every row of the scanned, unapplied entries after `barrier_`.
+    std::deque<UnappliedRow> unapplied_;
     size_t watch_count_ = 0;
     Term term_{};
     Index scanned_{}, barrier_{};
