@@ -22,20 +22,20 @@ client::SessionOptions without_byte_limit(client::SessionOptions options) {
     return options;
 }
 
-using Subject = std::pair<TopicId, uint64_t>;  // see AppendQueue::conditions_
+using ConditionSubject = std::pair<TopicId, uint64_t>;  // see AppendQueue::conditions_
 
 /// Keys with the same hash only take turns. The hash is never 0, which stands for the position.
-Subject subject_of_key(TopicId topic, const client::KeyVersion& condition) {
+ConditionSubject subject_of_key(TopicId topic, const client::KeyVersion& condition) {
     return {topic, checksum(as_bytes(condition.key)) | 1};
 }
 
 /// Returns the subject of the first condition of `batch`, or std::nullopt if it has no condition.
-std::optional<Subject> find_subject(const client::EncodedBatch& batch) {
+std::optional<ConditionSubject> find_subject(const client::EncodedBatch& batch) {
     for (const client::AtomicTopic& topic : batch.topics) {
-        if (topic.expected_position != Position{}) return Subject{topic.id, 0};
+        if (topic.expected_position != Position{}) return ConditionSubject{topic.id, 0};
         if (!topic.key_conditions.empty()) return subject_of_key(topic.id, topic.key_conditions.front());
     }
-    if (batch.is_conditional()) return Subject{batch.condition_scope().id(), 0};
+    if (batch.is_conditional()) return ConditionSubject{batch.condition_scope().id(), 0};
     if (batch.key_conditions.empty()) return std::nullopt;
     return subject_of_key(batch.topic_id, batch.key_conditions.front());
 }
@@ -213,7 +213,7 @@ void AppendQueue::send_conditional() {
     if (conditional_.retired) return;
     for (auto next = conditional_.queue.begin(); next != conditional_.queue.end();) {
         const auto queued = next++;
-        const Subject subject = *find_subject(queued->batch);
+        const ConditionSubject subject = *find_subject(queued->batch);
         const ConditionInFlight in_flight{queued->ticket, last_ticket_, is_independent(queued->batch)};
         if (conditions_.contains(subject)) continue;
         if (!send(conditional_, queued, std::min(kConditionalBytesMax, window_bytes_))) return;
