@@ -32,10 +32,12 @@ def topic_query(topic):
     if topic is None:
         return {}
     if isinstance(topic, Pattern):
-        query = {"topic": topic.name, "accepted_loss": topic.accepted_loss, "as_of": topic.as_of}
-        if topic.key is not None:
-            query["record_key"] = topic.key
-        return query | {"topic_id": topic.topic_id} if topic.topic_id else query
+        numbers = {"accepted_loss": topic.accepted_loss, "as_of": topic.as_of}
+        if topic.key is None:
+            return {"topic": topic.name, **numbers}
+        # The request for one record has no parameters for losses, so a number is passed only once it is known.
+        known = {name: number for name, number in (numbers | {"topic_id": topic.topic_id}).items() if number}
+        return {"topic": topic.name, "record_key": topic.key, **known}
     if isinstance(topic, Topic):
         return {"topic": topic.name + ("@0" if topic.is_partition else ""), "topic_id": topic.id}
     if not isinstance(topic, str):
