@@ -57,12 +57,12 @@ target_link_libraries(raftd_gateway PRIVATE Boost::context)
 raftd_add_program(raftgate LINK raftd_gateway raftd_asio raftd_argument_parser)
 
 # The dashboard's Content-Security-Policy allows only the inline script and style, identified by their hashes.
-raftd_read_page(page.html html)
+raftd_link_page(dashboard html)
 raftd_char_array("${html}" chars)
 raftd_csp_hash("${html}" script script_hash)
 raftd_csp_hash("${html}" style style_hash)
 file(CONFIGURE OUTPUT ${RAFTD_GENERATED_DIR}/gateway/page_html.h @ONLY CONTENT [[
-// Generated from gateway/page.html. Do not edit.
+// Generated from gateway/dashboard/. Do not edit.
 #pragma once
 namespace raftd::gateway {
 inline constexpr char kPageScript[] = "@script_hash@", kPageStyle[] = "@style_hash@";

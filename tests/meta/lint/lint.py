@@ -28,7 +28,7 @@ import queues  # noqa: F401 (registers its rule)
 import sizes  # noqa: F401 (registers its rules)
 import statements  # noqa: F401 (registers its rules)
 import words  # noqa: F401 (registers its rule)
-from syntax import PAGES, only_script
+from syntax import PAGES, is_script, only_script
 from tree import RULES, Tree, rule, word_rule
 
 # The layers that each layer may include, named as in #include lines. Tests may include everything.
@@ -293,7 +293,7 @@ def message_text(tree):
     phrase = r'"(?!model name")[^"\n]*[a-z] [a-z][^"\n]*"'  # "model name" is a key in /proc/cpuinfo
     pattern = re.compile(rf"{message}(?:\.|->)(?:{search}|substr|replace|slice|match)\("
                          rf'|(?:\.|->){search}\({phrase}|[!=]= {phrase}|" in str\(')
-    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.html", "scripts/*"):
+    for path, text in tree.matching("*.h", "*.cpp", "*.py", *PAGES, "scripts/*"):
         is_allowed = False
         for number, line in enumerate([] if path.startswith("tests/") else text.splitlines(), 1):
             is_allowed = "lint: allow message-text" in line or (is_allowed and line.strip() != "")
@@ -357,7 +357,7 @@ def helpers(tree):
 def columns(tree):
     for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.cmake", "*CMakeLists.txt", "scripts/*", "*.proto",
                                     "*.md", *PAGES):
-        if path in PAGES:
+        if is_script(path):
             text = only_script(text)
         for number, line in enumerate(text.splitlines(), 1):
             if len(line) > COLUMNS_MAX:
@@ -497,7 +497,7 @@ def self_test():
                              'void f() { if (a ? b : c) g(d ? "?" : e, (h ? 1 : 2) + (i ? 3 : 4)); }\n'
                              'A g() { if (const B* p = h([a = 1](int b = 2) { c = b; })) return {.a = 1}; }\n')
             page = pathlib.Path(root) / PAGES[0]
-            page.parent.mkdir()
+            page.parent.mkdir(parents=True)
             page.write_text("<script>\nif (/a=b?/.test(`c = ${d?.e ?? 1}`)) f = g === 1 ? '?' : 2;\n</script>\n")
             found = [description for _, _, description in function(Tree(root))]
             if found:

@@ -8,7 +8,7 @@ import functools
 import re
 
 from statements import CLASS_HEAD, is_function, members
-from syntax import PAGES, script_of, texts
+from syntax import PAGES, is_script, script_of, texts
 from tree import rule
 
 FILE_LINES_MAX = 800
@@ -158,7 +158,7 @@ def paragraphs(tree):
 def class_size(tree):
     """Counts the functions that a class declares, in whichever files they are defined."""
     for path, text in texts(tree):
-        for head in [] if path.startswith("tests/") or path in PAGES else CLASS_HEAD.finditer(text):
+        for head in [] if path.startswith("tests/") or is_script(path) else CLASS_HEAD.finditer(text):
             declared = members(text, head.end())
             count = sum(1 for member in declared if is_function(member) and not member.endswith(("delete", "default")))
             number = text.count("\n", 0, head.start()) + 1

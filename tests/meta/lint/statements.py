@@ -4,7 +4,7 @@ import functools
 import re
 import types
 
-from syntax import ASSIGNMENTS, LOGICAL, PAGES, Source, split, texts
+from syntax import ASSIGNMENTS, LOGICAL, PAGES, Source, is_script, split, texts
 from tree import rule
 
 CONDITION_PARTS_MAX = 3
@@ -311,7 +311,7 @@ def large_class(path, extra=""):
       large_class("snapshot/a.h", "    struct B { bool check_invariants() const override; };\n"))
 def invariants(tree):
     for path, text in texts(tree):
-        if not path.startswith(STATEFUL_DIRECTORIES) or path in PAGES:
+        if not path.startswith(STATEFUL_DIRECTORIES) or is_script(path):
             continue
         for head in CLASS_HEAD.finditer(text):
             name = head[1]

@@ -6,7 +6,7 @@ The parser relies on formatted code. For example, `a && b` has a space before th
 import functools
 import re
 
-PAGES = ("gateway/page.html", "view/timeline/page.html")
+PAGES = ("view/timeline/page.html", "gateway/dashboard/*.js")
 ASSIGNMENTS = {"=", "+=", "-=", "*=", "/=", "%=", "|=", "&=", "^=", "<<=", ">>=", ">>>=", "&&=", "||=", "??="}
 LOGICAL = {"&&", "||"}
 
@@ -21,6 +21,10 @@ BEFORE_REGEX = re.compile(r"(?:[(,=:[!&|?{;>]|\breturn)\s*$")
 TEMPLATE_TEXT = re.compile(r"[`}](?:\\.|\$(?!\{)|[^`\\$])*(`|\$\{)", re.S)
 CONTROL_HEAD = re.compile(r"\b(if|while|for|switch)(?: constexpr| await)? $")
 NEXT_STATEMENT = re.compile(r"\s+[\w(+*$[{-]")
+
+
+def is_script(path):
+    return path.endswith((".html", ".js"))
 
 
 def spaces(text):
@@ -58,7 +62,9 @@ def blank_script(script):
 
 
 def only_script(page):
-    """Returns an HTML page with the lines outside its scripts emptied."""
+    """Returns an HTML page with the lines outside its scripts emptied. Returns a module unchanged."""
+    if "<script>" not in page:
+        return page
     parts = SCRIPT.split(page)
     return "".join(part if index % 2 else "\n" * part.count("\n") for index, part in enumerate(parts))
 
@@ -87,7 +93,7 @@ class Source:
     def __init__(self, path, text):
         self.path = path
         self.text = text
-        self.is_script = path in PAGES
+        self.is_script = is_script(path)
         self.root = Node("{", -1, len(text) + 1, [])
         self._parse()
 
