@@ -173,7 +173,7 @@ Result<std::vector<PackedKeyRow>> KeyRunWriter::pop_from_sources(io::Files& file
 Result<void> KeyRunWriter::append(io::Files& files, const std::string& bytes) {
     if (file_bytes_ == 0) {
         int err = files.create_dir(dir_).error;
-        if (err == 0) err = files.sync_dir(dir_.substr(0, dir_.rfind('/'))).error;
+        if (err == 0) err = files.sync_dir(dir_.substr(0, std::max<size_t>(dir_.rfind('/'), 1))).error;
         if (err != 0 && err != EEXIST) return file_error("cannot create", dir_, err);
     }
 
