@@ -263,7 +263,7 @@ TEST_F(KeyChecksTest, LookupWaitsForEarlierCommandsOnly) {
     EXPECT_TRUE(is_waiting(outdated));
     ASSERT_EQ(last(), command + 1);
 
-    for (const uint64_t id : {2, 3}) harness.peer(id).acks_upto = command;
+    for (const uint64_t id : {2, 3}) harness.peer(id).match = command;
     EXPECT_TRUE(harness.run_until([&] { return last() == command + 2; }));
     hold_acks(false);
     EXPECT_EQ(response_to(outdated).code, AppendCode::key_changed);
