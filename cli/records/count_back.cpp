@@ -4,10 +4,9 @@
 #include <deque>
 
 #include "cli/cluster/connect.h"
-#include "cli/cluster/retention_rules.h"
 #include "cli/framework/command.h"
 #include "client/admin.h"
-#include "client/lookups.h"
+#include "client/operations.h"
 
 namespace raftd::cli {
 namespace {
@@ -27,15 +26,17 @@ Result<std::optional<Position>> find_end_after_gaps(Client& client, const TailOp
         return std::optional(std::min(to, topic->next_position - 1));
     }
 
-    const Result<RetentionInfo> log = read_retention_without_rules(client);
-    if (!log && is_outage(log.error())) return log.error();
-    if (!log) return std::optional<Position>();
-    const Position last = std::min(to, as_position(log->next_lsn) - 1);
-    if (omits_deleted(options)) return std::optional(last);
+    const Result<client::LogState> queried = client::query_log(client::leader_of(client));
+    if (!queried && is_outage(queried.error())) return queried.error();
+    if (!queried) return std::optional<Position>();
+    const pb::RetentionInfo& log = **queried;
+    const Position last = std::min(to, Position{log.last_lsn()});
+    const bool may_have_deleted = log.erase_index() != 0;
+    if (omits_deleted(options) && may_have_deleted) return std::optional(last);
 
     // Any other read meets gaps only between the first LSN and `gapless_lsn`.
-    const Position gapless = as_position(log->gapless_lsn);
-    const bool is_gapless = log->gapless_lsn <= log->first_lsn || (last >= gapless && last - gapless + 1 >= count);
+    const Position gapless{log.gapless_lsn()};
+    const bool is_gapless = log.gapless_lsn() <= log.first_lsn() || (last >= gapless && last - gapless + 1 >= count);
     return is_gapless ? std::nullopt : std::optional(last);
 }
 
@@ -73,24 +74,16 @@ Result<std::optional<Location>> count_back_over_gaps(Client& client, const TailO
     TailOptions search = options;
     search.follow = false;
     search.allow_gaps = true;  // the read itself reports them
-    const auto find_start = [&](uint64_t span) { return last - std::min(span - 1, last - first); };
-    const auto open_tail = [&](Position start, Position stop) {
-        const Location from = client::in_scope(start, scope);
-        search.to = client::in_scope(stop, scope);
-        return omits_deleted(options) ? client.tail(from, search) : client::open_consumer_tail(client, from, search);
-    };
-
-    // In the entire log, one record shows whether a gap can follow. A longer tail would fetch its whole window in vain.
-    if (scope.is_log()) {
-        TRY(probed, collect_last(open_tail(find_start(count), find_start(count)), scope, 1, true));
-        if (!probed) return std::optional<Location>();
-    }
+    search.to = client::in_scope(last, scope);
 
     // Read a span that ends at `last`, and keep the positions of its last `count` records. If there are too few, read a
     // span that is four times as long, until it reaches the first record.
     for (uint64_t span = count;; span *= 4) {
-        const Position start = find_start(span);
-        TRY(found, collect_last(open_tail(start, last), scope, count, false));
+        const Position start = last - std::min(span - 1, last - first);
+        const Location from = client::in_scope(start, scope);
+        Tail tail =
+            omits_deleted(options) ? client.tail(from, search) : client::open_consumer_tail(client, from, search);
+        TRY(found, collect_last(std::move(tail), scope, count, scope.is_log() && span == count));
 
         if (!found) return std::optional<Location>();
         if (found->size() == count) return std::optional<Location>(found->front());
