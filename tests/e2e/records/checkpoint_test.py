@@ -192,7 +192,7 @@ class LargeCheckpoint(unittest.TestCase):
         data = os.urandom(4_000_000).hex()
 
         def put_over_http():
-            url = f"{cluster.url}/v1/checkpoints/2?name=app"
+            url = f"{cluster.url()}/v1/checkpoints/2?name=app"
             urllib.request.urlopen(urllib.request.Request(url, data.encode(), method="PUT"), timeout=TIMEOUT).close()
 
         def commit_index():
