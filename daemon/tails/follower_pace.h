@@ -21,8 +21,8 @@ public:
     /// Each further connection lengthens the interval between a follower's frames by this much.
     static constexpr Duration kIntervalPerConn = microseconds(300);
     static constexpr Duration kIntervalMax = milliseconds(100);
-    /// A follower that has been idle gets this many frames before the interval applies.
-    static constexpr int64_t kBurstFrames = 4;
+    /// A follower saves up to this much idle time, so at least four appends after a pause are not delayed.
+    static constexpr Duration kSavedTimeMax = kIntervalMax * 3;
 
     /// Notes that a follower on `conn` has caught up with a frame of records. `paced_until` is the previous result for
     /// that follower. Returns the time before which the follower should get no other frame, which may be in the past.
@@ -37,7 +37,7 @@ public:
         const size_t count = std::max(conns_.size(), previous_count_);
         if (count <= kUnpacedMax) return paced_until;
         const Duration interval = std::min(kIntervalPerConn * static_cast<int64_t>(count - kUnpacedMax), kIntervalMax);
-        return std::max(paced_until, now - interval * (kBurstFrames - 1)) + interval;
+        return std::max(paced_until, now - kSavedTimeMax) + interval;
     }
 
 private:
