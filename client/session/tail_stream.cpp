@@ -99,12 +99,11 @@ TailStream::TailStream(io::Network& network, ConnectionPool& pool, TopicResolver
       log_clock_(log_clock),
       options_(options),
       tail_options_(std::move(tail)),
-      last_stream_(last_stream),
-      topic_{.id = scope().id(), .is_confirmed = scope().id() != kNoTopic} {
-    if (const auto valid = scope().is_pattern() ? check_pattern_start(tail_options_) : Result<void>(); !valid) {
-        topic_ = {};
+      last_stream_(last_stream) {
+    // The ID in the scope of a key only goes to the member, because such a tail counts in LSNs.
+    if (scope().is_topic()) topic_ = {.id = scope().id(), .is_confirmed = scope().id() != kNoTopic};
+    if (const auto valid = scope().is_pattern() ? check_pattern_start(tail_options_) : Result<void>(); !valid)
         finish(valid.error());
-    }
 
     if (topic_.id == kNoTopic && scope().is_topic()) {
         topic_.id = topics_.find_cached(scope().as_partition());  // the member refuses a bare name
