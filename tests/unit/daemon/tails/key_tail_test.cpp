@@ -142,15 +142,18 @@ TEST_P(KeyTails, HistoryMayBeLongerThanOneSearch) {
     EXPECT_EQ(read_key("audit/a", "k", {Start::last_n, 1400}), complete(expected));
 }
 
-TEST_P(KeyTails, ScatteredRecordsTakeOneReadAndOneFrame) {
+TEST_P(KeyTails, ScatteredRecordsTakeNoMoreReadsAndFramesThanTheirOwnTopic) {
     if (GetParam() == Source::scans) return;
-    for (int i = 0; i < 20; ++i) put(a, {"other", "k"}), add(a, 1, 20'000);
+    for (int i = 0; i < 20; ++i) put(a, {"other", "k"}), add(b), add(a, 1, 20'000);
     evict();
     for (const uint64_t count : {1, 20}) {
-        const uint64_t reads_before = dump_value("log_reads");
+        const uint64_t before = dump_value("log_reads");
+        EXPECT_EQ(read(b, {Start::last_n, count}), through(21 - count, 20));
+        const uint64_t of_topic = dump_value("log_reads") - before;
+
         EXPECT_EQ(read_key("audit/a", "k", {Start::last_n, count}).positions.size(), count);
-        EXPECT_EQ(dump_value("log_reads") - reads_before, 1u);
-        EXPECT_EQ(frame_count, 1u);
+        EXPECT_EQ(dump_value("log_reads") - before - of_topic, of_topic);
+        EXPECT_EQ(frame_count, of_topic);
     }
 }
 
