@@ -669,6 +669,11 @@ void Simulation::check_compaction(const std::set<uint32_t>& all) {
     request_erasure(all);
     const auto is_due = [&](Lsn lsn) { return due.contains(lsn); };
     wait_for_each(all, [&](uint32_t i) { return file_checker_->find_record(i, is_due); });
+
+    // K4: the rows of the tombstones that have expired since that erasure stay until the next one.
+    const auto find_row = [&](uint32_t i) { return find_key_row(cluster_->storage(i), model, is_due); };
+    if (std::ranges::any_of(all, [&](uint32_t i) { return !find_row(i).empty(); })) request_erasure(all);
+    wait_for_each(all, find_row);
     oracle_->removed = std::move(due);
 }
 

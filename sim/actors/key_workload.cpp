@@ -99,9 +99,14 @@ public:
         if (window_.size() >= kKeyWindow || client_.session().submit(encode_keyed(append)) == 0) return;
         const auto is_unwritable = [](const auto& record) { return !may_limited_append(record.topic); };
         const auto is_hidden = [](const auto& condition) { return !may_limited_read(condition.topic); };
-        const bool exceeds_grants =
-            std::ranges::any_of(append.records, is_unwritable) || std::ranges::any_of(append.conditions, is_hidden);
-        window_.push_back(&workload_.checker_.on_sent(append, is_limited_ && exceeds_grants));
+
+        // Every writer of the first record's topic may test that topic's IDs.
+        auto access = KeyChecker::Access::full;
+        if (is_limited_ && std::ranges::any_of(append.records, is_unwritable)) access = KeyChecker::Access::lookups;
+        const bool has_hidden_id = !append.id.empty() && is_unwritable(append.records.front());
+        if (is_limited_ && (has_hidden_id || std::ranges::any_of(append.conditions, is_hidden)))
+            access = KeyChecker::Access::none;
+        window_.push_back(&workload_.checker_.on_sent(append, access));
     }
 
     void collect_answers() {
@@ -150,10 +155,12 @@ public:
 
         client::TailRequest options{.from = request.from, .linearizable = request.is_linearizable};
         if (request.to != KeyReadRequest{}.to) options.to = as_position(request.to);
-        if (!request.scope.empty()) options.scope = with_record_key(partition_text(request.scope), request.key);
+        const TopicId id = random.chance(0.3) ? oracle_.topics().find(request.scope) : kNoTopic;
+        if (!request.scope.empty()) options.scope = with_record_key({partition_text(request.scope), id}, request.key);
         if (member != 0) options.member = cluster.member_name(member);
         if (random.chance(0.2)) options.window_bytes = 2048;
         options.allow_gaps = request.scope.empty();
+        options.with_topic_names = request.scope.empty();
 
         // A following read ends at its `to`, which a later record passes.
         options.follow = options.to && random.chance(0.3);

@@ -40,10 +40,10 @@ const KeyedAppend& KeyChecker::add(KeyedAppend append) {
     return appends_.back().append;
 }
 
-KeyChecker::Attempt& KeyChecker::on_sent(const KeyedAppend& append, bool is_forbidden) {
+KeyChecker::Attempt& KeyChecker::on_sent(const KeyedAppend& append, Access access) {
     std::deque<Attempt>& attempts = appends_.at(append.serial - 1).attempts;
     CHECK(attempts.empty() || !append.id.empty());
-    attempts.push_back({append, log_.commit_mark(), is_forbidden});
+    attempts.push_back({append, log_.commit_mark(), access});
     return attempts.back();
 }
 
@@ -72,11 +72,11 @@ void KeyChecker::on_entry(const EntryHeader& header, ByteView body) {
 /// Returns the earliest attempt that can have caused `commit`, which gives the request the most moments.
 const KeyChecker::Attempt& KeyChecker::find_sender(const Tracked& tracked, const Commit& commit) const {
     for (const Attempt& attempt : tracked.attempts)
-        if (!attempt.is_refused && !attempt.is_forbidden && raw(attempt.sent_at.index) < commit.batch.index)
+        if (!attempt.is_refused && attempt.access == Access::full && raw(attempt.sent_at.index) < commit.batch.index)
             return attempt;
 
     const Attempt& first = tracked.attempts.at(0);
-    if (first.is_forbidden)
+    if (first.access != Access::full)
         fail_run("K6: entry {} commits {} without a permission", commit.batch.index, describe_attempt(first));
     fail_run("K5: {} was refused, but is in the log at entry {}", describe_attempt(first), commit.batch.index);
 }
@@ -130,7 +130,8 @@ void KeyChecker::on_answer(Attempt& attempt, const KeyedAnswer& answer) {
     const bool concerns_key = reason == Reason::key_changed || reason == Reason::indexing;
     const bool concerns_id = reason == Reason::id_reused || reason == Reason::topic_compacted;
     const bool reveals_records = answer.outcome == Outcome::committed || concerns_key || concerns_id;
-    if (attempt.is_forbidden && reveals_records)
+    const bool has_written = answer.outcome == Outcome::committed && !answer.is_repeated;
+    if (attempt.access == Access::none ? reveals_records : attempt.access == Access::lookups && has_written)
         fail_run("K6: {} lacks a permission, but its answer depends on the topic: {}", describe_attempt(attempt),
                  answer.outcome == Outcome::committed ? "committed" : answer.error.message);
     if (answer.outcome == Outcome::committed) return check_success(attempt, answer);
@@ -141,7 +142,7 @@ void KeyChecker::on_answer(Attempt& attempt, const KeyedAnswer& answer) {
     for (const Commit& commit : tracked.commits) find_sender(tracked, commit);
 
     check_refusal(attempt, answer);
-    coverage_.hit(CoveragePoint::key_denied, attempt.is_forbidden && answer.error.code == Errc::denied);
+    coverage_.hit(CoveragePoint::key_denied, attempt.access != Access::full && answer.error.code == Errc::denied);
 }
 
 void KeyChecker::check_success(const Attempt& attempt, const KeyedAnswer& answer) {

@@ -63,11 +63,17 @@ struct KeyedAnswer {
 /// Tracks every attempt of every KeyedAppend. Its functions throw Violation if the log or an answer breaks a rule.
 class KeyChecker {
 public:
+    /// What the permissions of a caller allow for one append.
+    enum class Access : uint8_t {
+        full,
+        lookups,  // the caller may learn about the ID and the keys, but may not write all records
+        none,
+    };
     /// One request for an append, including any retries by a library.
     struct Attempt {
         const KeyedAppend& append;
         CommitMark sent_at;
-        bool is_forbidden;  // the caller lacks a permission
+        Access access;
         bool is_refused = false;
     };
 
@@ -80,7 +86,7 @@ public:
     /// Gives `append` its serial number. The result is valid as long as the checker.
     const KeyedAppend& add(KeyedAppend append);
     /// Records that a writer is about to send `append`. The result is valid as long as the checker.
-    Attempt& on_sent(const KeyedAppend& append, bool is_forbidden = false);
+    Attempt& on_sent(const KeyedAppend& append, Access access = Access::full);
     /// Checks the answer to `attempt`. An attempt without an answer may commit at any time.
     void on_answer(Attempt& attempt, const KeyedAnswer& answer);
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "proto/erasure.h"
+#include "sim/monitors/run_checker.h"
 
 namespace raftd::sim {
 namespace {
@@ -63,7 +64,8 @@ void ErasureWaiter::check_done() const {
     for (const auto& [id, info] : cluster_.checker().configs.committed_config().infos) {
         const auto member = static_cast<uint32_t>(raw(id));
         if (cluster_.is_corrupt_or_stale(member) || cluster_.checker().is_divergent(member)) continue;
-        const std::string problem = files_.find_record(member, is_covered, FileChecker::Unreadable::skip);
+        std::string problem = files_.find_record(member, is_covered, FileChecker::Unreadable::skip);
+        if (problem.empty()) problem = find_key_row(cluster_.storage(member), model, is_covered);
         if (!problem.empty())
             fail_run("P14: the erasure {} of entry {} is done, but n{} {}", request_.ShortDebugString(), at, member,
                      problem);

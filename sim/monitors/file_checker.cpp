@@ -287,7 +287,9 @@ void FileChecker::check_erased(uint32_t member) {
 }
 
 std::string FileChecker::find_erasable(uint32_t member, Index at) const {
-    return find_record(member, [&](Lsn lsn) { return model_.is_erasable(lsn, at); });
+    const auto is_due = [&](Lsn lsn) { return model_.is_erasable(lsn, at); };
+    const std::string problem = find_record(member, is_due);
+    return problem.empty() ? find_key_row(cluster_.storage(member), model_, is_due) : problem;
 }
 
 std::string FileChecker::find_record(uint32_t member, const std::function<bool(Lsn)>& is_due,
@@ -303,9 +305,6 @@ std::string FileChecker::find_record(uint32_t member, const std::function<bool(L
                 return fmt::format("has the unreadable file {}: {}", path, content.error().message);
             if (content) std::ranges::copy(oracle_.find_records(as_bytes(*content)), std::back_inserter(lsns));
         }
-        // K4: a row of the key index confirms a guess at the record's key.
-        if (path.starts_with(layout::keys_dir(Cluster::kDataDir)))
-            for (const snapshot::KeyRow& row : RunContent::of(path, bytes).rows) lsns.push_back(row.lsn);
         for (const Lsn lsn : lsns)
             if (is_due(lsn)) return fmt::format("has not erased {} from {}", model_.describe(lsn), path);
     }

@@ -33,6 +33,16 @@ RunContent RunContent::of(const std::string& path, ByteView bytes) {
     return content;
 }
 
+std::string find_key_row(const SimStorage& storage, const RetentionChecker& model,
+                         const std::function<bool(Lsn)>& is_due) {
+    for (const std::string& path : storage.paths()) {
+        if (!path.starts_with(layout::keys_dir(Cluster::kDataDir))) continue;
+        for (const snapshot::KeyRow& row : RunContent::of(path, storage.visible_bytes(path)).rows)
+            if (is_due(row.lsn)) return fmt::format("has a row in {} for {} (K4)", path, model.describe(row.lsn));
+    }
+    return {};
+}
+
 RunChecker::RunChecker(SimContext& context, Cluster& cluster, const KeyHistory& history)
     : SimActor(context), cluster_(cluster), history_(history), model_(history.retention()) {
     kernel_.schedule_in(kRunAuditInterval, actor_, 0, 0);

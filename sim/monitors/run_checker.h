@@ -1,7 +1,7 @@
 // Compares the runs in each member's keys/ with KeyHistory (P17). The labels start the failure messages:
 // - K3: a run has a row for each key and each ID of the records in its range that a member must have, and no other row.
 // - K4: once a member reports a purge as done, no run has a row for a record that the purge covers, even after a power
-//   loss. FileChecker::find_record() extends this to superseded records and to erasures that a client has requested.
+//   loss. ErasureWaiter extends this to the superseded records of an erasure that a client has requested.
 //
 // The checker reads copies of the files, so it does not depend on what a member believes its index to contain.
 #pragma once
@@ -20,6 +20,11 @@ struct RunContent {
     /// Decodes `bytes`, which are the content of the file at `path`.
     static RunContent of(const std::string& path, ByteView bytes);
 };
+
+/// Describes a row in `storage` whose record `is_due` for erasure, because a row confirms a guess at the record's key.
+/// Returns an empty string if there is none.
+std::string find_key_row(const SimStorage& storage, const RetentionChecker& model,
+                         const std::function<bool(Lsn)>& is_due);
 
 /// Audits the runs of all members at short intervals, and throws Violation if one breaks a rule.
 class RunChecker : public SimActor {
