@@ -137,7 +137,8 @@ class CheckedAppends(OneMember):
                     await asyncio.sleep(0)
                 return await asyncio.gather(*tasks, return_exceptions=True)
 
-        self.assertEqual([type(result) for result in asyncio.run(run())], [raftd.Committed, raftd.Refused])
+        plain, conditional = asyncio.run(run())
+        self.assertEqual(conditional.details["key_lsn"], plain.first_lsn)
 
     @long_tier
     def test_python_reports_only_a_reused_id_as_refused_after_a_lost_attempt(self) -> None:
