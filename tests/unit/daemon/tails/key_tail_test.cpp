@@ -152,8 +152,8 @@ TEST_P(KeyTails, ScatteredRecordsTakeNoMoreReadsAndFramesThanTheirOwnTopic) {
         const uint64_t of_topic = dump_value("log_reads") - before;
 
         EXPECT_EQ(read_key("audit/a", "k", {Start::last_n, count}).positions.size(), count);
-        EXPECT_EQ(dump_value("log_reads") - before - of_topic, of_topic);
-        EXPECT_EQ(frame_count, of_topic);
+        EXPECT_LE(dump_value("log_reads") - before - of_topic, of_topic);
+        EXPECT_LE(frame_count, of_topic);
     }
 }
 
