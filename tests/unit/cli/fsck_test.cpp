@@ -3,7 +3,6 @@
 #include <gtest/gtest.h>
 
 #include "cli/fsck/check.h"
-#include "io/asio/files.h"
 #include "sim/world/machine.h"
 #include "snapshot/key_run_writer.h"
 #include "tests/support/archive_log.h"
@@ -261,52 +260,6 @@ TEST(Fsck, RemovesARunOfTheKeyIndexThatIsCorruptOrLacksARow) {
             EXPECT_FALSE(member.storage.exists(member.path(file)));
         }
     }
-}
-
-TEST(Fsck, DISABLED_MeasuresTheKeyIndex) {
-    io::asio::PosixFiles files;
-    const std::string dir = ::testing::TempDir() + "key_runs_measurement";
-    const auto cpu_us = [] { return static_cast<double>(std::clock()); };
-    const snapshot::KeySecret secret{1, 2};
-    std::vector<snapshot::SharedKeyRun> runs;
-    ArchiveLog log;
-    double add_us = 0, write_us = 0;
-    for (uint64_t number = 0, key = 0; number < 16; ++number) {
-        log = ArchiveLog(log.end);
-        for (int batch = 0; batch < 2048; ++batch) {
-            std::vector<std::string> items;
-            std::vector<ByteView> views;
-            for (int i = 0; i < 128; ++i)
-                items.push_back(RecordMetadata{0, false, "account-" + std::to_string(key++)}.encode_if_needed());
-            for (const std::string& item : items) views.push_back(as_bytes(item));
-            const std::string body = std::string(512, '\0') + encode_metadata_block(-1, views);
-            log.add(EntryKind::batch, 128, as_bytes(body), Term{1}, 0, kEntryHasMetadata);
-        }
-        auto rows = std::make_shared<snapshot::KeyRows>(secret, log.before.lsn_next);
-        const double start = cpu_us();
-        for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
-            rows->add(*header, cursor.body());
-        const double added = cpu_us();
-        snapshot::KeyRunWriter writer(dir, {{}, secret, log.before, log.end, {}}, rows);
-        for (runs.emplace_back(); !runs.back();) runs.back() = writer.step(files).value();
-        add_us += added - start;
-        write_us += cpu_us() - added;
-    }
-    double start = cpu_us();
-    const std::vector four(runs.begin(), runs.begin() + 4);
-    snapshot::KeyRunWriter merge(dir, snapshot::describe_merge(four, {}, 1), four);
-    while (!merge.step(files).value()) continue;
-    std::printf("us per row: add %.3f write %.3f merge %.3f\n", add_us / 4194304, write_us / 4194304,
-                (cpu_us() - start) / 1048576);
-    start = cpu_us();
-    snapshot::SharedKeyRun failed;
-    for (int i = 0; i < 5000; ++i) {
-        const auto hash = snapshot::hash_key(secret, snapshot::KeyKind::key, kNoTopic, std::to_string(i));
-        ASSERT_TRUE(snapshot::find_in_runs(files, runs, {hash}, failed).value().empty());
-    }
-    std::printf("us per absent key in 16 runs: %.1f\n", (cpu_us() - start) / 5000);
-    EXPECT_TRUE(snapshot::remove_other_key_files(files, dir, {}));
-    files.remove(dir);
 }
 
 TEST(Fsck, ACorruptSegmentThatTheSnapshotReplacesIsReportedAndRemoved) {
