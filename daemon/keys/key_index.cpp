@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <map>
 
 #include "base/check.h"
 #include "base/layout.h"
@@ -11,6 +12,22 @@ namespace {
 
 /// The cost of hashing and storing a row, in the unit of ApplyResult::work.
 constexpr uint64_t kKeyRowWork = 2;
+/// Keeps a job of several searches short. A step reads two blocks of a run.
+constexpr size_t kJobStepsMax = 128;
+
+/// The runs that one job has opened.
+class OpenRuns {
+public:
+    explicit OpenRuns(io::Files& files) : files_(files) {}
+    /// Requires that `run` outlives this object.
+    snapshot::KeyRunReader& reader(const snapshot::KeyRun& run) {
+        return readers_.try_emplace(run.path, files_, run).first->second;
+    }
+
+private:
+    io::Files& files_;
+    std::map<std::string_view, snapshot::KeyRunReader> readers_;  // by path
+};
 
 state::LsnRange clip_lsns(const LogRange& range, const state::LsnRange& lsns) {
     return {std::max(range.before.lsn_next, lsns.begin), std::min(range.end.lsn_next, lsns.end)};
@@ -33,12 +50,11 @@ struct KeyIndex::Search {
     std::vector<Step> steps{};  // in the order of the search, up to the first gap
     size_t next = 0;
     KeyMatches matches{};
-    std::optional<Error> error{};  // of the step `next`
-
-    void run(io::Files& files) noexcept { advance(&files); }
+    std::optional<Error> error{};            // of the step `next`
+    std::function<void(KeyMatches)> done{};  // not for the worker
 
     /// Takes the remaining steps. Returns false after an error, or if a step needs a file and `files` is null.
-    bool advance(io::Files* files) {
+    bool advance(OpenRuns* files) {
         for (; next < steps.size() && missing() != 0; ++next) {
             Step& step = steps[next];
             if (step.run && files == nullptr) return false;
@@ -58,15 +74,13 @@ struct KeyIndex::Search {
         return true;
     }
 
-    Result<void> search(Step& step, io::Files* files) const {
-        std::optional<snapshot::KeyRunReader> reader;
-        if (step.run) reader.emplace(*files, *step.run);
+    Result<void> search(Step& step, OpenRuns* files) const {
         for (const snapshot::KeyHash& hash : request.hashes) {
             const snapshot::KeyQuery query{hash, step.lsns.begin, step.lsns.end, missing(), request.is_newest_first};
             std::vector<snapshot::KeyRow> rows;
             if (step.rows) rows = step.rows->find(query);
-            if (reader) {
-                TRY(stored, reader->find(query));
+            if (step.run) {
+                TRY(stored, files->reader(*step.run).find(query));
                 rows = std::move(stored);
             }
             step.found.insert(step.found.end(), rows.begin(), rows.end());
@@ -75,6 +89,15 @@ struct KeyIndex::Search {
     }
 
     uint64_t missing() const { return request.rows_max - matches.rows.size(); }
+};
+
+struct KeyIndex::SearchJob {
+    std::vector<Search> searches;
+
+    void run(io::Files& files) noexcept {
+        OpenRuns runs(files);
+        for (Search& search : searches) search.advance(&runs);
+    }
 };
 
 KeyIndex::KeyIndex(Context& context, Applier& applier, const LogReader& reader)
@@ -205,22 +228,37 @@ std::optional<KeyMatches> KeyIndex::find_in_memory(const KeySearch& request) con
 }
 
 void KeyIndex::find(const KeySearch& request, std::function<void(KeyMatches)> done) {
-    auto on_done = [this, then = std::move(done)](std::unique_ptr<Search> search) {
-        if (!search->error) return then(std::move(search->matches));
+    find_all({{request, std::move(done)}});
+}
 
-        // A run that was replaced in the meantime may have been removed. An unreadable run is a gap in the next one.
-        const Search::Step& failed = search->steps[search->next];
-        const int err = search->error->error_number;
-        const bool lacks_resources = err == EMFILE || err == ENFILE || err == ENOMEM;
-        if (!lacks_resources) drop_corrupt(failed.part, search->error->message);
-        if (!ranges_.contains(failed.part)) return find(search->request, then);
+void KeyIndex::find_all(std::vector<Query> queries) {
+    for (auto next = queries.begin(); next != queries.end();) {
+        auto job = std::make_unique<SearchJob>();
+        for (size_t steps = 0; next != queries.end() && steps < kJobStepsMax; ++next) {
+            Search& search = job->searches.emplace_back(plan(next->request));
+            search.done = std::move(next->done);
+            steps += search.steps.size() * search.request.hashes.size();
+        }
+        context_.world.worker.submit(io::WorkQueue::read, std::move(job), [this](std::unique_ptr<SearchJob> done) {
+            for (Search& search : done->searches) finish(search);
+        });
+    }
+}
 
-        // The run is not at fault, so a later search may succeed.
-        search->matches.gap = failed.lsns;
-        search->matches.is_gap_brief = true;
-        then(std::move(search->matches));
-    };
-    context_.world.worker.submit(io::WorkQueue::read, std::make_unique<Search>(plan(request)), std::move(on_done));
+void KeyIndex::finish(Search& search) {
+    if (!search.error) return search.done(std::move(search.matches));
+
+    // A run that was replaced in the meantime may have been removed. An unreadable run is a gap in the next search.
+    const Search::Step& failed = search.steps[search.next];
+    const int err = search.error->error_number;
+    const bool lacks_resources = err == EMFILE || err == ENFILE || err == ENOMEM;
+    if (!lacks_resources) drop_corrupt(failed.part, search.error->message);
+    if (!ranges_.contains(failed.part)) return find(search.request, std::move(search.done));
+
+    // The run is not at fault, so a later search may succeed.
+    search.matches.gap = failed.lsns;
+    search.matches.is_gap_brief = true;
+    search.done(std::move(search.matches));
 }
 
 void KeyIndex::report_wrong_row(Lsn lsn) {

@@ -56,6 +56,13 @@ public:
     /// Runs `request` as one short job on io::WorkQueue::read, and calls `done` in a later turn. The caller should hold
     /// a slot of DiskQueue. A run that cannot be read becomes a gap.
     void find(const KeySearch& request, std::function<void(KeyMatches)> done);
+    /// A request, and the function that receives its result.
+    struct Query {
+        KeySearch request;
+        std::function<void(KeyMatches)> done;
+    };
+    /// Like find() for each of `queries`. They share short jobs, so a run is opened once and results arrive together.
+    void find_all(std::vector<Query> queries);
     /// Discards the rows around `lsn`, because they do not match the records. The builder computes them again.
     void report_wrong_row(Lsn lsn);
     /// Records that this leader has refused an append because of a lasting gap. Until its gaps are filled, the member
@@ -100,6 +107,7 @@ public:
 
 private:
     struct Search;
+    struct SearchJob;
 
     uint64_t add_entry(const EntryHeader& header, ByteView body) override;
     void skip_to_state() override;
@@ -109,6 +117,7 @@ private:
         return {context_.dir.identity.cluster_id, context_.dir.identity.incarnation};
     }
     Search plan(const KeySearch& request) const;
+    void finish(Search& search);
     void note_corruption(std::string_view message);
 
     const state::State& state_;

@@ -65,11 +65,14 @@ void KeyChecker::on_client_closed(const ClientConn& conn) {
 }
 
 void KeyChecker::start_lookups() {
+    // Appends whose searches end in the same turn share one write and one message to each follower.
+    std::vector<KeyIndex::Query> file_queries;
     while (!waiting_.empty() && reads_ < kReadsMax) {
         const std::optional<Lookup> next = waiting_.take_if([this](const Lookup& lookup) { return is_ready(lookup); });
-        if (!next) return;
-        search(*next);
+        if (!next) break;
+        search(*next, file_queries);
     }
+    if (!file_queries.empty()) index_.find_all(std::move(file_queries));
 }
 
 bool KeyChecker::is_ready(const Lookup& lookup) const {
@@ -81,7 +84,8 @@ bool KeyChecker::is_ready(const Lookup& lookup) const {
     return has_applied_term && state_.applied() >= append->checks[lookup.number].watch->barrier();
 }
 
-void KeyChecker::search(const Lookup& lookup) {
+/// Searches in memory, or else adds to `file_queries`.
+void KeyChecker::search(const Lookup& lookup, std::vector<KeyIndex::Query>& file_queries) {
     const std::shared_ptr<KeyChecks> append = lookup.append.lock();
     if (!append) return;
     KeyCheck& check = append->checks[lookup.number];
@@ -104,10 +108,11 @@ void KeyChecker::search(const Lookup& lookup) {
 
     if (const std::optional<KeyMatches> matches = index_.find_in_memory(query)) return on_searched(lookup, *matches);
     ++reads_;
-    index_.find(query, [this, lookup](const KeyMatches& matches) {
+    const auto on_done = [this, lookup](const KeyMatches& matches) {
         --reads_;
         on_searched(lookup, matches);
-    });
+    };
+    file_queries.push_back({query, on_done});
 }
 
 void KeyChecker::on_searched(const Lookup& lookup, const KeyMatches& matches) {

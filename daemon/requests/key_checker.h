@@ -21,7 +21,7 @@ namespace raftd::daemon {
 class KeyChecker final : public Component {
 public:
     /// Limits the searches and reads of files in flight, which share a thread with the reads for replication.
-    static constexpr size_t kReadsMax = 16;
+    static constexpr size_t kReadsMax = 32;
 
     KeyChecker(Context& context, const Replica& replica, const state::State& state, LogReader& reader, KeyIndex& index,
                TopicService& topics);
@@ -60,7 +60,7 @@ private:
 
     void start_lookups();
     bool is_ready(const Lookup& lookup) const;
-    void search(const Lookup& lookup);
+    void search(const Lookup& lookup, std::vector<KeyIndex::Query>& file_queries);
     void on_searched(const Lookup& lookup, const KeyMatches& matches);
     void on_read(const Lookup& lookup, const wal::ReadResult& result, bool is_in_kept_files);
     KeyCheck::Lookup accept_record(KeyCheck& check, ByteView entry);

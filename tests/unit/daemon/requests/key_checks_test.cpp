@@ -193,6 +193,19 @@ TEST_F(KeyChecksTest, LaterAppendsOfTheConnectionWaitAndEndWithTheRun) {
     EXPECT_LT(response_to(streams[0]).lsn_first, response_to(streams[1]).lsn_first);
 }
 
+// With one job for each lookup, each append would also get its own write and its own messages.
+TEST_F(KeyChecksTest, LookupsOfOneTurnShareAJob) {
+    std::vector<AppendDraft> drafts;
+    for (const char* key : {"k", "l", "m"}) drafts.push_back(update(a, key, commit(keyed(a, key))));
+    push_to_files();
+    jobs.hold_after(1);
+    std::vector<uint32_t> streams;
+    for (const AppendDraft& draft : drafts)
+        post_frame(harness.client(), draft.frame(streams.emplace_back(new_stream())));
+    run_turn();
+    for (const uint32_t stream : streams) EXPECT_EQ(response_to(stream).code, AppendCode::committed);
+}
+
 struct SmallQueueKeyChecksTest : KeyChecksTest {
     SmallQueueKeyChecksTest() { harness.options.settings.limits.append_queue_bytes_max = 30'000; }
 };
