@@ -79,7 +79,8 @@ Error missing_record_error(Client& client, const Tail& tail, const Scope& scope,
     if (!cause && scope.is_topic() && from.number())
         return error(Errc::not_found, "compaction has removed the record",
                      fmt::format("raftctl tail{} --from {} --count 1", topic_flag(scope), *from.number()));
-    if (!cause && scope.record_key() && from.count()) return no_value_error(scope, Lsn{});
+    if (!cause && scope.record_key())
+        cause = from.count() ? no_value_error(scope, Lsn{}) : error(Errc::not_found, "the key has no such record");
     if (!cause) return error(Errc::not_found, "there is no such record");
 
     Error failure = *cause;
@@ -116,7 +117,9 @@ Result<Report> run_get(const Context& context, const GetOptions& options) {
     while (!tail.has_ended()) {
         const auto record = tail.next(std::chrono::milliseconds(100));
         const bool is_tombstone = record && *record && (*record)->is_tombstone;
-        if (is_tombstone && scope.record_key() && from.count()) return no_value_error(scope, (*record)->lsn);
+        if (is_tombstone && scope.record_key() && from.count())
+            return with_nearest_hint(connection.client, scope, {}, options.stale,
+                                     no_value_error(scope, (*record)->lsn));
         if (record && *record) return report_record(context, options, tail, **record);
         if (is_interrupted()) return interrupted_error();
     }
