@@ -24,6 +24,8 @@ def transfer(log, transfer_id, source, target, amount):
         try:
             return log.append(debit, credit, topic="accounts", id=transfer_id,
                               expect={("accounts", source): version if is_covered else NEVER})
+        except raftd.Unknown:
+            continue
         except raftd.Refused as refusal:
             if refusal.code != "key_changed":
                 raise

@@ -216,8 +216,8 @@ class Recipes(unittest.TestCase):
         self.crash(f"{change} 1 placed")
         self.run_example(f"{change} 1 placed")
         self.run_through_leader_kill(f"{change} 1 paid")
-        self.race(f"{change} 1 shipped", f"{change} 1 canceled", "raftd.")
-        self.finish(self.start(f"{change} 1 shipped"), "Refused")
+        self.race(f"{change} 1 shipped", f"{change} 1 canceled", "the version of key")
+        self.finish(self.start(f"{change} 1 shipped"), "Refused: the version of key")
         self.finish(self.start(f"{change} 2 shipped"), "is new, so it cannot be shipped")
         self.run_example(f"{change} 1 paid")
         self.assertEqual(self.read("orders"), ["placed", "paid", "canceled"])
@@ -241,7 +241,7 @@ class Recipes(unittest.TestCase):
         self.trim_log()
         self.run_example(f"{transfer} t2 ann bob 30")
         for terms in ("ann bob 31", "ann eve 30", "bob ann 30", "bank eve 30"):
-            self.finish(self.start(f"{transfer} t2 {terms}"), "Refused")
+            self.finish(self.start(f"{transfer} t2 {terms}"), "already used for different records")
         self.race(f"{transfer} t3 ann bob 40", f"{transfer} t4 ann eve 40", "insufficient funds")
         self.run_example(f"{transfer} t4 ann eve 40")  # although the account no longer covers it
         self.assertEqual(json.loads(self.run_example("ledger.py balances")),
