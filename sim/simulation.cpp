@@ -579,6 +579,17 @@ void Simulation::check_cleaning(const std::set<uint32_t>& all) {
 
     erasure_waiter_->stop();
     check_rest(all);
+
+    // K4: the rows of the tombstones that have expired since the last erasure stay until the next one.
+    const auto is_removed = [&](Lsn lsn) { return oracle_->removed.contains(lsn); };
+    const auto find_row = [&](uint32_t i) {
+        return find_key_row(cluster_->storage(i), *cluster_->checker().retention, is_removed);
+    };
+    if (std::ranges::any_of(all, [&](uint32_t i) { return !find_row(i).empty(); })) {
+        request_erasure(all);
+        wait_for_each(all, find_row);
+        check_rest(all);
+    }
     check_full_reads(all);
 }
 
@@ -669,11 +680,6 @@ void Simulation::check_compaction(const std::set<uint32_t>& all) {
     request_erasure(all);
     const auto is_due = [&](Lsn lsn) { return due.contains(lsn); };
     wait_for_each(all, [&](uint32_t i) { return file_checker_->find_record(i, is_due); });
-
-    // K4: the rows of the tombstones that have expired since that erasure stay until the next one.
-    const auto find_row = [&](uint32_t i) { return find_key_row(cluster_->storage(i), model, is_due); };
-    if (std::ranges::any_of(all, [&](uint32_t i) { return !find_row(i).empty(); })) request_erasure(all);
-    wait_for_each(all, find_row);
     oracle_->removed = std::move(due);
 }
 

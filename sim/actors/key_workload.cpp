@@ -230,6 +230,8 @@ KeyWorkload::KeyWorkload(SimContext& context, Cluster& cluster, ClientOracle& or
       requests_(checker_, load_.topics),
       faults_(context, cluster),
       operator_(context.kernel, context.network, kKeyOperatorHost) {
+    checker_.expects_corruption = knobs.net.corrupt > 0;
+
     const auto limit_if = [&](bool is_last, uint32_t host) {
         if (!is_last || !knobs.cluster.use_tls) return false;
         network_.certificates[host].permissions = parse_permissions(kLimitedPermissions).value();

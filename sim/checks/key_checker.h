@@ -91,6 +91,8 @@ public:
     void on_answer(Attempt& attempt, const KeyedAnswer& answer);
 
     const KeyHistory& history() const { return history_; }
+    /// If true, the network corrupts frames, so a member may refuse a valid append as malformed.
+    bool expects_corruption = false;
 
 private:
     struct Commit {

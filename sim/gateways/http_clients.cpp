@@ -450,8 +450,8 @@ private:
     }
 
     bool on_response(const fakes::FakeResponse& response) override {
-        if (response.status == 400) checker_.fail(GatewayCheck::protocol, "a valid request failed: {}", response.body);
         if (!read_) return on_append_response(response);
+        if (response.status == 400) checker_.fail(GatewayCheck::protocol, "a valid read failed: {}", response.body);
         if (response.status != 200) return false;
 
         // The response does not say which losses the gateway has accepted.
@@ -491,6 +491,7 @@ private:
         KeyedAnswer answer{.outcome = Outcome::refused, .version = Lsn{number("key_lsn")}};
         answer.error.message = response.body;
         const std::string code = response.value("code");
+        if (status == 400) answer.error.code = Errc::bad_input;
         if (status == 412) answer.error.reason = Reason::key_changed;
         if (code == "id_reused") answer.error.reason = Reason::id_reused;
         if (code == "indexing") answer.error.reason = Reason::indexing;
