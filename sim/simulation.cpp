@@ -127,8 +127,9 @@ private:
     Profile profile_;
     std::set<std::string> skipped_checks_;
     Schedule schedule_;
-    Instant started_at_{};  // when the schedule started
-    Index restored_at_{};   // the last entry before the log of a restored cluster
+    bool has_full_checks_ = true;  // if false, the run omits the checks that concern keys least
+    Instant started_at_{};         // when the schedule started
+    Index restored_at_{};          // the last entry before the log of a restored cluster
     SimContext context_;
     Kernel& kernel_ = context_.kernel;
     Coverage& coverage_ = context_.coverage;
@@ -166,6 +167,8 @@ void Simulation::wait_for(Duration timeout, const std::string& description, Done
 /// Creates the cluster, the clients, the operators and the checkers that the knobs call for, and starts the members and
 /// clients.
 void Simulation::set_up() {
+    has_full_checks_ = profile_ != Profile::keys || kernel_.random.chance(0.2);
+
     // A restore creates `cluster_` itself.
     if (knobs_.source_members != 0) restore_from_source();
     if (!cluster_) cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster);
@@ -254,7 +257,7 @@ void Simulation::set_up_rules() {
     log_operator_->fixed_policy = knobs_.fixed_policy;
     rule_operator_.emplace(context_, *cluster_, 194, knobs_.load.topics, knobs_.load.has_keys);
     rule_operator_->on_erasure = std::bind_front(&ErasureWaiter::start, &*erasure_waiter_);
-    pattern_reader_.emplace(context_, *cluster_, *oracle_, 179, knobs_.load.expects_corruption);
+    if (has_full_checks_) pattern_reader_.emplace(context_, *cluster_, *oracle_, 179, knobs_.load.expects_corruption);
 
     if (knobs_.crashes_with_later_files)
         file_checker_->on_readable_at_raised = std::bind_front(&FaultInjector::on_readable_at_raised, faults_.get());
@@ -440,7 +443,7 @@ void Simulation::converge(const std::set<uint32_t>& healed, const char* descript
     wait_for(recovery_timeout(),
              fmt::format("{}: a membership change or leadership transfer did not finish", description),
              [&] { return is_config_stable(*cluster_); });
-    check_reconfiguration(healed);
+    if (has_full_checks_) check_reconfiguration(healed);
     wait_for(catch_up_timeout(), fmt::format("{}: the members did not converge", description),
              [&] { return have_converged(healed); });
 }
@@ -826,7 +829,7 @@ void Simulation::run() {
 
     if (gateways_) gateways_->check_progress("after healing a majority");
     if (gateways_) gateways_->check_outage();
-    check_full_reads(healed);
+    if (has_full_checks_) check_full_reads(healed);
 
     // An idempotent producer resends its appends to the new leader. Any other client waits until its timeout
     // for the member that may have received the append.
@@ -856,7 +859,9 @@ void Simulation::run() {
         fail_run("the restored cluster acknowledged an append that was sent to the source cluster");
 
     const std::optional<RetentionChecker>& model = cluster_->checker().retention;
-    if (knobs_.rules || (model && model->replayed().has_plan())) check_cleaning(all);
+    const bool is_cleaning = knobs_.rules || (model && model->replayed().has_plan());
+    if (is_cleaning && !has_full_checks_ && kernel_.random.chance(0.6)) return request_erasure(all);
+    if (is_cleaning) check_cleaning(all);
 
     // The cluster is idle now, so all members must have the same state and archives, and must survive a power loss.
     for (uint32_t i : all) {

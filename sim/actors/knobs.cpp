@@ -476,6 +476,8 @@ void shorten_for_keys(Random& random, Knobs& knobs) {
     knobs.rule_operator_every = random_time(random, milliseconds(300), milliseconds(1200));
     knobs.cluster.state.archive.entries = uint64_t{16} << random.below(3);
     knobs.cluster.segment_bytes = 32u << 10;
+    knobs.cluster.wal_idle_time = knobs.cluster.wal_idle_time * 4;
+    knobs.cluster.clean_delay = std::max(knobs.cluster.clean_delay, milliseconds(400));
     if (random.chance(0.6)) knobs.cluster.wal_keep_bytes = 0;
 
     // The log and the index compete for the last few segments of each disk.
