@@ -4,14 +4,14 @@
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
 set(groups browser clocks cow ext4 git kafka network node prometheus proxies pytest s3 shells strace)
-set(need_browser dashboard follow_script gateway_tls.long kafka_listeners.long kcat.long proxy timeline)
+set(need_browser dashboard gateway_tls.long javascript.long kafka_listeners.long kcat.long proxy timeline)
 set(need_clocks clocks disk_format.ci mixed)
 set(need_cow copy_on_write)
 set(need_ext4 failed_disk full_disk keyed_transfers power_loss transfers why.ci)
 set(need_git keyed_transfers owners.long transfers upgrade)
 set(need_kafka confluent_kafka kafka kafka_clients kafka_frameworks kafka_net owners.long sharing.long)
 set(need_network chaos ipv6 kafka_net keyed_transfers mixed net slow_link transfers)
-set(need_node examples follow_script kafka_clients kafka_net)
+set(need_node javascript javascript.long kafka_clients kafka_net)
 set(need_prometheus alerts.long incidents metrics.long running)
 set(need_proxies proxy)
 set(need_pytest python_fixture.long)

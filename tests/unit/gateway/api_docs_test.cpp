@@ -114,7 +114,7 @@ shutting down, if it has been unable to reach the leader for 10 to 25 seconds, i
 has accepted no data for a minute.
 
 **Reconnect after 40 seconds without a byte,** because a frozen gateway keeps its connections open. `EventSource` hides
-the heartbeats and never times out, so it needs [a timer of its own](../recipes/follow.md).
+the heartbeats and never times out, so prefer the [JavaScript client](../guides/javascript.md).
 
 **Detecting truncation.** Once records have been sent, a response ends normally only if it is complete. Otherwise the
 last chunk is missing or, with HTTP/1.0, the connection is reset, so `curl` exits with an error. Because some proxies

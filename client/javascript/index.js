@@ -1,0 +1,189 @@
+// The JavaScript client of raftd, for Node.js 18 and later and for browsers. It needs nothing but fetch().
+//
+// raftd.d.ts documents the API, and docs/guides/javascript.md shows its use. This file checks the arguments, and leaves
+// the work to appends.js, reader.js and consumer.js.
+
+/** @import * as api from "./raftd.js" */
+/** @import { Source } from "./reader.js" */
+/** @import { Signals } from "./signals.js" */
+import { Appender } from "./appends.js";
+import { Consumer } from "./consumer.js";
+import { checkFields, checkNumber, checkText, encodeAppend, toBytes } from "./encode.js";
+import { Unknown, isRefused } from "./errors.js";
+import { Gateways } from "./gateways.js";
+import { Reader } from "./reader.js";
+import { throwIfAborted } from "./signals.js";
+
+export { RaftdError, Refused, Unknown } from "./errors.js";
+
+const TOPIC_IDS_MAX = 100_000; // A cluster has at most this many topics at a time.
+
+/** The ID that was last seen for each name. @extends {Map<string, number>} */
+class TopicIds extends Map {
+  /** @param {string} name @param {number} id */
+  set(name, id) {
+    if (this.size >= TOPIC_IDS_MAX && !this.has(name)) this.delete(String(this.keys().next().value));
+    return super.set(name, id);
+  }
+}
+
+/** @param {unknown} url */
+function parseUrl(url) {
+  const text = url instanceof URL ? url.href : checkText("a URL", url);
+  if (!/^https?:\/\//i.test(text)) throw new TypeError("expected the URL of a gateway, like http://127.0.0.1:7301");
+  const { origin, pathname, username, password } = new URL(text);
+  if (username || password) throw new TypeError("a URL cannot have a password; pass an Authorization header");
+  return origin + pathname.replace(/\/$/, "");
+}
+
+/** Returns the form in which gateways report the cluster ID `id`. @param {unknown} id */
+function checkCluster(id) {
+  const short = checkText("cluster", id).slice(0, 8).toLowerCase();
+  if (!/^[0-9a-f]{8}$/.test(short)) throw new TypeError(`cluster must be an ID of hexadecimal digits, got ${id}`);
+  return short;
+}
+
+/** A URL cannot have a path segment of one or two dots. @param {string} name @param {unknown} value */
+function checkSegment(name, value) {
+  if (value === "." || value === "..") throw new TypeError(`${name} cannot be ${value}`);
+  return checkText(name, value);
+}
+
+/** The gateway parses a string. @param {string} name @param {unknown} value */
+const checkLocation = (name, value) =>
+  (typeof value === "string" ? checkSegment(name, value) : checkNumber(name, value));
+
+/** @param {{topic?: string, key?: api.Data, allowGaps?: boolean}} options @returns {Source} */
+function selectSource(options) {
+  const { topic, key, allowGaps } = options;
+  if (topic === undefined) {
+    if ("key" in options) throw new TypeError('key requires a topic; pass topic: "*" to read the key in all topics');
+    return { allow_gaps: Boolean(allowGaps) };
+  }
+
+  if (allowGaps) throw new TypeError("allowGaps applies only to the entire log; omit it or topic");
+
+  // A key that is undefined must not select the records of all keys.
+  return { topic: checkSegment("topic", topic), record_key: "key" in options ? toBytes(key).slice() : undefined };
+}
+
+/** @implements {api.Log} */
+export class Log {
+  #gateways;
+  #topicIds = new TopicIds();
+  #appender;
+  #lifetime = new AbortController();
+  /** @type {Promise<void> | undefined} */
+  #closing;
+
+  /** @param {string | URL | (string | URL)[]} urls @param {api.LogOptions} options */
+  constructor(urls, options = {}) {
+    checkFields("the options of a Log", options, ["token", "cluster", "timeoutMs", "headers"]);
+    const { token, cluster, timeoutMs = 10_000 } = options;
+    const targets = [...new Set([urls].flat().map(parseUrl))];
+    if (targets.length === 0) throw new TypeError("expected the URL of a gateway, like http://127.0.0.1:7301");
+
+    const headers = new Headers(options.headers);
+    if (token !== undefined) {
+      if (targets.some((url) => url.startsWith("http:"))) throw new TypeError("a token requires https://");
+      if (headers.has("Authorization")) throw new TypeError("a token cannot be combined with an Authorization header");
+      // A token from a file ends with a newline. The error of Headers would reveal an invalid token.
+      if (!/^[!-~]+$/.test(checkText("token", token).trim())) throw new TypeError("the token has invalid characters");
+      headers.set("Authorization", `Bearer ${token.trim()}`);
+    }
+
+    /** @type {{[name: string]: string}} */
+    const common = Object.fromEntries(headers);
+    if (cluster !== undefined) common["Raftd-Cluster"] = checkCluster(cluster);
+    this.#gateways = new Gateways(targets, common, checkNumber("timeoutMs", timeoutMs));
+    this.#appender = new Appender(this.#gateways, this.#topicIds);
+  }
+
+  get cluster() {
+    return this.#gateways.cluster;
+  }
+
+  /** @type {api.Log["append"]} */
+  append(records, options = {}) {
+    // An async function would add two turns of the microtask queue to each append.
+    try {
+      this.#lifetime.signal.throwIfAborted();
+      return this.#appender.append(encodeAppend(records, options, this.#topicIds), options.signal);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** @type {api.Log["resolve"]} */
+  async resolve(unknown, options = {}) {
+    checkFields("the options of resolve()", options, ["signal"]);
+    if (!(unknown instanceof Unknown)) throw new TypeError("expected the Unknown with which append() has failed");
+    return this.#appender.resolve(unknown, options.signal);
+  }
+
+  /** @type {api.Log["get"]} */
+  async get(at, options = {}) {
+    checkFields("the options of get()", options, ["topic", "key", "signal"]);
+    const source = { ...selectSource(options), allow_gaps: undefined };
+    const call = this.#gateways.startCall([options.signal, this.#lifetime.signal]);
+    try {
+      return await new Reader(this.#gateways, this.#topicIds, source).get(checkLocation("at", at), call);
+    } catch (error) {
+      if (isRefused(error, "not_found") || (source.record_key && isRefused(error, "no_topic"))) return null;
+      throw error;
+    }
+  }
+
+  /** @type {api.Log["tail"]} */
+  tail(options = {}) {
+    checkFields("the options of tail()", options,
+      ["topic", "key", "start", "last", "to", "follow", "allowGaps", "signal"]);
+    const { start, last, to, follow = false, signal } = options, source = selectSource(options);
+    if (last !== undefined && (start ?? to) !== undefined) throw new TypeError("last excludes start and to");
+    if (to !== undefined) checkNumber("to", to);
+
+    const range = last === undefined
+      ? { from: checkLocation("start", start ?? (source.topic ? 1 : "first")), to, follow }
+      : { last: checkNumber("last", last), follow };
+    const signals = [signal, this.#lifetime.signal];
+    return this.#flatten(new Reader(this.#gateways, this.#topicIds, source).read(range, signals), follow, signals);
+  }
+
+  /** @param {AsyncIterable<api.LogRecord[]>} batches @param {boolean} follow @param {Signals} signals */
+  async *#flatten(batches, follow, signals) {
+    try {
+      for await (const records of batches) {
+        for (const record of records) {
+          throwIfAborted(signals);
+          yield record;
+        }
+      }
+    } catch (error) {
+      this.#throwUnlessClosed(error, follow);
+    }
+  }
+
+  /** @type {api.Log["consume"]} */
+  async consume(cursor, handler, options = {}) {
+    checkFields("the options of consume()", options,
+      ["topic", "follow", "skipTrimmed", "allowGaps", "wholeAppends", "signal"]);
+    if (typeof handler !== "function") throw new TypeError(`handler must be a function, got ${typeof handler}`);
+
+    const { follow = true, signal } = options;
+    const consumer = new Consumer(this.#gateways, this.#topicIds, checkSegment("the cursor name", cursor),
+      selectSource(options), { ...options, follow }, [signal, this.#lifetime.signal]);
+    await consumer.run(handler).catch((error) => this.#throwUnlessClosed(error, follow));
+  }
+
+  /** close() is the normal end of a read that follows. @param {unknown} error @param {boolean} follow */
+  #throwUnlessClosed(error, follow) {
+    const { aborted, reason } = this.#lifetime.signal;
+    if (!(follow && aborted && error === reason)) throw error;
+  }
+
+  close() {
+    this.#lifetime.abort(new Error("the Log is closed"));
+    this.#closing ??= this.#appender.close();
+    return this.#closing;
+  }
+}

@@ -1,0 +1,168 @@
+// Reads records in order and without duplicates, through as many requests as it takes.
+//
+// The first notice of a response fixes the topic, the start and the end of the range, and later requests continue
+// within them. Numbers are positions in the read of one topic without a key, and otherwise LSNs. packed.js decodes the
+// responses.
+
+/** @import { Document } from "./errors.js" */
+/** @import { Call, Gateways, Query } from "./gateways.js" */
+/** @import { LogRecord } from "./packed.js" */
+/** @import { Signals } from "./signals.js" */
+import { nameOf } from "./encode.js";
+import { Failure, lostResponse } from "./errors.js";
+import { PACKED_TYPE, decodePacked } from "./packed.js";
+
+/**
+ * @typedef {object} Source The query parameters that select the records.
+ * @property {string} [topic]
+ * @property {Uint8Array} [record_key]
+ * @property {boolean} [allow_gaps]
+ * @property {number} [topic_id]
+ * @property {number} [accepted_loss]
+ * @property {number} [as_of]
+ *
+ * @typedef {{from?: number | string, last?: number, to?: number, follow: boolean}} Range
+ */
+
+// The request for one record has no parameters for losses, which its retry would otherwise take from a notice.
+const ONE_RECORD = { accepted_loss: undefined, as_of: undefined };
+
+/** @param {string} [topic] @returns {topic is string} */
+export const isName = (topic) => topic !== undefined && !topic.endsWith("*");
+
+/** @param {Source} source */
+export const unitOf = (source) => (isName(source.topic) && !source.record_key ? "position" : "lsn");
+
+export class Reader {
+  /** The first number that has not been yielded or skipped, or 0 until it is known. */
+  next = 0;
+  #gateways;
+  #topicIds;
+  #source;
+  #stop = Infinity; // the last number of the range, once it is known
+  #extendedFrom = 0; // the previous value of #stop
+  #hasGaps = false;
+
+  /** @param {Gateways} gateways @param {Map<string, number>} topicIds @param {Source} source */
+  constructor(gateways, topicIds, source) {
+    this.#gateways = gateways;
+    this.#topicIds = topicIds;
+    this.#source = { ...source };
+  }
+
+  /** Returns the record at the location `at`. @param {number | string} at @param {Call} call */
+  async get(at, call) {
+    for (;;) {
+      try {
+        let found;
+        for await (const item of this.#request(call, `/v1/records/${encodeURIComponent(at)}`, ONE_RECORD)) {
+          if (Array.isArray(item)) found = /** @type {LogRecord} */ (item[0]);
+        }
+        if (found) return found;
+        throw lostResponse(`the response from ${call.url} has no record`);
+      } catch (error) {
+        await this.#gateways.prepareRetry(call, error);
+      }
+    }
+  }
+
+  /**
+   * Yields the records that arrive together, or an empty array if only `next` has advanced.
+   * @param {Range} range @param {Signals} signals @returns {AsyncGenerator<LogRecord[], void>}
+   */
+  async *read(range, signals) {
+    const startCall = () => this.#gateways.startCall(signals, range.follow ? Infinity : undefined);
+    if (typeof range.from === "number") this.next = range.from;
+    this.#stop = range.to ?? Infinity;
+
+    for (let call = startCall(); this.next <= this.#stop || (await this.#extend(range, call)); ) {
+      const query = this.#makeQuery(range);
+      try {
+        let isComplete = false;
+        for await (const item of this.#request(call, "/v1/records", query)) {
+          const before = this.next;
+          if (Array.isArray(item)) this.next = item[item.length - 1][unitOf(this.#source)] + 1;
+          else isComplete = this.#acceptNotice(item, query);
+          if (this.next === before) continue;
+
+          yield Array.isArray(item) ? item : [];
+          Object.assign(call, startCall());
+        }
+        if (isComplete) return;
+      } catch (error) {
+        // All records of a topic that does not exist yet will be newer than this read.
+        const isMissing = error instanceof Failure && error.status === 404 && error.refusal.code === "no_topic";
+        if (isMissing && query.count) this.next = 1;
+        else if (this.next <= this.#stop) await this.#gateways.prepareRetry(call, error);
+      }
+    }
+  }
+
+  /** @param {Range} range @returns {Query} */
+  #makeQuery({ from, last, follow }) {
+    const to = this.#stop < Infinity ? this.#stop : undefined;
+    if (this.next) return { from: this.next, to, follow: follow || undefined };
+
+    // A stream that follows does not ask the leader, so a short read first converts a relative start to a number.
+    const isAbsolute = from === "first" || String(from).startsWith("@");
+    if (follow && !isAbsolute) return { from, last, to, count: 1 };
+    return { from, last, to, follow: follow || undefined };
+  }
+
+  /** Returns true if `notice` ends a range that needs no extension. @param {Document} notice @param {Query} query */
+  #acceptNotice(notice, query) {
+    this.#hasGaps ||= notice.has_gaps === true;
+    if (notice.last !== undefined && !query.follow) {
+      this.next ||= notice.next ?? notice.last + 1; // Without `next`, no record has reached the start.
+      if (!query.count) this.#stop = Math.min(this.#stop, notice.last);
+    }
+
+    // The short read for a relative start ends before its range does.
+    const next = notice.end && !query.count ? Infinity : notice.next ?? 0;
+    this.next = Math.max(this.next, Math.min(next, this.#stop + 1));
+    return notice.complete === true;
+  }
+
+  /**
+   * Moves the end of a finished range forward and returns true if compaction may have replaced an unread record
+   * with a later one. The read would otherwise lack that key.
+   * @param {Range} range @param {Call} call
+   */
+  async #extend(range, call) {
+    const isWholeTopic = this.#source.topic && (range.to ?? range.last) === undefined;
+    if (!isWholeTopic || !this.#hasGaps || this.#stop === this.#extendedFrom) return false;
+    if (unitOf(this.#source) === "lsn") {
+      const log = await this.#gateways.request(call, { path: "/v1/retention" });
+      if (log.gapless_lsn <= this.#stop + 1) return false;
+    }
+
+    this.#extendedFrom = this.#stop;
+    this.next = this.#stop + 1;
+    this.#stop = Infinity;
+    return true;
+  }
+
+  /**
+   * Makes one attempt, and yields its items. Throws Failure unless the response is complete, because a proxy may turn
+   * an abort into a normal end.
+   * @param {Call} call @param {string} path @param {Query} range
+   */
+  async *#request(call, path, range) {
+    const source = this.#source, name = isName(source.topic) ? nameOf(source.topic) : null;
+    const query = { format: "packed", ...source, ...range };
+    let hasEnded = false;
+
+    for await (const item of decodePacked(this.#gateways.stream(call, { path, query, type: PACKED_TYPE }), name)) {
+      if (!Array.isArray(item)) {
+        this.#gateways.checkCluster(item.cluster); // A proxy may have removed the header.
+        if (name && item.topic_id && !source.topic_id) this.#topicIds.set(name, item.topic_id);
+        source.topic_id ||= item.topic_id || undefined;
+        source.accepted_loss ||= item.accepted_loss || undefined;
+        source.as_of ||= item.as_of || undefined;
+        hasEnded = item.end === true;
+      }
+      yield item;
+    }
+    if (!hasEnded) throw lostResponse(`the response from ${call.url} is incomplete`);
+  }
+}
