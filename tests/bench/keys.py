@@ -1,7 +1,7 @@
 """Measures reads by key, key conditions and IDs in a long log, and prints a Markdown table with the goals.
 
 Each ratio is the median of the ratios of interleaved runs. The reads use the Python client and one member, and the
-writers use the C++ client and three members. `--scale 0.1` measures a tenth of the log in about three minutes. A run
+writers use the C++ client and three members. `--scale 0.1` measures a tenth of the log in a few minutes. A run
 needs disk space for the log plus 20 GiB. The part `kafka` needs a C compiler and librdkafka-dev. The comparison with
 PostgreSQL is a row of `scripts/bench --peers`.
 
