@@ -175,8 +175,8 @@ void write_black_box(std::string_view message) {
 void exit_without_directory(const Error& cause) {
     fatal(ExitCode::directory_in_use, cause.message,
           "if its disk was unmounted, mount it, or if its data was moved, move it back; then run raftctl start NAME, "
-          "which also rebuilds a deleted state/; if the whole cluster was moved, run raftctl start at its new "
-          "location; if only this member has lost its data, run: raftctl member replace NAME --local");
+          "which also rebuilds a deleted state/ or keys/; if the whole cluster was moved, run raftctl start at its "
+          "new location; if only this member has lost its data, run: raftctl member replace NAME --local");
 }
 
 io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::LoggingSettings& settings) {
