@@ -50,6 +50,7 @@ Instant KeyBuilder::deadline() const {
 
 void KeyBuilder::end_turn() {
     advance_erasure();
+    if (index_.is_confirming_runs()) return;
     if (scan_ || context_.stopping || context_.now < retry_at_) return;
     if (weighed_files_ != reader_.files()) mark_shrunk_parts();
     if (idle_version_ == index_.ranges().version()) return;
@@ -109,15 +110,18 @@ LogPoint KeyBuilder::choose_start(const LogRange& target) const {
     const auto fits = [&](const LogPoint& start) {
         return target.end.lsn_next - start.lsn_next <= snapshot::PackedKeyRow::kLsnsMax;
     };
+
+    // A scan ends at its first failure. Later passes read each file separately, so that one file hides no other.
+    const bool is_retry = backoff_.failures() != 0;
     LogPoint start = target.before;
     uint64_t weight = 0;
     for (const auto* list : {&reader_.archives(), &reader_.kept_files()}) {
         const auto files = snapshot::find_overlapping(*list, target.first(), target.last());
         for (auto file = files.rbegin(); file != files.rend(); ++file) {
-            if (!fits(file->before) && file->last() < target.last()) return file->end;
+            if ((is_retry || !fits(file->before)) && file->last() < target.last()) return file->end;
             start = file->before.index > target.before.index ? file->before : target.before;
             weight += file->weight;
-            if (weight >= context_.options.key_index.run_bytes) return start;
+            if (is_retry || weight >= context_.options.key_index.run_bytes) return start;
         }
     }
     return fits(target.before) ? target.before : start;

@@ -33,6 +33,14 @@ state::LsnRange clip_lsns(const LogRange& range, const state::LsnRange& lsns) {
     return {std::max(range.before.lsn_next, lsns.begin), std::min(range.end.lsn_next, lsns.end)};
 }
 
+constexpr std::string_view kOtherHistory = "keys/ was written for other entries than those of the log";
+
+/// Returns false if one log cannot have both the point `earlier` and the point `later`.
+bool can_precede(const LogPoint& earlier, const LogPoint& later) {
+    if (earlier.index == later.index) return earlier.chain == later.chain && earlier.lsn_next == later.lsn_next;
+    return earlier.lsn_next <= later.lsn_next;
+}
+
 }  // namespace
 
 /// A search in progress. It has its own references to the rows, so it may continue on a worker while the ranges change.
@@ -100,7 +108,7 @@ struct KeyIndex::SearchJob {
     }
 };
 
-KeyIndex::KeyIndex(Context& context, Applier& applier, const LogReader& reader)
+KeyIndex::KeyIndex(Context& context, Applier& applier, LogReader& reader)
     : Component(context),
       state_(applier.state()),
       reader_(reader),
@@ -123,10 +131,45 @@ void KeyIndex::open_runs() {
     }
 
     for (const Error& error : listing->errors) note_corruption(error.message);
-    for (const snapshot::SharedKeyRun& run : listing->runs) {
+
+    // After a rollback of the data directory, the log can have other entries at the indexes of a run. A run that ends
+    // where the next run or the state begins has the same history as that, so a clean restart reads no entry.
+    const std::vector<snapshot::SharedKeyRun>& runs = listing->runs;
+    std::vector<LogPoint> unconfirmed;
+    for (size_t i = 0; i < runs.size(); ++i) {
+        const LogPoint& next = i + 1 < runs.size() ? runs[i + 1]->before : state_.point();
+        if (!can_precede(runs[i]->end, next)) {
+            has_leftovers_ = true;
+            return note_corruption(kOtherHistory);
+        }
+        if (runs[i]->last() != next.index) unconfirmed.push_back(runs[i]->end);
+    }
+
+    unconfirmed_ends_ = std::move(unconfirmed);
+    for (const snapshot::SharedKeyRun& run : runs) {
         secret_ = run->secret;
         ranges_.add({.info = *run, .run = run});
     }
+}
+
+/// Compares the end of a run with the log, and discards all rows if the chains differ. An entry that was trimmed or is
+/// unreadable proves nothing, so the run stays in that case.
+void KeyIndex::confirm_next_run() {
+    const Index index = unconfirmed_ends_.back().index;
+    if (index <= reader_.base().index) return unconfirmed_ends_.clear();
+
+    is_reading_end_ = true;
+    const wal::ReadRequest request{wal::ReadRequest::By::index, raw(index), 1, index};
+    reader_.read_from_files(request, ReadFrom::segments_or_archives, [this](const wal::ReadResult& result) {
+        const bool differs = result.code == wal::ReadCode::ok && !can_precede(unconfirmed_ends_.back(), result.after);
+        is_reading_end_ = false;
+        unconfirmed_ends_.pop_back();
+        if (!differs) return;
+
+        unconfirmed_ends_.clear();
+        ranges_.replace({{LogPoint{}, ranges_.end()}});
+        note_corruption(kOtherHistory);
+    });
 }
 
 bool KeyIndex::should_be_enabled() const {
@@ -155,6 +198,8 @@ uint64_t KeyIndex::add_entry(const EntryHeader& header, ByteView body) {
 
 void KeyIndex::end_turn() {
     if (!open_) return;
+    if (is_confirming_runs() && !is_reading_end_) confirm_next_run();
+
     const KeyIndexLimits& limits = context_.options.key_index;
     if (open_->size() >= limits.run_rows || open_->weight() >= limits.run_bytes) close_open_rows();
     if (!has_lasting_gaps()) has_refused_ = false;
@@ -210,7 +255,7 @@ KeyIndex::Search KeyIndex::plan(const KeySearch& request) const {
         const KeyRange& range = ranges[request.is_newest_first ? ranges.size() - 1 - i : i];
         const state::LsnRange lsns = clip_lsns(range, request.lsns);
         if (lsns.empty()) continue;
-        if (!range.part) {
+        if (!range.part || is_confirming_runs()) {
             search.matches.gap = lsns;
             search.matches.is_gap_brief = !has_lasting_gaps();
             return search;

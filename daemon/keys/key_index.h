@@ -43,7 +43,7 @@ struct KeyMatches {
 class KeyIndex final : public Component, private Applier::Indexer {
 public:
     /// Opens the runs in keys/, which blocks. A run that cannot be used becomes a gap.
-    KeyIndex(Context& context, Applier& applier, const LogReader& reader);
+    KeyIndex(Context& context, Applier& applier, LogReader& reader);
 
     /// Returns false below kKeyIndexLevel, or if `[log] index_keys` is off. The entire log then is a lasting gap.
     bool is_enabled() const { return open_ != nullptr; }
@@ -87,6 +87,8 @@ public:
     }
     /// Returns true if keys/ had a file at startup that the index does not use.
     bool has_leftovers() const { return has_leftovers_; }
+    /// Returns true until the runs that keys/ had at startup are known to belong to this log. No search uses them yet.
+    bool is_confirming_runs() const { return !unconfirmed_ends_.empty(); }
     uint64_t draw_salt() { return random_.next(); }
     /// Describes a new run for `range`, whose rows were read from `source`.
     snapshot::KeyRunInfo describe(const LogRange& range, const snapshot::KeptFiles& source);
@@ -112,6 +114,7 @@ private:
     uint64_t add_entry(const EntryHeader& header, ByteView body) override;
     void skip_to_state() override;
     void open_runs();
+    void confirm_next_run();
     bool should_be_enabled() const;
     snapshot::KeyRunOwner owner() const {
         return {context_.dir.identity.cluster_id, context_.dir.identity.incarnation};
@@ -121,7 +124,7 @@ private:
     void note_corruption(std::string_view message);
 
     const state::State& state_;
-    const LogReader& reader_;
+    LogReader& reader_;
     Random random_;
     snapshot::KeySecret secret_;
     KeyRanges ranges_;
@@ -129,6 +132,8 @@ private:
     LogRange open_range_;
     bool has_refused_ = false, has_lost_rows_ = false;  // since the index last had no gaps
     bool has_leftovers_ = false;
+    std::vector<LogPoint> unconfirmed_ends_;  // of the runs from startup that have yet to be compared with the log
+    bool is_reading_end_ = false;
     /// The result of gap_weight() as of a version of the ranges.
     mutable std::optional<uint64_t> gap_weight_;
     mutable uint64_t gap_weight_version_ = 0;

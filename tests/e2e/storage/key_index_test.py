@@ -1,14 +1,16 @@
 """Tests the files of the key index on real members: an upgraded cluster builds them only after the raise of its feature
-level, `raftctl verify --deep` finds a damaged run, the member replaces that run, and the setting removes all runs."""
+level, `raftctl verify --deep` finds a damaged run, the member replaces that run, and the setting removes all runs.
+Neither runs from before a rollback nor an unreadable archive may let a false condition pass or store an ID twice."""
 
 import json
+import shutil
 import unittest
 from pathlib import Path
 
 from tests.e2e.storage.disk_format_test import start_fixture, unpacked
 from tests.e2e.storage.freeze import FROZEN
 from tests.harness.cluster import Cluster, main, until
-from tests.harness.corruption import data_files, flip
+from tests.harness.corruption import archives, data_files, fill, flip, small_log
 from tests.harness.tiers import long_tier
 
 
@@ -24,6 +26,21 @@ def restart(cluster: Cluster) -> None:
 def find_corrupt_files(cluster: Cluster, code: int) -> list[str]:
     report = json.loads(cluster.run("verify", "--deep", "-o", "json", check=code).stdout)
     return [difference["file"] for difference in report["differences"]]
+
+
+def create(cluster: Cluster, topic: str, key: str) -> str:
+    """Appends the first record of `key`, with the key as the ID. Returns the record's LSN."""
+    return cluster.run("append", "--topic", topic, "--key", key, "--expect-key-lsn", 0, "--id", key, "x").stdout.strip()
+
+
+def create_again(cluster: Cluster, topic: str, key: str) -> str:
+    """Returns the error of an append whose condition says that `key` has no record."""
+    return cluster.run("append", "--topic", topic, "--key", key, "--expect-key-lsn", 0, "y", check=False).stderr
+
+
+def replace_directory(source: Path, target: Path) -> None:
+    shutil.rmtree(target)
+    shutil.copytree(source, target)
 
 
 @long_tier
@@ -45,6 +62,53 @@ class KeyIndex(unittest.TestCase):
             cluster.configure("n1", "log", index_keys=False)
             restart(cluster)
             until(lambda: not runs(cluster), "the removal of the index")
+
+    def test_runs_from_before_a_rollback_are_discarded(self) -> None:
+        # With the same count, the foreign run ends exactly at the state. Otherwise the member has to read an entry.
+        for keys in "ab", "abcd":
+            with self.subTest(keys=keys), Cluster(1, gateways=0) as cluster:
+                data = cluster.dir / "n1" / "data"
+                create(cluster, "t", "shared")
+                cluster.run("stop")
+                image = shutil.copytree(data, cluster.work / "image")
+
+                cluster.run("start")
+                for key in "xy":
+                    create(cluster, "t", key)
+                cluster.run("stop")
+                abandoned = shutil.copytree(data / "keys", cluster.work / "abandoned")
+                replace_directory(image, data)
+
+                cluster.run("start")
+                lsns = {key: create(cluster, "t", key) for key in keys}
+                cluster.run("stop")
+                replace_directory(abandoned, data / "keys")
+
+                cluster.run("start")
+                for key, lsn in lsns.items():
+                    self.assertIn(f"is LSN {lsn}, not 0", create_again(cluster, "t", key))
+                    self.assertEqual(create(cluster, "t", key), lsn)
+                self.assertEqual(find_corrupt_files(cluster, 0), [])
+
+    def test_unreadable_archive_blocks_only_the_keys_that_it_may_have(self) -> None:
+        with Cluster(1, start=False, gateways=0) as cluster:
+            small_log(cluster, keep="1MiB")
+            cluster.run("start")
+            old = create(cluster, "old", "k")
+            fill(cluster, records=700)
+            new = create(cluster, "new", "k")
+            cluster.run("stop")
+            shutil.rmtree(cluster.dir / "n1" / "data" / "keys")
+            flip(archives(cluster, "n1")[0], 200)
+
+            cluster.run("start")
+            until(lambda: f"is LSN {new}, not 0" in create_again(cluster, "new", "k"), "the rows of the later files")
+            self.assertIn("not complete", create_again(cluster, "old", "k"))
+            self.assertIn("waiting: cannot read entry 1:", cluster.run("why", check=False).stdout)
+
+            flip(archives(cluster, "n1")[0], 200)
+            until(lambda: f"is LSN {old}, not 0" in create_again(cluster, "old", "k"), "the rows of the archive")
+            self.assertEqual(create(cluster, "old", "k"), old)
 
     def test_upgraded_cluster_builds_its_index_after_the_raise(self) -> None:
         with unpacked(FROZEN / "cluster-0.5.0.tar.zst") as (cluster, _):
