@@ -99,12 +99,14 @@ struct KeyIndex::Search {
     uint64_t missing() const { return request.rows_max - matches.rows.size(); }
 };
 
+/// Runs a part of the searches of one call of find_all().
 struct KeyIndex::SearchJob {
-    std::vector<Search> searches;
+    std::shared_ptr<std::vector<Search>> all;
+    size_t begin = 0, end = 0;
 
     void run(io::Files& files) noexcept {
         OpenRuns runs(files);
-        for (Search& search : searches) search.advance(&runs);
+        for (size_t i = begin; i < end; ++i) (*all)[i].advance(&runs);
     }
 };
 
@@ -277,20 +279,27 @@ void KeyIndex::find(const KeySearch& request, std::function<void(KeyMatches)> do
 }
 
 void KeyIndex::find_all(std::vector<Query> queries) {
-    for (auto next = queries.begin(); next != queries.end();) {
-        auto job = std::make_unique<SearchJob>();
-        for (size_t steps = 0; next != queries.end() && steps < kJobStepsMax; ++next) {
-            Search& search = job->searches.emplace_back(plan(next->request));
-            search.done = std::move(next->done);
-            steps += search.steps.size() * search.request.hashes.size();
-        }
-        context_.world.worker.submit(io::WorkQueue::read, std::move(job), [this](std::unique_ptr<SearchJob> done) {
-            for (Search& search : done->searches) finish(search);
-        });
+    const auto all = std::make_shared<std::vector<Search>>();
+    all->reserve(queries.size());
+    for (Query& query : queries) all->emplace_back(plan(query.request)).done = std::move(query.done);
+
+    // The jobs of a queue run in order, so the last one reports all results.
+    const auto on_done = [this](std::unique_ptr<SearchJob> job) {
+        if (job->end != job->all->size()) return;
+        for (Search& search : *job->all) finish(search);
+    };
+    for (size_t next = 0; next < all->size();) {
+        const size_t begin = next;
+        for (size_t steps = 0; next < all->size() && steps < kJobStepsMax; ++next)
+            steps += (*all)[next].steps.size() * (*all)[next].request.hashes.size();
+        context_.world.worker.submit(io::WorkQueue::read, std::make_unique<SearchJob>(SearchJob{all, begin, next}),
+                                     on_done);
     }
 }
 
 void KeyIndex::finish(Search& search) {
+    // A search that had not run would report its key as absent.
+    CHECK(search.error || search.next == search.steps.size() || search.missing() == 0);
     if (!search.error) return search.done(std::move(search.matches));
 
     // A run that was replaced in the meantime may have been removed. An unreadable run is a gap in the next search.

@@ -21,7 +21,7 @@ namespace raftd::daemon {
 class KeyChecker final : public Component {
 public:
     /// Limits the searches and reads of files in flight, which share a thread with the reads for replication.
-    static constexpr size_t kReadsMax = 32;
+    static constexpr size_t kReadsMax = 64;
 
     KeyChecker(Context& context, const Replica& replica, const state::State& state, LogReader& reader, KeyIndex& index,
                TopicService& topics);
