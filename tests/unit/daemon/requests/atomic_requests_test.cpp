@@ -125,7 +125,9 @@ TEST_F(AtomicRequestsTest, ReaderLearnsOnlyWhetherItGetsALaterBatch) {
         for (const char* grants : {"read", "read:a"}) {
             connect_with(grants);
             EXPECT_EQ(read_counts(12), (std::vector<uint64_t>{1, 0, 0, 0, 1, 0})) << grants << is_from_files;
+            const uint64_t reads = dump_value("log_reads");
             EXPECT_EQ(read_counts(2), std::vector<uint64_t>{1}) << grants << is_from_files;
+            EXPECT_EQ(dump_value("log_reads") > reads, is_from_files);
         }
     }
 }
