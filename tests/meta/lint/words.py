@@ -1,6 +1,6 @@
 """The lint rule for retired words, which had two meanings or named something that no longer exists.
 
-"Terms" in docs/internals/tour.md defines the words that have replaced them.
+"Terms" in docs/internals/tour.md, and docs/internals/cleaning.md, define the words that have replaced them.
 """
 
 import dataclasses
