@@ -1,6 +1,10 @@
 """Checks availability (P8) during a chaos run: no producer may wait for more than five election timeouts while a
-healthy majority is connected. docs/internals/testing.md defines these terms. No other test asserts a
-wall-clock time."""
+healthy majority is connected. No other test asserts a wall-clock time.
+
+A member is healthy unless the test has killed, paused or unplugged it, or has filled or blocked its disk. Two members
+are connected unless the test has blocked either direction, even if their link loses up to 20% of the messages. During a
+membership change, both the old and the new voters need a majority. The delays that the host causes are measured and
+deducted, so the check is strictest on an idle machine."""
 
 import collections
 import contextlib

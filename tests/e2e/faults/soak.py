@@ -36,7 +36,11 @@ def soak_chaos(options):
 
     Exits with code 1 if a guarantee was violated, if the cluster did not heal, or if a producer waited for more than
     five election timeouts while a healthy majority was connected. After a failure or a long silence, the members' logs
-    and a timeline of the faults are kept in the build directory. docs/internals/testing.md explains the summary.
+    and a timeline of the faults are kept in the build directory.
+
+    In the summary, checked_s and checked_percent are the time during which that limit applied, and stall_s is the
+    longest wait of a producer in that time. no_majority_s is the time without a healthy majority, machine_stalled_s the
+    time deducted as delays of the host, and silence_s the longest time without any acknowledgment.
     """
     from tests.e2e.faults import chaos
     from tests.harness import small_disk
