@@ -13,10 +13,6 @@ constexpr uint32_t kKeyWriters = 3, kKeyReaders = 2, kFinalKeyReads = 3;
 constexpr size_t kKeyWindow = 4;
 constexpr Duration kKeyReadMax = seconds(3);
 
-constexpr std::string_view kLimitedPermissions = "read:t1*+append:t*";
-bool may_limited_read(std::string_view topic) { return topic.starts_with("t1"); }
-bool may_limited_append(std::string_view topic) { return topic.starts_with('t'); }
-
 /// Selects partition 0, because the topic may have partitions.
 std::string partition_text(const std::string& topic) {
     return topic.empty() || topic.ends_with('*') ? topic : topic + "@0";
@@ -57,6 +53,16 @@ client::EncodedBatch encode_keyed(const KeyedAppend& append) {
     return std::move(*batch);
 }
 
+Reason to_key_reason(client::Refusal refusal) {
+    switch (refusal) {
+        case client::Refusal::key_changed: return Reason::key_changed;
+        case client::Refusal::id_reused: return Reason::id_reused;
+        case client::Refusal::indexing: return Reason::indexing;
+        case client::Refusal::topic_compacted: return Reason::topic_compacted;
+        default: return Reason::none;
+    }
+}
+
 KeyedAnswer to_keyed_answer(const KeyedAppend& append, const client::AppendReceipt& receipt) {
     KeyedAnswer answer{receipt.outcome,   receipt.is_duplicate || receipt.is_repeated_id,
                        receipt.first_lsn, receipt.first_position,
@@ -64,6 +70,7 @@ KeyedAnswer to_keyed_answer(const KeyedAppend& append, const client::AppendRecei
     if (receipt.outcome != Outcome::refused) return answer;
 
     answer.error = *receipt.error;
+    answer.error.reason = to_key_reason(receipt.refusal);
     answer.needs_feature = receipt.refusal == client::Refusal::needs_feature;
     answer.version = receipt.key_lsn;
     if (answer.error.reason != Reason::key_changed) return answer;
@@ -97,15 +104,7 @@ public:
 
     void send(const KeyedAppend& append) {
         if (window_.size() >= kKeyWindow || client_.session().submit(encode_keyed(append)) == 0) return;
-        const auto is_unwritable = [](const auto& record) { return !may_limited_append(record.topic); };
-        const auto is_hidden = [](const auto& condition) { return !may_limited_read(condition.topic); };
-
-        // Every writer of the first record's topic may test that topic's IDs.
-        auto access = KeyChecker::Access::full;
-        if (is_limited_ && std::ranges::any_of(append.records, is_unwritable)) access = KeyChecker::Access::lookups;
-        const bool has_hidden_id = !append.id.empty() && is_unwritable(append.records.front());
-        if (is_limited_ && (has_hidden_id || std::ranges::any_of(append.conditions, is_hidden)))
-            access = KeyChecker::Access::none;
+        const KeyChecker::Access access = is_limited_ ? find_limited_access(append) : KeyChecker::Access::full;
         window_.push_back(&workload_.checker_.on_sent(append, access));
     }
 

@@ -117,8 +117,10 @@ std::unique_ptr<GatewayClient> make_http_list_appender(ClientContext& context, u
 /// Returns a client that uploads JSON lines whose topic changes among `topics`.
 std::unique_ptr<GatewayClient> make_http_uploader(ClientContext& context, uint32_t number,
                                                   std::vector<std::string> topics);
-/// Returns a client that sends the appends and reads of `requests`, and reports to their checker.
-std::unique_ptr<GatewayClient> make_http_key_client(ClientContext& context, uint32_t number, KeyRequests& requests);
+/// Returns a client that sends the appends and reads of `requests`, and reports to their checker. If `is_limited`, its
+/// token must have kLimitedPermissions.
+std::unique_ptr<GatewayClient> make_http_key_client(ClientContext& context, uint32_t number, KeyRequests& requests,
+                                                    bool is_limited);
 /// Returns a client that follows `topic`.
 std::unique_ptr<GatewayClient> make_http_reader(ClientContext& context, uint32_t number, std::string topic);
 

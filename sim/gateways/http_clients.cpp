@@ -227,7 +227,8 @@ private:
     void on_result(Lane& lane, const fakes::FakeResponse& result) {
         const int status = result.status;
         if (status == 200) return on_committed(lane, result);
-        if (status == 400 && !lane.is_invalid)
+        // A member rejects an append whose frame the network has corrupted.
+        if (status == 400 && !lane.is_invalid && network_.stats.corrupted == 0)
             checker_.fail(GatewayCheck::protocol, "the valid append {} failed: {}", lane.value, result.body);
 
         // An append with a sequence number is repeated until its result is final.
@@ -378,8 +379,8 @@ private:
 /// Appends with key conditions and IDs, and reads by key. Repeats an append with an ID until its outcome is known.
 class HttpKeyClient final : public HttpClient {
 public:
-    HttpKeyClient(ClientContext& context, uint32_t number, KeyRequests& requests)
-        : HttpClient(context, number, "keys"), requests_(requests) {
+    HttpKeyClient(ClientContext& context, uint32_t number, KeyRequests& requests, bool is_limited)
+        : HttpClient(context, number, "keys"), requests_(requests), is_limited_(is_limited) {
         on_progress("use keys", {});
     }
 
@@ -395,7 +396,8 @@ private:
 
         const KeyedAppend& append = attempt_ != nullptr ? attempt_->append : requests_.next_append(random_);
         read_.reset();
-        attempt_ = &requests_.checker().on_sent(append);
+        attempt_ =
+            &requests_.checker().on_sent(append, is_limited_ ? find_limited_access(append) : KeyChecker::Access::full);
         io::HttpHeaders headers;
         if (!append.id.empty())
             headers.emplace_back("idempotency-key", random_.chance(0.5) ? append.id : '"' + append.id + '"');
@@ -453,6 +455,8 @@ private:
         if (!read_) return on_append_response(response);
         if (response.status == 400) checker_.fail(GatewayCheck::protocol, "a valid read failed: {}", response.body);
         if (response.status != 200) return false;
+        if (is_limited_ && !may_limited_read(read_->request().scope))
+            fail_run("K6: {} has read a key in the hidden `{}`", name_, read_->request().scope);
 
         // The response does not say which losses the gateway has accepted.
         constexpr std::string_view kField = "\"lsn\":";
@@ -500,6 +504,7 @@ private:
     }
 
     KeyRequests& requests_;
+    const bool is_limited_;
     KeyChecker::Attempt* attempt_ = nullptr;  // the one in flight, or the one to repeat
     std::optional<KeyRead> read_;
     Instant began_at_{};
@@ -507,8 +512,9 @@ private:
 
 }  // namespace
 
-std::unique_ptr<GatewayClient> make_http_key_client(ClientContext& context, uint32_t number, KeyRequests& requests) {
-    return std::make_unique<HttpKeyClient>(context, number, requests);
+std::unique_ptr<GatewayClient> make_http_key_client(ClientContext& context, uint32_t number, KeyRequests& requests,
+                                                    bool is_limited) {
+    return std::make_unique<HttpKeyClient>(context, number, requests, is_limited);
 }
 
 std::unique_ptr<GatewayClient> make_http_appender(ClientContext& context, uint32_t number, std::string topic,

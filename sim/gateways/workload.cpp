@@ -1,6 +1,7 @@
 #include "sim/gateways/workload.h"
 
 #include "sim/actors/control_client.h"
+#include "sim/actors/key_requests.h"
 #include "sim/gateways/kafka_client.h"
 
 namespace raftd::sim {
@@ -57,6 +58,7 @@ private:
     ControlClient topic_operator_, token_operator_;
     std::map<uint32_t, Instant> revoked_until_;  // by client
     std::set<uint32_t> group_members_;           // the clients that commit the offsets of one group
+    uint32_t limited_key_client_ = 0;
 };
 
 GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& knobs, std::set<std::string> skipped,
@@ -87,7 +89,11 @@ GatewayWorkload::Impl::Impl(SimContext& context, Cluster& cluster, const Knobs& 
     add(make_http_reader, random_.chance(0.5) ? kKeptHttpTopic : kRecreatedHttpTopic);
     add(make_http_list_appender, kKeptHttpTopic, kRecreatedHttpTopic);
     add(make_http_uploader, std::vector<std::string>{kKeptHttpTopic, kRecreatedHttpTopic, "imports"});
-    for (int i = 0; i < 2 && keys != nullptr; ++i) add(make_http_key_client, std::ref(*keys));
+    if (keys != nullptr) {
+        add(make_http_key_client, std::ref(*keys), false);
+        add(make_http_key_client, std::ref(*keys), knobs.cluster.use_tls);
+        limited_key_client_ = static_cast<uint32_t>(clients_.size());
+    }
     add(make_kafka_admin);  // the last client gets the admin permission
 
     if (!knobs.cluster.use_tls) return;
@@ -203,6 +209,7 @@ void GatewayWorkload::Impl::delete_topics() {
     };
 
     add(kRecreatedHttpTopic);
+    add(topic_name(2));  // exists only in a run with keys
     for (const KafkaPartition& partition : kKafkaPartitions)
         if (partition.is_recreated) add(partition.name());
 
@@ -242,6 +249,7 @@ void GatewayWorkload::Impl::send_token_changes() {
         const char* const of_client = is_plain ? "append+read" : "append:*+read:*+cursor:*";
         const char* const of_admin = client % 2 == 0 ? "admin" : "admin:*+append:*+read:*+cursor:*";
         token.set_permissions(client == clients_.size() ? of_admin : of_client);
+        if (client == limited_key_client_) token.set_permissions(kLimitedPermissions);
         token.set_hash(conf::hash_token(secret));
     }
     // If a request waits for a slow member, the next call repeats it from a new process.
