@@ -1,5 +1,5 @@
-// Tests the wire format against docs/reference/protocol.md and docs/internals/formats.md. Each hex dump in them is
-// rebuilt from the structs and compared, and then tested with every truncation and every bit flip.
+// Tests the wire format against docs/reference/protocol.md and tests/support/golden/frames.txt. Each hex dump in them
+// is rebuilt from the structs and compared, and then tested with every truncation and every bit flip.
 #include <gtest/gtest.h>
 
 #include <fstream>
@@ -48,7 +48,7 @@ std::map<std::string, std::string> read_hex_dumps(const char* path) {
 /// Returns the hex dumps of the frames of clients and of members.
 std::map<std::string, std::string> documented_frames() {
     auto texts = read_hex_dumps(RAFTD_SOURCE_DIR "/docs/reference/protocol.md");
-    texts.merge(read_hex_dumps(RAFTD_SOURCE_DIR "/docs/internals/formats.md"));
+    texts.merge(read_hex_dumps(RAFTD_SOURCE_DIR "/tests/support/golden/frames.txt"));
     return texts;
 }
 
