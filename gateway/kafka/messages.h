@@ -1,6 +1,6 @@
 // The requests and responses of the Kafka protocol, in the versions that the table in connection.cpp lists. A field
 // that raftd ignores or never varies is described as a constant. Bytes after the end of a request are ignored.
-// The comment on a constant in a request names the field, and a test requires docs/reference/kafka.md to list it.
+// The comment on a constant in a request names the field, and a test requires docs/guides/kafka.md to list it.
 // admin_messages.h has the messages that manage topics and describe the cluster.
 #pragma once
 

@@ -47,7 +47,7 @@ class IgnoredFields(unittest.TestCase):
         discarded = {(name, comment.partition("//")[2].partition(";")[0].strip())
                      for name, body in re.findall(r"^struct (\w+)Request \{(.*?)^\};", source, re.M | re.S)
                      for comment in re.findall(r"codec\.constant.*", body)}
-        table = (ROOT / "docs/reference/kafka.md").read_text().split("| Ignored fields |")[1].split("\n\n")[0]
+        table = (ROOT / "docs/guides/kafka.md").read_text().split("| Ignored fields |")[1].split("\n\n")[0]
         listed = {(name, field) for name, fields in re.findall(r"^\| (\w+) \| (.*) \|$", table, re.M)
                   for field in fields.split(", ")}
         self.assertEqual(discarded, listed)

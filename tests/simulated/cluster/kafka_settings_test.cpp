@@ -246,7 +246,7 @@ TEST(KafkaSettings, ReferenceListsEverySettingInItsClass) {
     std::multiset<std::string> expected, documented;
     for (const Setting& setting : all_settings())
         expected.insert(fmt::format("{} {}", kClasses[static_cast<size_t>(setting.treatment)], setting.name));
-    std::ifstream page(RAFTD_SOURCE_DIR "/docs/reference/kafka.md");
+    std::ifstream page(RAFTD_SOURCE_DIR "/docs/guides/kafka.md");
     for (std::string line; std::getline(page, line);)
         for (const char* kind : kClasses) {
             const size_t end = line.find(fmt::format("` | {} |", kind));
