@@ -189,7 +189,7 @@ private:
         Json json = Json::object();
         json.add("operationId", schema.id)
             .add("description", route.description)
-            .add("x-example", fmt::format("curl {}", route.example))
+            .add("x-curl-arguments", route.example)
             .add("security", security_json(route))
             .add("parameters", parameters_json(route));
         if (has_body(route))

@@ -232,6 +232,9 @@ event named `trimmed`, whose data is `{"schema":1,"first_position":N}`.
 - If the outcome of a trim is unknown and a retry could delete other records, the status is 424. Send the request in
   `resolve`, which has a number for `before` and the topic's ID.
 
+To wait until deleted records have left all disks, send `POST /v1/erase?ticket=new`, and repeat the request with the
+returned `ticket` until `state` is `done`.
+
 ## Gaps
 
 The records that a topic has lost leave gaps in the entire log. A read without `topic` skips a gap and reports it:
@@ -366,7 +369,8 @@ A request succeeds with status 200, or with 204 if the response has no body. A `
 constexpr std::string_view kOtherRequestsSection = R"(
 ### Other requests
 
-Each request is followed by the permission that it requires. `GET /openapi.json` describes the parameters.
+Each request is followed by the permission that it requires. `GET /openapi.json` has the details. **Requests that change
+retention delete records without asking for confirmation.**
 
 )";
 
@@ -436,12 +440,15 @@ std::string describe_main_route(const Route& route) {
     return text + "```\n";
 }
 
+/// Describes a route with the first sentence of its description, and the names of its parameters.
 std::string describe_other_route(const Route& route) {
+    const std::string_view summary =
+        route.description.substr(0, std::min(route.description.find(". "), route.description.size() - 1));
     std::vector<std::string_view> names;
     for (const Parameter& parameter : route.parameters) names.push_back(parameter.name);
     const std::string parameters = names.empty() ? "" : fmt::format(" Parameters: `{}`.", fmt::join(names, "`, `"));
-    return conf::wrap_list_item(fmt::format("- **`{} {}`** ({}): {}{}", route.method, route.path,
-                                            describe_permission(route), route.description, parameters));
+    return conf::wrap_list_item(fmt::format("- **`{} {}`** ({}): {}.{}", route.method, route.path,
+                                            describe_permission(route), summary, parameters));
 }
 
 std::string render_api_docs() {
