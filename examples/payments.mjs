@@ -1,6 +1,6 @@
 // A payment service that never overdraws an account or books a payment twice, however many copies of it run.
 //
-// usage: raftctl retention set --topic payments --forever && raftctl topic create payments
+// usage: raftctl topic create payments && raftctl retention set --topic payments --forever
 //        node payments.mjs PORT GATEWAY...
 //        curl -X POST -H 'Idempotency-Key: p1' 'http://127.0.0.1:PORT/ann?cents=-500'
 import { createServer } from "node:http";

@@ -29,7 +29,7 @@ import { nextTurn, onAbort, waitFor } from "./signals.js";
  */
 
 const LANES_MAX = 32;
-const COMBINED_BYTES_MAX = 64 << 10; // as in the other clients
+const COMBINED_BYTES_MAX = 256 << 10; // more than in the other clients, because fetch() makes a request expensive
 const CLOSE_MS = 1000; // how long close() waits for the cluster
 
 /** @param {unknown} [cause] */

@@ -81,7 +81,7 @@ export async function readFailure(response) {
 /** Returns the Failure for an exception of fetch(). @param {string} url @param {any} error */
 export function toFailure(url, error) {
   // Only Node.js reports a cause. In a browser, any request may have been sent.
-  const { code = "", syscall, message } = error.cause ?? error;
+  const { code = "", syscall, message } = error?.cause ?? error ?? {};
   const why = `no response from ${url}: ${message || code}`;
   if (/CERT|UNABLE_TO_VERIFY/.test(code)) {
     return new Failure(400, { code: "untrusted", message: why, hint: "set NODE_EXTRA_CA_CERTS to clients-ca.pem" });

@@ -27,6 +27,7 @@ const ATTEMPT_MS_MAX = 12_000; // A gateway gives up after 10 s without progress
 const STREAM_IDLE_MS = 40_000; // A stream has a heartbeat every 15 s.
 const CHECK_MS_MIN = 1000, CHECK_MS_MAX = 4000; // the silence before each health check
 const PAUSE_MS_MIN = 50, PAUSE_MS_MAX = 1000;
+const SMALL_BODY_BYTES_MAX = 64 << 10;
 const CLUSTER_HEADER = "Raftd-Cluster";
 
 /** @param {Query} query */
@@ -48,6 +49,7 @@ export class Gateways {
   #needsComparison;
   /** @type {Promise<void> | null} */
   #comparison = null;
+  #lifetime = new AbortController();
   #foreign = new Set(); // the gateways that have named another cluster since the last success
 
   /** @param {string[]} urls @param {{[name: string]: string}} headers @param {number} timeoutMs */
@@ -117,7 +119,11 @@ export class Gateways {
   /** Like attempt(), but yields the blocks of the body. @param {Call} call @param {Request} request */
   async *stream(call, { method = "GET", path, query = {}, body, type = "application/json" }) {
     throwIfAborted(call.signals);
-    if (this.#needsComparison) await waitFor((this.#comparison ??= this.#compareClusters()), Infinity, call.signals);
+    if (this.#needsComparison) {
+      this.#comparison ??= this.#compareClusters();
+      await waitFor(this.#comparison, call.deadline - performance.now(), call.signals);
+      if (this.#needsComparison) throw notSent(`timed out waiting for ${this.#urls.join(" and ")}`);
+    }
     const url = (call.url = this.#urls[this.#current]);
 
     // Some versions of Node.js stop watching a request's signal once its response has begun, so the reader is canceled
@@ -130,7 +136,10 @@ export class Gateways {
 
     try {
       throwIfAborted(call.signals);
-      const limitMs = Math.max(Math.min(call.attemptMs, call.deadline - performance.now()), ATTEMPT_MS_MIN);
+
+      // fetch() hides the progress of an upload, so a large one gets all of the remaining time.
+      const attemptMs = body && body.length > SMALL_BODY_BYTES_MAX ? Infinity : call.attemptMs;
+      const limitMs = Math.max(Math.min(attemptMs, call.deadline - performance.now()), ATTEMPT_MS_MIN);
       const sent = this.#fetch(`${url}${path}?${encodeQuery(query)}`, link.signal, method, body);
       const response = await this.#watch(sent, call, limitMs);
       if (!response.ok) throw await this.#watch(readFailure(response), call, limitMs);
@@ -154,6 +163,11 @@ export class Gateways {
       release();
       disconnect();
     }
+  }
+
+  /** Ends a comparison that no call waits for any longer. */
+  close() {
+    this.#lifetime.abort();
   }
 
   /** Binds the Log to the cluster `id`, or throws Failure if it belongs to another one. @param {string?} id */
@@ -188,7 +202,7 @@ export class Gateways {
       if (checkMs === Infinity || end - performance.now() < ATTEMPT_MS_MIN) break;
 
       const check = new AbortController();
-      const health = this.#checkHealth(String(call.url), check).then((headers) => {
+      const health = this.#checkHealth(String(call.url), check.signal).then((headers) => {
         if (!headers) throw new Error("the gateway has stopped responding");
         if (headers.has("Raftd-Isolated")) throw new Error("the gateway is cut off from the cluster");
         return undefined;
@@ -205,12 +219,12 @@ export class Gateways {
   /**
    * Returns the headers of a gateway's response, or null if there is none. The patience follows the latest response and
    * doubles with each timeout, so that a slow link does not make all gateways unusable.
-   * @param {string} url
+   * @param {string} url @param {AbortSignal} signal
    */
-  async #checkHealth(url, check = new AbortController()) {
-    const start = performance.now(), patienceMs = this.#patienceMs;
+  async #checkHealth(url, signal) {
+    const start = performance.now(), link = new AbortController();
     try {
-      const response = await waitFor(this.#fetch(`${url}/healthz`, check.signal), patienceMs, []);
+      const response = await waitFor(this.#fetch(`${url}/healthz`, link.signal), this.#patienceMs, [signal]);
       const wantedMs = Math.max(2 * (performance.now() - start), CHECK_MS_MIN);
       this.#patienceMs = Math.min(wantedMs, ATTEMPT_MS_MAX);
 
@@ -221,13 +235,13 @@ export class Gateways {
       if (failure.isTemporary) return null;
       throw failure;
     } finally {
-      check.abort();
+      link.abort();
     }
   }
 
   /** Asks all gateways for their cluster. A majority does not decide, because the right cluster may be mostly down. */
   async #compareClusters() {
-    const results = await Promise.allSettled(this.#urls.map((url) => this.#checkHealth(url)));
+    const results = await Promise.allSettled(this.#urls.map((url) => this.#checkHealth(url, this.#lifetime.signal)));
     const answers = results.map((result) => (result.status === "fulfilled" ? result.value : null));
     const clusters = answers.map((headers) => headers?.get(CLUSTER_HEADER));
 

@@ -183,7 +183,7 @@ export class Log {
 
   close() {
     this.#lifetime.abort(new Error("the Log is closed"));
-    this.#closing ??= this.#appender.close();
+    this.#closing ??= this.#appender.close().then(() => this.#gateways.close());
     return this.#closing;
   }
 }

@@ -22,6 +22,7 @@ test("records are bytes", async () => {
   assert.throws(() => records[2].text(), TypeError);
   assert.deepEqual(records.map(({ isContinued }) => isContinued).slice(3, 6), [true, false, true]);
 
+  await refused(log.append(new Uint8Array(20 << 20)), "too_large");
   await log.append(records[7], { topic: "copy" });
   const { topic, position, key, headers, data } = await log.get("end", { topic: "copy", key: all });
   assert.deepEqual([topic, position, key, headers, data], ["copy", 1, all, [["a", all], ["a", null]], all]);

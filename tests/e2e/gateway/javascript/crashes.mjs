@@ -63,19 +63,22 @@ test("every append is stored once, and every reader gets it once", async (contex
 });
 
 test("an idle tail leaves a frozen gateway long before a heartbeat is missing", async (context) => {
-  const log = connect(), topic = "idle", writer = connect(urls[2]);
+  const { mock } = context.mock.method(globalThis, "fetch");
+  const requests = () => mock.calls.map((call) => call.arguments[0]);
+  const log = connect(), topic = "idle";
   context.after(() => log.close());
-  await writer.append("a", { topic });
+  await log.append("a", { topic });
   const tail = log.tail({ topic, follow: true });
   await tail.next();
 
   // Without health checks, the tail would wait for 40 seconds and make no request meanwhile.
-  const { mock } = context.mock.method(globalThis, "fetch");
-  await whilePaused(pidOf("n1", "raftgate"), async () => {
-    await writer.append("b", { topic });
+  const index = urls.indexOf(new URL(requests().findLast((url) => url.includes("follow"))).origin);
+  await whilePaused(pidOf(`n${index + 1}`, "raftgate"), async () => {
+    mock.resetCalls();
+    await connect(urls[(index + 1) % 3]).append("b", { topic });
     assert.equal((await tail.next()).value.text(), "b");
   });
-  assert.ok(mock.calls.some((call) => call.arguments[0] === `${urls[0]}/healthz`));
+  assert.ok(requests().includes(`${urls[index]}/healthz`));
 });
 
 test("an outage ends each append with a true outcome", async () => {

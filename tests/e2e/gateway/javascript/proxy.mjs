@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { admin, collect, connect, raftctl, range, refused, startProxy, until, urls } from "./common.mjs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { admin, collect, connect, raftctl, range, refused, startProxy, until } from "./common.mjs";
 
 const direct = connect();
 const read = (topic) => collect(direct.tail({ topic }));
@@ -77,10 +78,27 @@ test("a signal ends only its own append", async (context) => {
 });
 
 test("a request that gets no response is repeated through another gateway", async (context) => {
-  const proxy = await startProxy(context), log = connect([proxy.url, urls[0]], { timeoutMs: 16_000 });
-  proxy.choose = inject(["hang"]);
-  await log.append("once", { topic: "hang" });
-  assert.deepEqual([await read("hang"), proxy.requests.at(-1).url], [["once"], "/healthz"]);
+  const proxies = [await startProxy(context), await startProxy(context)], faults = ["hang"];
+  for (const proxy of proxies) proxy.choose = inject(faults);
+  await connect(proxies.map(({ url }) => url), { timeoutMs: 16_000 }).append("once", { topic: "hang" });
+  assert.deepEqual(await read("hang"), ["once"]);
+  assert.ok(proxies.every(({ requests }) => requests.some(({ isAppend }) => isAppend)));
+});
+
+test("a backlog may take longer than the timeout while the cluster makes progress", async (context) => {
+  const proxy = await startProxy(context), log = connect(proxy.url, { timeoutMs: 5000 });
+  let active = 0, activeMax = 0;
+  proxy.choose = async ({ isAppend }) => {
+    if (!isAppend) return;
+    activeMax = Math.max(activeMax, ++active);
+    await sleep(500);
+    active--;
+  };
+
+  // The large appends wait for a request, and those with IDs for each other.
+  await Promise.all([...range(16).map((index) => log.append(new Uint8Array(70_000), { topic: `large/${index}` })),
+    ...range(12).map((index) => log.append("x", { topic: "backlog", id: `${index}` }))]);
+  assert.ok(activeMax <= 2);
 });
 
 test("a truncated read continues without a gap or a repeat, and keeps its end", async (context) => {
