@@ -27,6 +27,7 @@ Subcommands, each with its own --help:
   transports  compare HTTP and TLS with the native protocol
   kafka       compare a Kafka client with the native client
   python      measure the Python client's concurrent appends and its reads
+  javascript  compare the JavaScript client with the Python client
   s3          measure the loss window, the memory and the rates of backups to S3
 """
 
@@ -38,8 +39,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.bench import (appends, build_time, bulk, cleaning, failover, kafka_clients, keys, large, mixed, peers,
-                         python_client, readers, restart, s3, scale, state, topics, transports)
+from tests.bench import (appends, build_time, bulk, cleaning, failover, javascript_client, kafka_clients, keys, large,
+                         mixed, peers, python_client, readers, restart, s3, scale, state, topics, transports)
 from tests.bench.common import ROOT, fail
 from tests.harness.cluster import ENVIRONMENT
 
@@ -48,7 +49,7 @@ from tests.harness.cluster import ENVIRONMENT
 SUBCOMMANDS = {"restart": restart, "scale": scale, "build": build_time, "readers": readers, "topics": topics,
                "kafka": kafka_clients, "state": state, "cleaning": cleaning, "python": python_client,
                "s3": s3, "transports": transports, "failover": failover, "mixed": mixed, "large": large,
-               "bulk": bulk, "keys": keys, "--peers": peers}
+               "bulk": bulk, "keys": keys, "javascript": javascript_client, "--peers": peers}
 
 
 def find_programs(names, directory):
