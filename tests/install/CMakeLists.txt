@@ -51,6 +51,10 @@ raftd_add_test(install.election ci
     PROPERTIES FIXTURES_REQUIRED examples)
 
 raftd_add_test(install.pip long NEEDS debian COMMAND ${python} ${here}/pip_test.py ${RAFTD_VERSION})
+raftd_add_test(install.npm long PROGRAMS raftd raftctl raftgate NEEDS linters node
+    COMMAND ${python} -m tests.install.npm_test ${RAFTD_VERSION})
+set_tests_properties(install.npm PROPERTIES
+    ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR}")
 
 # Builds examples/append.cpp in a project that embeds raftd with FetchContent. To save CPU time, only the client is
 # built, without optimization or debug information.
