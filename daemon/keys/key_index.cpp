@@ -12,7 +12,7 @@ namespace {
 
 /// The cost of hashing and storing a row, in the unit of ApplyResult::work.
 constexpr uint64_t kKeyRowWork = 2;
-/// Keeps a job of several searches short. A step reads two blocks of a run.
+/// Keeps a job short. A job ends once it has made this many lookups of one hash in one run, each of two blocks.
 constexpr size_t kJobStepsMax = 128;
 
 /// The runs that one job has opened.
@@ -20,13 +20,16 @@ class OpenRuns {
 public:
     explicit OpenRuns(io::Files& files) : files_(files) {}
     /// Requires that `run` outlives this object.
-    snapshot::KeyRunReader& reader(const snapshot::KeyRun& run) {
-        return readers_.try_emplace(run.path, files_, run).first->second;
+    Result<std::vector<snapshot::KeyRow>> find(const snapshot::KeyRun& run, const snapshot::KeyQuery& query) {
+        ++lookups_;
+        return readers_.try_emplace(run.path, files_, run).first->second.find(query);
     }
+    bool can_read_more() const { return lookups_ < kJobStepsMax; }
 
 private:
     io::Files& files_;
     std::map<std::string_view, snapshot::KeyRunReader> readers_;  // by path
+    size_t lookups_ = 0;
 };
 
 state::LsnRange clip_lsns(const LogRange& range, const state::LsnRange& lsns) {
@@ -61,11 +64,12 @@ struct KeyIndex::Search {
     std::optional<Error> error{};            // of the step `next`
     std::function<void(KeyMatches)> done{};  // not for the worker
 
-    /// Takes the remaining steps. Returns false after an error, or if a step needs a file and `files` is null.
+    /// Takes the remaining steps. Returns false after an error, or at a step that needs a file while `files` is null
+    /// or has read enough. A later call continues with that step.
     bool advance(OpenRuns* files) {
         for (; next < steps.size() && missing() != 0; ++next) {
             Step& step = steps[next];
-            if (step.run && files == nullptr) return false;
+            if (step.run && (files == nullptr || !files->can_read_more())) return false;
             if (const Result<void> searched = search(step, files); !searched) {
                 error = searched.error();
                 return false;
@@ -88,7 +92,7 @@ struct KeyIndex::Search {
             std::vector<snapshot::KeyRow> rows;
             if (step.rows) rows = step.rows->find(query);
             if (step.run) {
-                TRY(stored, files->reader(*step.run).find(query));
+                TRY(stored, files->find(*step.run, query));
                 rows = std::move(stored);
             }
             step.found.insert(step.found.end(), rows.begin(), rows.end());
@@ -99,14 +103,25 @@ struct KeyIndex::Search {
     uint64_t missing() const { return request.rows_max - matches.rows.size(); }
 };
 
-/// Runs a part of the searches of one call of find_all().
+/// Runs the searches of one call of find_all(). The job is submitted again until all of them have ended, so that other
+/// reads take turns with it.
 struct KeyIndex::SearchJob {
-    std::shared_ptr<std::vector<Search>> all;
-    size_t begin = 0, end = 0;
+    std::vector<Search> searches;
+    size_t next = 0;  // the first search that has not ended
 
     void run(io::Files& files) noexcept {
         OpenRuns runs(files);
-        for (size_t i = begin; i < end; ++i) (*all)[i].advance(&runs);
+        for (; next < searches.size(); ++next)
+            if (!searches[next].advance(&runs) && !searches[next].error) return;
+    }
+
+    static void submit(KeyIndex& index, std::unique_ptr<SearchJob> job) {
+        index.context_.world.worker.submit(io::WorkQueue::read, std::move(job),
+                                           [&index](std::unique_ptr<SearchJob> done) {
+                                               if (done->next < done->searches.size())
+                                                   return submit(index, std::move(done));
+                                               for (Search& search : done->searches) index.finish(search);
+                                           });
     }
 };
 
@@ -241,10 +256,8 @@ KeyIndex::Search KeyIndex::plan(const KeySearch& request) const {
     if (!open_) {
         const state::LsnRange all = clip_lsns({LogPoint{}, state_.point()}, request.lsns);
         if (!all.empty()) search.matches.gap = all;
-        search.matches.applied_end = state_.point().lsn_next;
         return search;
     }
-    search.matches.applied_end = open_range_.end.lsn_next;
 
     // The open rows keep changing, so they are searched now, whatever their place in the order.
     Search::Step open{.lsns = clip_lsns(open_range_, request.lsns), .rows = open_};
@@ -279,22 +292,10 @@ void KeyIndex::find(const KeySearch& request, std::function<void(KeyMatches)> do
 }
 
 void KeyIndex::find_all(std::vector<Query> queries) {
-    const auto all = std::make_shared<std::vector<Search>>();
-    all->reserve(queries.size());
-    for (Query& query : queries) all->emplace_back(plan(query.request)).done = std::move(query.done);
-
-    // The jobs of a queue run in order, so the last one reports all results.
-    const auto on_done = [this](std::unique_ptr<SearchJob> job) {
-        if (job->end != job->all->size()) return;
-        for (Search& search : *job->all) finish(search);
-    };
-    for (size_t next = 0; next < all->size();) {
-        const size_t begin = next;
-        for (size_t steps = 0; next < all->size() && steps < kJobStepsMax; ++next)
-            steps += (*all)[next].steps.size() * (*all)[next].request.hashes.size();
-        context_.world.worker.submit(io::WorkQueue::read, std::make_unique<SearchJob>(SearchJob{all, begin, next}),
-                                     on_done);
-    }
+    auto job = std::make_unique<SearchJob>();
+    job->searches.reserve(queries.size());
+    for (Query& query : queries) job->searches.emplace_back(plan(query.request)).done = std::move(query.done);
+    SearchJob::submit(*this, std::move(job));
 }
 
 void KeyIndex::finish(Search& search) {

@@ -32,7 +32,6 @@ struct KeyMatches {
     /// is complete up to the gap, and nothing is known about the gap or the records beyond it.
     std::optional<state::LsnRange> gap;
     bool is_gap_brief = false;  // the gap will be filled within seconds, as after a restart
-    Lsn applied_end{};          // the LSN after the last applied record
 };
 
 /// The rows of this member's applied log.
@@ -53,8 +52,8 @@ public:
     }
     /// Returns the result of `request`, or std::nullopt if the search has to read files.
     std::optional<KeyMatches> find_in_memory(const KeySearch& request) const;
-    /// Runs `request` as one short job on io::WorkQueue::read, and calls `done` in a later turn. The caller should hold
-    /// a slot of DiskQueue. A run that cannot be read becomes a gap.
+    /// Runs `request` in short jobs on io::WorkQueue::read, and calls `done` in a later turn. The caller limits its
+    /// searches in flight. A run that cannot be read becomes a gap.
     void find(const KeySearch& request, std::function<void(KeyMatches)> done);
     /// A request, and the function that receives its result.
     struct Query {

@@ -1,7 +1,6 @@
 #include "daemon/tails/key_tail.h"
 
 #include <algorithm>
-#include <cstring>
 
 #include "base/compacted_batch.h"
 
@@ -321,9 +320,7 @@ bool KeyTail::take_batch(const EntryHeader& header, ByteView entry, proto::Patte
         return true;
     }
 
-    const std::string encoded = encode_compacted_batch(header, records, reader.base_time_ms());
-    const Slice batch = Chunk::allocate(static_cast<uint32_t>(encoded.size()));
-    std::memcpy(batch.data(), encoded.data(), encoded.size());
+    const Slice batch = Slice::copy_of(as_bytes(encode_compacted_batch(header, records, reader.base_time_ms())));
     frame.owners.push_back(batch);
     description.may_follow_gap = 1;
     return PatternTail::take_batch(header, batch.view(), description, frame);
