@@ -28,12 +28,12 @@ def find_corrupt_files(cluster: Cluster, code: int) -> list[str]:
     return [difference["file"] for difference in report["differences"]]
 
 
-def create(cluster: Cluster, topic: str, key: str) -> str:
+def append_first(cluster: Cluster, topic: str, key: str) -> str:
     """Appends the first record of `key`, with the key as the ID. Returns the record's LSN."""
     return cluster.run("append", "--topic", topic, "--key", key, "--expect-key-lsn", 0, "--id", key, "x").stdout.strip()
 
 
-def create_again(cluster: Cluster, topic: str, key: str) -> str:
+def expect_absent(cluster: Cluster, topic: str, key: str) -> str:
     """Returns the error of an append whose condition says that `key` has no record."""
     return cluster.run("append", "--topic", topic, "--key", key, "--expect-key-lsn", 0, "y", check=False).stderr
 
@@ -68,47 +68,90 @@ class KeyIndex(unittest.TestCase):
         for keys in "ab", "abcd":
             with self.subTest(keys=keys), Cluster(1, gateways=0) as cluster:
                 data = cluster.dir / "n1" / "data"
-                create(cluster, "t", "shared")
+                append_first(cluster, "t", "shared")
                 cluster.run("stop")
                 image = shutil.copytree(data, cluster.work / "image")
 
                 cluster.run("start")
                 for key in "xy":
-                    create(cluster, "t", key)
+                    append_first(cluster, "t", key)
                 cluster.run("stop")
                 abandoned = shutil.copytree(data / "keys", cluster.work / "abandoned")
                 replace_directory(image, data)
 
                 cluster.run("start")
-                lsns = {key: create(cluster, "t", key) for key in keys}
+                lsns = {key: append_first(cluster, "t", key) for key in keys}
                 cluster.run("stop")
                 replace_directory(abandoned, data / "keys")
 
                 cluster.run("start")
                 for key, lsn in lsns.items():
-                    self.assertIn(f"is LSN {lsn}, not 0", create_again(cluster, "t", key))
-                    self.assertEqual(create(cluster, "t", key), lsn)
+                    self.assertIn(f"is LSN {lsn}, not 0", expect_absent(cluster, "t", key))
+                    self.assertEqual(append_first(cluster, "t", key), lsn)
                 self.assertEqual(find_corrupt_files(cluster, 0), [])
+
+    def test_runs_survive_a_kill(self) -> None:
+        with Cluster(1, gateways=0) as cluster:
+            first = append_first(cluster, "t", "first")
+            restart(cluster)
+            [run] = runs(cluster)
+            # The member starts from this snapshot, so it has to compare the end of the run with the log.
+            append_first(cluster, "t", "second")
+            cluster.run("snapshot", "take")
+            cluster.kill("n1")
+
+            cluster.run("start")
+            self.assertEqual(append_first(cluster, "t", "first"), first)
+            self.assertNotIn("key_index_corrupt", (cluster.dir / "n1" / "raftd.log").read_text())
+            self.assertIn(run, runs(cluster))
 
     def test_unreadable_archive_blocks_only_the_keys_that_it_may_have(self) -> None:
         with Cluster(1, start=False, gateways=0) as cluster:
             small_log(cluster, keep="1MiB")
             cluster.run("start")
-            old = create(cluster, "old", "k")
+            old = append_first(cluster, "old", "k")
             fill(cluster, records=700)
-            new = create(cluster, "new", "k")
+            new = append_first(cluster, "new", "k")
             cluster.run("stop")
             shutil.rmtree(cluster.dir / "n1" / "data" / "keys")
             flip(archives(cluster, "n1")[0], 200)
 
             cluster.run("start")
-            until(lambda: f"is LSN {new}, not 0" in create_again(cluster, "new", "k"), "the rows of the later files")
-            self.assertIn("not complete", create_again(cluster, "old", "k"))
+            until(lambda: f"is LSN {new}, not 0" in expect_absent(cluster, "new", "k"), "the rows of the later files")
+            self.assertIn("not complete", expect_absent(cluster, "old", "k"))
             self.assertIn("waiting: cannot read entry 1:", cluster.run("why", check=False).stdout)
 
             flip(archives(cluster, "n1")[0], 200)
-            until(lambda: f"is LSN {old}, not 0" in create_again(cluster, "old", "k"), "the rows of the archive")
-            self.assertEqual(create(cluster, "old", "k"), old)
+            until(lambda: f"is LSN {old}, not 0" in expect_absent(cluster, "old", "k"), "the rows of the archive")
+            self.assertEqual(append_first(cluster, "old", "k"), old)
+
+    def test_member_that_missed_a_deletion_leads_after_the_tombstone_is_gone(self) -> None:
+        with Cluster(3, start=False, gateways=0) as cluster:
+            small_log(cluster, keep="1MiB")
+            for name in cluster.names:
+                cluster.configure(name, "snapshot", clean_delay="100ms")
+            cluster.run("start")
+            cluster.run("retention", "set", "--topic", "table", "--compact", "--tombstone-age", "1ms", "--yes")
+            cluster.run("append", "--topic", "table", "--key-separator", "=", "deleted=1", "changed=1")
+            cluster.run("snapshot", "take")
+            cluster.run("stop", "n3")
+
+            cluster.run("append", "--topic", "table", "--key", "deleted", "--tombstone")
+            changed = cluster.run("append", "--topic", "table", "--key", "changed", "--expect-key-lsn", 2, "2").stdout
+            missed = append_first(cluster, "t", "missed")
+            for _ in range(3):
+                cluster.run("append", stdin=f"{'z' * 3000}\n" * 700)
+                cluster.run("snapshot", "take", check=False)  # fails for the stopped member
+            cluster.run("start", "n3")
+            until(lambda: cluster.run("snapshot", "take", check=False).returncode == 0
+                  and cluster.run("tail", "--topic", "table").stdout == "2\n", "the tombstone's removal")
+            self.assertIn("snapshot_installed", (cluster.dir / "n3" / "raftd.log").read_text())
+
+            until(lambda: cluster.run("transfer-leader", "n3", check=False).returncode == 0, "n3 leads")
+            until(lambda: f"is LSN {changed.strip()}, not 0" in expect_absent(cluster, "table", "changed"), "the rows")
+            self.assertEqual(append_first(cluster, "t", "missed"), missed)
+            stale = cluster.run("append", "--topic", "table", "--key", "deleted", "--expect-key-lsn", 1, "y", check=7)
+            self.assertIn("is 0 (no value)", stale.stderr)
 
     def test_upgraded_cluster_builds_its_index_after_the_raise(self) -> None:
         with unpacked(FROZEN / "cluster-0.5.0.tar.zst") as (cluster, _):
