@@ -335,6 +335,7 @@ TEST_F(ScrubberArchivesTest, LeaderKeepsReadingItsLogWhileTheStateFileIsLoaded) 
 // The scrub's pending read completes later. It must neither count toward the verification nor end it.
 TEST_F(ScrubberArchivesTest, VerificationPreemptsScrubOfAnyFile) {
     uint64_t run_id = 0;
+    harness.options.settings.log.index_keys = false;  // Only the scrub may open the files.
     set_scrub_rate(1u << 20);
     for (const std::string& pattern : file_patterns()) {
         SCOPED_TRACE(pattern);
