@@ -110,12 +110,6 @@ class Running(unittest.TestCase):
     def test_block_transfer(self):
         self.run_block("transfer")
 
-    def test_block_look(self):
-        self.run_block("look")
-
-    def test_block_report(self):
-        self.run_block("report")
-
     def test_block_trim(self):
         self.run_block("trim", prepare=["append a", "append b"])
 

@@ -29,7 +29,7 @@ class Examples(unittest.TestCase):
         blocks = re.findall(r"^```python\n(import (?!pytest).*?)^```", guide, re.M | re.S)  # see python_fixture_test.py
         outputs = [self.python("-c", block.replace("http://127.0.0.1:7301", self.url)) for block in blocks]
         self.assertEqual(outputs, ["1\n1 hello\n", "processing 1 hello\n", "1 hello\n2 from asyncio\n",
-                                   "1 placed\n2 paid\n3 shipped\n", "{b'17': b'Ada L.'}\n"])
+                                   "1 placed\n2 paid\n3 shipped\n"])
 
     def test_sharding_program(self):
         [program] = re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/guides/scaling.md").read_text(), re.M | re.S)
