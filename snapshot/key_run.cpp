@@ -28,7 +28,7 @@ struct KeyRunFooter {
         return raftd::checksum(bytes.first(bytes.size() - sizeof checksum), raftd::checksum(std::as_bytes(fences)));
     }
 };
-static_assert(sizeof(KeyRunFooter) == 200 && std::has_unique_object_representations_v<KeyRunFooter>);
+static_assert(sizeof(KeyRunFooter) == 192 && std::has_unique_object_representations_v<KeyRunFooter>);
 
 constexpr uint64_t count_parts(uint64_t rows, uint64_t part_rows) { return (rows + part_rows - 1) / part_rows; }
 
@@ -207,23 +207,6 @@ Result<uint64_t> KeyRunReader::count_before(const PackedKeyRow& row) {
     const uint64_t first = (groups - 1) * KeyRun::kGroupRows + (blocks - 1) * KeyRun::kBlockRows;
     TRY_VOID(read_row(first));
     return first + count_less(rows_.rows, row);
-}
-
-Result<std::vector<KeyRow>> find_in_runs(io::Files& files, std::span<const SharedKeyRun> runs, const KeyQuery& query,
-                                         SharedKeyRun& failed) {
-    std::vector<KeyRow> found;
-    KeyQuery rest = query;
-    for (size_t i = 0; i < runs.size() && rest.rows_max != 0; ++i) {
-        const SharedKeyRun& run = runs[query.is_newest_first ? runs.size() - 1 - i : i];
-        const Result<std::vector<KeyRow>> rows = KeyRunReader(files, *run).find(rest);
-        if (!rows) {
-            failed = run;
-            return rows.error();
-        }
-        found.insert(found.end(), rows->begin(), rows->end());
-        rest.rows_max -= rows->size();
-    }
-    return found;
 }
 
 Result<KeyRunListing> list_key_runs(io::Files& files, const std::string& dir, const KeyRunOwner& owner, Index last) {

@@ -43,10 +43,9 @@ struct KeptFiles {
 struct KeyRunInfo {
     KeyRunOwner owner;
     KeySecret secret{};
-    LogPoint before, end;  // around the range of entries; only `index` and `lsn_next` are interpreted
+    LogPoint before, end;  // around the range of entries
     KeptStamp stamp;       // as of when the rows were read
     uint64_t weight = 0;   // of the batches in the range, as of when the rows were read
-    uint64_t level = 0;    // the number of merges that the rows have passed
     uint64_t salt = 0;     // random; distinguishes the names and the blocks of runs with the same range
 
     Index first() const { return before.index + 1; }
@@ -110,11 +109,6 @@ private:
     std::optional<io::ScopedFile> file_;
     CachedBlock fences_, rows_;
 };
-
-/// Returns the rows that `query` selects in `runs`, which must be in log order. Stops reading once it has
-/// `query.rows_max` rows. After a failure, `failed` is the run that could not be read.
-Result<std::vector<KeyRow>> find_in_runs(io::Files& files, std::span<const SharedKeyRun> runs, const KeyQuery& query,
-                                         SharedKeyRun& failed);
 
 /// The contents of keys/.
 struct KeyRunListing {

@@ -51,11 +51,10 @@ bool can_merge_key_runs(std::span<const SharedKeyRun> runs) {
 
 KeyRunInfo describe_merge(std::span<const SharedKeyRun> runs, const KeptFiles& kept, uint64_t salt) {
     const KeyRun& first = *runs.front();
-    KeyRunInfo info{first.owner, first.secret, first.before, runs.back()->end, {}, 0, 0, salt};
+    KeyRunInfo info{first.owner, first.secret, first.before, runs.back()->end, {}, 0, salt};
     info.stamp = kept.stamp(info.before.index, info.last());
     for (const SharedKeyRun& run : runs) {
         info.weight += run->weight;
-        info.level = std::max(info.level, run->level + 1);
         if (run->is_stale(kept)) info.stamp.entries_before_base = UINT64_MAX;
     }
     return info;

@@ -11,7 +11,7 @@ namespace raftd::snapshot {
 
 /// Returns true if `runs` are adjacent, in log order, and span few enough LSNs for one run.
 bool can_merge_key_runs(std::span<const SharedKeyRun> runs);
-/// Describes the merge of `runs`, which is stale if any of them is. Its level is one above their highest.
+/// Describes the merge of `runs`, which is stale if any of them is.
 KeyRunInfo describe_merge(std::span<const SharedKeyRun> runs, const KeptFiles& kept, uint64_t salt);
 
 class KeyRunWriter {

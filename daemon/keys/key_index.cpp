@@ -337,6 +337,7 @@ void KeyIndex::note_corruption(std::string_view message) {
 
 bool KeyIndex::has_lasting_gaps() const {
     if (!open_) return state_.feature_level() >= kKeyIndexLevel;
+    if (has_unswept_files()) return true;
     const std::optional<uint64_t> weight = gap_weight();
     return weight && (!obstacle.empty() || *weight > context_.options.key_index.brief_gap_bytes);
 }

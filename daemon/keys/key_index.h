@@ -71,6 +71,11 @@ public:
     /// Returns true if this member cannot check every key within the next seconds, although the feature level allows
     /// it.
     bool has_lasting_gaps() const;
+    /// Returns true if the files may have values whose tombstones have no row, because the index was built from later
+    /// files. That counts as a lasting gap in the compacted topics.
+    bool has_unswept_files() const {
+        return state_.has_plan() && reader_.finished_round() < state_.cleaning().plan()->swept_round;
+    }
     /// Returns true if report_refusal() was called and lasting gaps remain.
     bool is_refusing() const { return has_refused_ && has_lasting_gaps(); }
     /// Estimates the weight of the archived batches in the gaps. Returns std::nullopt if no gap has records.

@@ -11,7 +11,7 @@
 
 namespace raftd::daemon {
 
-/// The entries after `before`, up to and including `end`. Only `index` and `lsn_next` are interpreted.
+/// The entries after `before`, up to and including `end`.
 struct LogRange {
     LogPoint before, end;
 

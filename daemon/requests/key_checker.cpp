@@ -101,10 +101,7 @@ void KeyChecker::search(const Lookup& lookup, std::vector<KeyIndex::Query>& file
     const KeySearch query{{check.hash}, live_range(check.topic)};
     if (has_later_row(check) || query.lsns.empty()) return end_with(KeyCheck::Lookup::complete);
 
-    // Such files can have a value whose tombstone has no row, because the index was built from later files.
-    const bool has_unswept_files =
-        state_.has_plan() && reader_.finished_round() < state_.cleaning().plan()->swept_round;
-    if (has_unswept_files && is_compacted(check.topic)) return end_with(KeyCheck::Lookup::gap);
+    if (index_.has_unswept_files() && is_compacted(check.topic)) return end_with(KeyCheck::Lookup::gap);
 
     if (const std::optional<KeyMatches> matches = index_.find_in_memory(query)) return on_searched(lookup, *matches);
     ++reads_;

@@ -375,7 +375,8 @@ void StatusRequests::fill_indexing(pb::Status& status) const {
     pb::Status::Indexing& indexing = *status.mutable_indexing();
     indexing.set_bytes_left(keys_.gap_weight().value_or(0));
     indexing.set_bytes_total(std::max(indexing.bytes_left(), keys_.stored_weight({{}, applier_.state().point()})));
-    indexing.set_obstacle(keys_.obstacle);
+    const bool awaits_cleaning = keys_.obstacle.empty() && keys_.has_unswept_files();
+    indexing.set_obstacle(awaits_cleaning ? "a round of cleaning is unfinished" : keys_.obstacle);
 }
 
 void StatusRequests::fill_disk(pb::Status& status) const {

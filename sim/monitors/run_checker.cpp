@@ -105,8 +105,12 @@ void RunChecker::check_rows(uint32_t member, const RunContent& content) {
         const snapshot::SharedKeyRun& other = known.second.run;
         return other != nullptr && other != content.run && other->first() == run.first() && other->last() == run.last();
     };
+    const auto is_source = [&](const auto& known) {
+        const snapshot::SharedKeyRun& other = known.second.run;
+        return other != nullptr && other->first() >= run.first() && other->last() <= run.last() && other != content.run;
+    };
     coverage_.hit(CoveragePoint::run_written, run.rows.count != 0);
-    coverage_.hit(CoveragePoint::runs_merged, run.level != 0);
+    coverage_.hit(CoveragePoint::runs_merged, std::ranges::count_if(members_[member].runs, is_source) >= 4);
     coverage_.hit(CoveragePoint::run_rebuilt, std::ranges::any_of(members_[member].runs, has_same_range));
 }
 

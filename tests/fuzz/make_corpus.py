@@ -296,7 +296,7 @@ def bucket_inputs():
 
 def key_run(repeats):
     """A run for LSNs 1 to 9 with three rows of two keys. With 128 repeats, the second row spans two blocks."""
-    info = struct.pack("<21Q", 1, 2, 3, 4, 11, 12, 0, 0, 0, 1, 0, 2, 1, 0, 10, 0, 0, 0, 7, 0, 9)
+    info = struct.pack("<20Q", 1, 2, 3, 4, 11, 12, 0, 0, 0, 1, 0, 2, 1, 0, 10, 0, 0, 0, 7, 9)
     first, second, third = (struct.pack("<QQ", high, offset << 1) for high, offset in ((5, 0), (5, 8), (6, 3)))
     return bytes([repeats]) + info + first + first + second + first + second + third
 
@@ -312,7 +312,7 @@ def main():
         "entries/drafts": with_topic(draft, 1024, 7) + with_topic(entry(1, b"", 0, 0), 2048, 1) + draft,
         "keys/one_block": key_run(1),
         "keys/two_blocks": key_run(128),
-        "keys/footer": b"\x00rkeyrun\x01" + key_run(1)[1:169] + bytes(24),
+        "keys/footer": b"\x00rkeyrun\x01" + key_run(1)[1:161] + bytes(24),
         "archive/topics": b"\x01" + golden("archive_times.hex"),
         "archive/kept": b"\x01" + golden("archive_kept.hex"),
         "archive/as_it_is": b"\x00" + golden("archive.hex"),

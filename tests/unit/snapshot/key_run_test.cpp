@@ -33,6 +33,25 @@ KeyHash test_hash(std::string_view key, KeyKind kind = KeyKind::key) {
     return hash_key(kTestSecret, kind, kKeyTopic, key);
 }
 
+/// Returns the rows that `query` selects in `runs`, which must be in log order. Stops reading once it has
+/// `query.rows_max` rows. After a failure, `failed` is the run that could not be read.
+Result<std::vector<KeyRow>> find_in_runs(io::Files& files, std::span<const SharedKeyRun> runs, const KeyQuery& query,
+                                         SharedKeyRun& failed) {
+    std::vector<KeyRow> found;
+    KeyQuery rest = query;
+    for (size_t i = 0; i < runs.size() && rest.rows_max != 0; ++i) {
+        const SharedKeyRun& run = runs[query.is_newest_first ? runs.size() - 1 - i : i];
+        const Result<std::vector<KeyRow>> rows = KeyRunReader(files, *run).find(rest);
+        if (!rows) {
+            failed = run;
+            return rows.error();
+        }
+        found.insert(found.end(), rows->begin(), rows->end());
+        rest.rows_max -= rows->size();
+    }
+    return found;
+}
+
 class KeyRuns : public ::testing::Test {
 protected:
     KeyRuns() { log.topic = kKeyTopic; }
@@ -53,7 +72,7 @@ protected:
         auto rows = std::make_shared<KeyRows>(kTestSecret, log.before.lsn_next);
         for (EntryCursor cursor(log.view()); const EntryHeader* header = cursor.next();)
             rows->add(*header, cursor.body());
-        const KeyRunInfo info{kTestOwner, kTestSecret, log.before, log.end, {}, rows->weight(), 0, random.next()};
+        const KeyRunInfo info{kTestOwner, kTestSecret, log.before, log.end, {}, rows->weight(), random.next()};
         log.before = log.end;
         log.bytes.clear();
         memory = rows;
@@ -168,8 +187,8 @@ TEST_F(KeyRuns, TheFormatIsUnchanged) {
     add_items(log, {with_stored_id(as_bytes(item_with_key("k")), kZeroId)});
     (void)cut();
     const LogPoint end{.index = Index{2}, .lsn_next = Lsn{4}};
-    write({"/keys", {kTestOwner, kTestSecret, {}, end, {5, 6}, 7, 8, 9}, memory});
-    EXPECT_EQ(checksum(as_bytes(files.content("/keys/1-2-0000000000000009.run"))), 0x1e2469e20570cc1bU);
+    write({"/keys", {kTestOwner, kTestSecret, {}, end, {5, 6}, 7, 9}, memory});
+    EXPECT_EQ(checksum(as_bytes(files.content("/keys/1-2-0000000000000009.run"))), 0x4f9b84664d96c428U);
 }
 
 TEST_F(KeyRuns, LookupsAgreeWithAMapThroughWritesMergesAndRestarts) {

@@ -487,6 +487,28 @@ TEST_F(KeyChecksTest, UnreadableRecordOfAnIdIsNotMistakenForAMissingOne) {
     expect_refused(identified(a, "id"), AppendCode::indexing, 1);
 }
 
+// An installed snapshot can be behind the plan, and then has values whose tombstones the other members have removed.
+TEST_F(KeyChecksTest, LeaderWithUnsweptFilesRaisesTheAlarmAndHandsOver) {
+    const TopicId table = create_swept_table();
+    snapshot::SnapshotManifest manifest = *harness.node().snapshot();
+    ++manifest.revision;
+    manifest.cleaning.finished = harness.node().state().cleaning().plan()->swept_round - 1;
+    SimFiles files(harness.storage);
+    ASSERT_TRUE(snapshot::publish(files, "/data/snapshot", manifest));
+    harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {  // keeps the member from finishing the round
+        return DiskFault{call.creates && call.path.starts_with("/data/snapshot/") ? EIO : 0};
+    };
+    for (const uint64_t id : {2, 3}) harness.peer(id).trailer_flags = proto::kTrailerKeyGaps;
+    start_as_leader();
+    harness.run_for(seconds(1));
+
+    commit(update(a, "k", 0));
+    expect_refused(update(table, "9", 0), AppendCode::indexing, 2);
+    EXPECT_TRUE(harness.run_until([&] { return harness.node().dump().find("alarm=indexing") != std::string::npos; }));
+    harness.peer(3).trailer_flags = 0;
+    EXPECT_TRUE(harness.run_until([&] { return harness.node().key_index_report().counts.handovers != 0; }));
+}
+
 struct UnindexedKeyChecksTest : KeyChecksTest {
     UnindexedKeyChecksTest() { harness.options.settings.log.index_keys = false; }
 };
