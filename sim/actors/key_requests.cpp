@@ -14,14 +14,14 @@ uint64_t random_recent(Random& random, uint64_t count) {
 
 }  // namespace
 
-KeyChecker::Access find_limited_access(const KeyedAppend& append) {
+KeyedAccess find_limited_access(const KeyedAppend& append) {
     const auto is_unwritable = [](const KeyedAppend::Record& record) { return !record.topic.starts_with('t'); };
     const auto is_hidden = [](const KeyedAppend::Condition& condition) { return !may_limited_read(condition.topic); };
 
     // Every writer of the first record's topic may test that topic's IDs.
-    const bool has_hidden_id = !append.id.empty() && is_unwritable(append.records.front());
-    if (has_hidden_id || std::ranges::any_of(append.conditions, is_hidden)) return KeyChecker::Access::none;
-    return std::ranges::any_of(append.records, is_unwritable) ? KeyChecker::Access::lookups : KeyChecker::Access::full;
+    return {.may_use_id = !is_unwritable(append.records.front()),
+            .may_read_keys = std::ranges::none_of(append.conditions, is_hidden),
+            .may_write = std::ranges::none_of(append.records, is_unwritable)};
 }
 
 const KeyedAppend& KeyRequests::next_append(Random& random) {

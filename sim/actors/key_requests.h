@@ -13,7 +13,7 @@ inline constexpr const char* kLimitedPermissions = "read:t1*+append:t*";
 /// Returns true if a limited client may read the topic or the pattern `scope`.
 inline bool may_limited_read(std::string_view scope) { return scope.starts_with("t1"); }
 /// Returns what a limited client may do with `append`.
-KeyChecker::Access find_limited_access(const KeyedAppend& append);
+KeyedAccess find_limited_access(const KeyedAppend& append);
 
 /// Generates requests for the first `topic_count` topics of sim/actors/topic_reader.h, which other clients also write.
 class KeyRequests {

@@ -104,7 +104,7 @@ public:
 
     void send(const KeyedAppend& append) {
         if (window_.size() >= kKeyWindow || client_.session().submit(encode_keyed(append)) == 0) return;
-        const KeyChecker::Access access = is_limited_ ? find_limited_access(append) : KeyChecker::Access::full;
+        const KeyedAccess access = is_limited_ ? find_limited_access(append) : KeyedAccess{};
         window_.push_back(&workload_.checker_.on_sent(append, access));
     }
 

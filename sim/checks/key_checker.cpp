@@ -7,10 +7,9 @@
 namespace raftd::sim {
 namespace {
 
-/// Returns the serial number in the first record of a batch, or 0 if the batch does not start a KeyedAppend.
-uint64_t find_serial(const EntryHeader& header, ByteView body) {
-    const std::optional<BatchRecord> first = BatchReader(header, body).next();
-    std::optional<RecordMetadata> metadata = first ? RecordMetadata::decode(first->metadata) : std::nullopt;
+/// Returns the serial number of the KeyedAppend that starts with `record`, or 0 if there is none.
+uint64_t find_serial(const BatchRecord& record) {
+    std::optional<RecordMetadata> metadata = RecordMetadata::decode(record.metadata);
     if (!metadata) return 0;
     while (const std::optional<RecordHeader> field = take_header(metadata->headers))
         if (field->name == kSerialHeader && field->value) return std::stoull(std::string(*field->value));
@@ -27,6 +26,21 @@ std::string describe_attempt(const KeyChecker::Attempt& attempt) {
     return text + ")";
 }
 
+/// Returns false if `answer` is based on something that the caller of `attempt` may not read or write.
+bool is_permitted(const KeyChecker::Attempt& attempt, const KeyedAnswer& answer) {
+    const KeyedAccess& access = attempt.access;
+    const bool uses_id = !attempt.append.id.empty() && access.may_use_id;
+    if (answer.outcome == Outcome::committed) return access.is_full() || (answer.is_repeated && uses_id);
+
+    switch (answer.error.reason) {
+        case Reason::key_changed: return access.may_read_keys;
+        case Reason::indexing: return access.may_read_keys || uses_id;
+        case Reason::id_reused:
+        case Reason::topic_compacted: return access.may_use_id;
+        default: return true;
+    }
+}
+
 }  // namespace
 
 KeyChecker::KeyChecker(InvariantChecker& log, Coverage& coverage)
@@ -40,7 +54,7 @@ const KeyedAppend& KeyChecker::add(KeyedAppend append) {
     return appends_.back().append;
 }
 
-KeyChecker::Attempt& KeyChecker::on_sent(const KeyedAppend& append, Access access) {
+KeyChecker::Attempt& KeyChecker::on_sent(const KeyedAppend& append, const KeyedAccess& access) {
     std::deque<Attempt>& attempts = appends_.at(append.serial - 1).attempts;
     CHECK(attempts.empty() || !append.id.empty());
     attempts.push_back({append, log_.commit_mark(), access});
@@ -51,11 +65,20 @@ KeyChecker::Attempt& KeyChecker::on_sent(const KeyedAppend& append, Access acces
 
 void KeyChecker::on_entry(const EntryHeader& header, ByteView body) {
     history_.on_entry(header, body);
-    const uint64_t serial = header.kind == EntryKind::batch ? find_serial(header, body) : 0;
-    if (serial == 0) return;
+    if (header.kind != EntryKind::batch) return;
 
-    Tracked& tracked = appends_.at(serial - 1);
-    const Commit commit{serial, header};
+    // Automatic batching can put several appends into one batch.
+    for (BatchReader batch(header, body); const std::optional<BatchRecord> record = batch.next();) {
+        Commit commit{find_serial(*record), header};
+        commit.batch.lsn_first += record->offset;
+        if (header.topic != kNoTopic) commit.batch.position = header.position + record->offset;
+        if (commit.serial != 0) on_commit(commit);
+    }
+}
+
+void KeyChecker::on_commit(const Commit& commit) {
+    const EntryHeader& header = commit.batch;
+    Tracked& tracked = appends_.at(commit.serial - 1);
     const Attempt& attempt = find_sender(tracked, commit);
     const KeyedAppend& append = tracked.append;
     if (append.id.empty() && !tracked.commits.empty())
@@ -72,11 +95,11 @@ void KeyChecker::on_entry(const EntryHeader& header, ByteView body) {
 /// Returns the earliest attempt that can have caused `commit`, which gives the request the most moments.
 const KeyChecker::Attempt& KeyChecker::find_sender(const Tracked& tracked, const Commit& commit) const {
     for (const Attempt& attempt : tracked.attempts)
-        if (!attempt.is_refused && attempt.access == Access::full && raw(attempt.sent_at.index) < commit.batch.index)
+        if (!attempt.is_refused && attempt.access.is_full() && raw(attempt.sent_at.index) < commit.batch.index)
             return attempt;
 
     const Attempt& first = tracked.attempts.at(0);
-    if (first.access != Access::full)
+    if (!first.access.is_full())
         fail_run("K6: entry {} commits {} without a permission", commit.batch.index, describe_attempt(first));
     fail_run("K5: {} was refused, but is in the log at entry {}", describe_attempt(first), commit.batch.index);
 }
@@ -126,12 +149,7 @@ void KeyChecker::check_new_id(const Attempt& attempt, const Commit& commit) {
 void KeyChecker::on_answer(Attempt& attempt, const KeyedAnswer& answer) {
     if (answer.outcome == Outcome::unknown) return;
 
-    const Reason reason = answer.error.reason;
-    const bool concerns_key = reason == Reason::key_changed || reason == Reason::indexing;
-    const bool concerns_id = reason == Reason::id_reused || reason == Reason::topic_compacted;
-    const bool reveals_records = answer.outcome == Outcome::committed || concerns_key || concerns_id;
-    const bool has_written = answer.outcome == Outcome::committed && !answer.is_repeated;
-    if (attempt.access == Access::none ? reveals_records : attempt.access == Access::lookups && has_written)
+    if (!is_permitted(attempt, answer))
         fail_run("K6: {} lacks a permission, but its answer depends on the topic: {}", describe_attempt(attempt),
                  answer.outcome == Outcome::committed ? "committed" : answer.error.message);
     if (answer.outcome == Outcome::committed) return check_success(attempt, answer);
@@ -142,7 +160,7 @@ void KeyChecker::on_answer(Attempt& attempt, const KeyedAnswer& answer) {
     for (const Commit& commit : tracked.commits) find_sender(tracked, commit);
 
     check_refusal(attempt, answer);
-    coverage_.hit(CoveragePoint::key_denied, attempt.access != Access::full && answer.error.code == Errc::denied);
+    coverage_.hit(CoveragePoint::key_denied, !attempt.access.is_full() && answer.error.code == Errc::denied);
 }
 
 void KeyChecker::check_success(const Attempt& attempt, const KeyedAnswer& answer) {
@@ -201,7 +219,7 @@ void KeyChecker::check_refusal(const Attempt& attempt, const KeyedAnswer& answer
         default: break;
     }
 
-    if (answer.needs_feature && append.is_checked())
+    if (answer.needs_feature && append.is_checked() && !expects_corruption)
         require(!history_.is_enabled(attempt.sent_at.index), "K1", CoveragePoint::key_needs_feature);
     if (answer.error.code == Errc::bad_input && !expects_corruption)
         fail_run("the valid {} was refused: {}", describe_attempt(attempt), answer.error.message);

@@ -60,20 +60,23 @@ struct KeyedAnswer {
     std::optional<size_t> condition{};  // the condition to which `version` refers, if the answer names it
 };
 
+/// What the permissions of a caller allow for one KeyedAppend.
+struct KeyedAccess {
+    bool may_use_id = true;     // the caller may append to the topic of the first record
+    bool may_read_keys = true;  // and read the topics of all conditions
+    bool may_write = true;      // and append all records
+
+    bool is_full() const { return may_read_keys && may_write; }
+};
+
 /// Tracks every attempt of every KeyedAppend. Its functions throw Violation if the log or an answer breaks a rule.
 class KeyChecker {
 public:
-    /// What the permissions of a caller allow for one append.
-    enum class Access : uint8_t {
-        full,
-        lookups,  // the caller may learn about the ID and the keys, but may not write all records
-        none,
-    };
     /// One request for an append, including any retries by a library.
     struct Attempt {
         const KeyedAppend& append;
         CommitMark sent_at;
-        Access access;
+        KeyedAccess access;
         bool is_refused = false;
     };
 
@@ -86,18 +89,19 @@ public:
     /// Gives `append` its serial number. The result is valid as long as the checker.
     const KeyedAppend& add(KeyedAppend append);
     /// Records that a writer is about to send `append`. The result is valid as long as the checker.
-    Attempt& on_sent(const KeyedAppend& append, Access access = Access::full);
+    Attempt& on_sent(const KeyedAppend& append, const KeyedAccess& access = {});
     /// Checks the answer to `attempt`. An attempt without an answer may commit at any time.
     void on_answer(Attempt& attempt, const KeyedAnswer& answer);
 
     const KeyHistory& history() const { return history_; }
-    /// If true, the network corrupts frames, so a member may refuse a valid append as malformed.
+    /// If true, the network corrupts frames, so a member may refuse a valid append as malformed. A client takes
+    /// that for the answer of an older member.
     bool expects_corruption = false;
 
 private:
     struct Commit {
         uint64_t serial;
-        EntryHeader batch;  // the first one
+        EntryHeader batch;  // the first one, with the LSN and the position of the append's first record
     };
     struct Tracked {
         KeyedAppend append;
@@ -106,6 +110,7 @@ private:
     };
 
     void on_entry(const EntryHeader& header, ByteView body);
+    void on_commit(const Commit& commit);
     const Attempt& find_sender(const Tracked& tracked, const Commit& commit) const;
     void check_condition(const Attempt& attempt, const KeyedAppend::Condition& condition, const EntryHeader& batch);
     void check_new_id(const Attempt& attempt, const Commit& commit);

@@ -396,8 +396,7 @@ private:
 
         const KeyedAppend& append = attempt_ != nullptr ? attempt_->append : requests_.next_append(random_);
         read_.reset();
-        attempt_ =
-            &requests_.checker().on_sent(append, is_limited_ ? find_limited_access(append) : KeyChecker::Access::full);
+        attempt_ = &requests_.checker().on_sent(append, is_limited_ ? find_limited_access(append) : KeyedAccess{});
         io::HttpHeaders headers;
         if (!append.id.empty())
             headers.emplace_back("idempotency-key", random_.chance(0.5) ? append.id : '"' + append.id + '"');
