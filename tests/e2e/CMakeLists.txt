@@ -4,7 +4,8 @@
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
 set(groups browser clocks cow ext4 git kafka network node prometheus proxies pytest s3 shells strace)
-set(need_browser dashboard gateway_tls.long javascript.long kafka_listeners.long kcat.long proxy timeline)
+set(need_browser dashboard dashboard_outage dashboard_records gateway_tls.long javascript.long kafka_listeners.long
+    kcat.long proxy timeline)
 set(need_clocks clocks disk_format.ci mixed)
 set(need_cow copy_on_write)
 set(need_ext4 failed_disk full_disk keyed_transfers power_loss transfers why.ci)

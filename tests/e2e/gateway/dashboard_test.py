@@ -9,40 +9,15 @@ import socket
 import struct
 import subprocess
 import time
-import unittest
 import urllib.request
 
-from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import TIMEOUT, Cluster, main, until
+from tests.harness.dashboard import EVENTS, IS_OPEN, MARKUP, RECORD_TEXT, RECORDS, STATE, PageTest, node
 from tests.harness.kafka import KafkaCluster, requires_kcat
 from tests.harness.lossy_proxy import LossyProxy
 from tests.harness.tiers import long_tier
 
-STATE = "document.getElementById('state').textContent"
 FOUND = "document.getElementById('findings')"
-RECORDS = "[...document.querySelectorAll('#records tbody tr')].map((row) => row.lastChild.textContent)"
-EVENTS = "[...document.querySelectorAll('#events tr')].map((row) => row.lastChild.textContent)"
-RECORD_TEXT = "document.querySelector('#record pre').textContent"
-MARKUP = "<img src=x onerror=\"document.title='owned'\">"
-
-
-@unittest.skipUnless(PROGRAM, "NOT TESTED: the dashboard in a browser (chromium-headless-shell is not installed)")
-class PageTest(unittest.TestCase):
-    def open(self, cluster):
-        self.cluster = self.enterContext(cluster)
-        self.url = self.cluster.url()
-        self.browser = self.enterContext(Browser())
-        self.browser.set_viewport(1280, 800, "light")
-        self.browser.open(self.url + "/")
-        self.browser.wait(f"{STATE} === 'demo is healthy'", "the state on the page")
-
-    def send(self, method, target, body=None):
-        urllib.request.urlopen(urllib.request.Request(self.url + target, body, method=method)).close()
-
-    def wait_for_rows(self, section, columns, expected):
-        cells = f"[...document.querySelectorAll('#{section} tbody tr')].slice(0, 3).map((row) => " \
-                f"{json.dumps(columns)}.map((i) => row.cells[i].textContent))"
-        self.browser.wait(f"JSON.stringify({cells}) === JSON.stringify({json.dumps(expected)})", f"the rows {expected}")
 
 
 @long_tier
@@ -74,13 +49,6 @@ class Dashboard(PageTest):
         browser.wait(f"{STATE} === 'demo is healthy' && {FOUND}.hidden", "a healthy cluster on the page")
         self.assertTrue(browser.run("window.stays"))  # the page was never reloaded
 
-    def click(self, button):
-        self.browser.run(f"document.getElementById('{button}').click()")
-
-    def search(self, text):
-        self.browser.run(f"document.getElementById('filter').value = {json.dumps(text)};"
-                         "document.getElementById('search').requestSubmit()")
-
     def test_shows_a_failover_that_happened_while_no_page_was_open(self):
         browser, old = self.browser, self.cluster.leader()
         browser.open("about:blank")
@@ -106,7 +74,7 @@ class Dashboard(PageTest):
         def rows(*steps):
             events = [{"time_ms": time_ms, "member": member, "event": event, "fields": {"peer": peer}}
                       for time_ms, member, event, peer in steps]
-            return self.browser.run(f"summarize({json.dumps(events)}).map((row) => row.text)")
+            return self.browser.run(f"modules.incidents.summarize({json.dumps(events)}).map((row) => row.text)")
 
         lost = (0, "n1", "recovered", None), (20, "n1", "peer_lost", "n2")
         linked = (80, "n1", "peer_connected", "n2")
@@ -119,15 +87,15 @@ class Dashboard(PageTest):
         self.cluster.run("append", *(f"Job {number}" for number in range(1, 121)))
         browser.wait(f"{RECORDS}[0] === 'Job 120'", "the records on the page")
         for button, newest, count in (("older", 70, 50), ("older", 20, 20), ("newer", 70, 50)):
-            self.click(button)
+            self.click("#" + button)
             browser.wait(f"{RECORDS}[0] === 'Job {newest}'", f"the page that starts with record {newest}")
             self.assertEqual(len(browser.run(RECORDS)), count)
-            self.assertEqual(browser.run("document.getElementById('older').disabled"), count < 50)
-        self.search("job 12")
+            self.assertEqual(browser.run(node("#older") + ".ariaDisabled"), json.dumps(count < 50))
+        self.submit(filter="job 12")
         browser.wait(f"{RECORDS}.join() === 'Job 120,Job 12'", "the matching records")
-        self.search(".*" + MARKUP)
-        browser.wait("document.getElementById('heading').textContent === '0 matching records'", "an empty result")
-        self.search("")
+        self.submit(filter=".*" + MARKUP)
+        self.wait_for_text("#heading", "No matching records")
+        self.submit(filter="")
         browser.wait(f"{RECORDS}.length === 50 && {RECORDS}[0] === 'Job 120'", "the newest records")
 
     def test_links_to_a_record_and_formats_json(self):
@@ -135,14 +103,14 @@ class Dashboard(PageTest):
         self.cluster.run("append", '{"id":12345678901234567890,"a":[{},"<img src=x>, \\"\u202e"]}')
         browser.open("about:blank")
         browser.open(self.url + "/#record=1")
-        browser.wait("document.getElementById('record').open", "the record dialog")
+        browser.wait(f"{IS_OPEN} && {RECORD_TEXT}", "the record dialog")
         self.assertEqual(browser.run(RECORD_TEXT).splitlines(), [
             "{", '  "id": 12345678901234567890,', '  "a": [', "    {},", '    "<img src=x>, \\"\\u202e"', "  ]", "}"])
         self.assertEqual(browser.run("document.images.length"), 0)
-        self.click("close")
+        self.click("#close")
         browser.wait("location.hash === ''", "the link to be cleared")
         browser.run("location.hash = '#record=99'")
-        browser.wait("document.getElementById('notice').textContent.startsWith('Record 99: ')", "an error")
+        self.wait_for_text("#record", "This record does not exist yet.")
 
     def test_lists_cursors_with_lag(self):
         self.cluster.run("append", "a", "b", "c")
@@ -169,24 +137,28 @@ class Dashboard(PageTest):
         browser.wait("document.body.textContent.includes('unlimited by default; own policy for 1,024 topics')",
                      "the summary of the rules")
         browser.run("document.querySelector('#topics a').click()")
-        browser.wait("!$('partition').hidden && $('partition').length === 1024", "the menu of partitions")
-        browser.run("$('partition').selectedIndex = 999; $('partition').dispatchEvent(new Event('change'))")
-        browser.wait(f"{RECORDS}.join() === 'c,b' && !$('partition').hidden", "the records of the partition")
-        self.assertEqual(browser.run("$('partition').selectedOptions[0].text"), "Partition 999")
-        self.assertRegex(browser.run("$('about-topic').textContent"), r"Kept forever, compacted \(rule clicks\)$")
+        menu = node("#partition")
+        browser.wait(f"!{menu}.hidden && {menu}.length === 1024", "the menu of partitions")
+        browser.run(f"{menu}.selectedIndex = 999; {menu}.dispatchEvent(new Event('change'))")
+        browser.wait(f"{RECORDS}.join() === 'c,b' && !{menu}.hidden", "the records of the partition")
+        self.assertEqual(browser.run(menu + ".selectedOptions[0].text"), "Partition 999")
+        self.wait_for_text("#about-topic", "Kept forever, compacted (rule clicks)")
         browser.run("location.hash = '#topic=gap:2'")
-        browser.wait("topic.name === 'gap:2'", "another topic")
-        self.assertTrue(browser.run("loadTopicBounds().then(() => $('partition').hidden)"))
+        self.wait_for_text("#heading", "gap:2")
+        browser.run("modules.topic_facts.loadTopicFacts(new AbortController().signal)")
+        self.assertTrue(browser.run(menu + ".hidden"))
 
     def test_shows_keys_headers_and_tombstones(self):
         def fields_of(lsn):
-            browser.run(f"openRecord({lsn})")
-            return browser.run("[...$('fields').querySelectorAll('dd')].map((node) => node.textContent)")
+            browser.run(f"location.hash = '#record={lsn}'")
+            self.wait_for_text("#title", f"Record {lsn}")
+            self.wait_for_text("#meta", "term")
+            return browser.run("[...document.querySelectorAll('#fields dd')].map((node) => node.textContent)")
 
         browser = self.browser
         self.cluster.run("append", "plain")
         browser.wait(f"{RECORDS}[0] === 'plain'", "the record on the page")
-        browser.run("pollLists()")
+        self.wait_for_text("#summary", "Retention")  # the last of the lists to load
         self.assertNotRegex(browser.run("document.body.innerText"), r"(?i)key|header|partition|group|topic|kafka")
         records = [
             {"key": MARKUP, "data": "a", "headers": [{"name": MARKUP, "value": MARKUP}, {"name": "", "value": None},
@@ -200,23 +172,27 @@ class Dashboard(PageTest):
         browser.wait(f"{RECORDS}.length === 6", "the records on the page")
         self.assertEqual(browser.run(RECORDS), ["d", "(empty)c", "k" * 200 + "… (977 KiB)b", "\\x00\\xc8(tombstone)",
                                                 MARKUP + "a", "plain"])
-        self.assertLess(browser.run("recordsAt('last=6').then((found) => JSON.stringify(found).length)"), 200_000)
+        sizes = [item["encodedDataLength"] for item in browser.events_of("Network.loadingFinished")]
+        self.assertLess(max(sizes), 200_000)
 
         browser.set_viewport(320, 640, "light")
         self.assertEqual(fields_of(2), [MARKUP, f"{MARKUP}: {MARKUP}", "(empty): (null)",
                                         "\\xff: " + "v" * 1024 + "… (2 KiB)"])
         self.assertEqual(browser.run("[document.images.length, document.documentElement.scrollWidth <= 320, "
-                                     "$('record').scrollWidth <= $('record').clientWidth]"), [0, True, True])
+                                     f"{node('#record')}.scrollWidth <= {node('#record')}.clientWidth]"),
+                         [0, True, True])
         self.assertEqual(fields_of(3), ["\\x00\\xc8"])
-        self.assertRegex(browser.run("$('meta').textContent"), "tombstone$")
+        self.assertRegex(self.text("#meta"), "tombstone$")
         self.assertEqual(fields_of(4), ["k" * 1024 + "… (977 KiB)"])
         self.assertEqual(fields_of(5), ["(empty)", "large: " + "v" * 1024 + "… (59 KiB)"])
         self.assertEqual(fields_of(6)[49:], ["h: (empty)", "(950 more)"])
-        browser.run("showFields({headers_omitted: true})")  # only a Kafka client can append such headers
-        self.assertIn("larger than 64 KiB", browser.run("$('fields').textContent"))
-        self.assertEqual((fields_of(1), browser.run("$('record').querySelector('pre').hidden")), ([], False))
-        self.click("close")
-        self.search("onerror")
+        # Only a Kafka client can append headers that the gateway omits.
+        browser.run("""void (fetch = ((real) => async (path, options) => !path.includes('from=4&to=4')
+            ? real(path, options) : new Response('{"lsn":4,"timestamp_ms":1,"headers_omitted":true}\\n'))(fetch))""")
+        self.assertIn("larger than 64 KiB", fields_of(4)[0])
+        self.assertEqual((fields_of(1), browser.run(node("#record pre") + ".hidden")), ([], False))
+        self.click("#close")
+        self.submit(filter="onerror")
         browser.wait(f"{RECORDS}.length === 1 && {RECORDS}[0].endsWith('>a')", "the record whose key matches")
 
     def test_lists_searches_and_reads_topics(self):
@@ -238,30 +214,30 @@ class Dashboard(PageTest):
         wait_for_rows("records", [0, 1], [["60", "61"], ["59", "60"], ["58", "59"]])
         wait_for_rows("cursors", [1], [["59"]])
         # With more than 10,000 cursors, those of the topic may be missing from the first page.
-        browser.run("void (request = ((real) => async (path) => path === 'v1/cursors' ? "
-                    "Response.json({next_page: 'x', cursors: []}) : real(path))(request))")
+        browser.run("void (fetch = ((real) => async (path, options) => path === 'v1/cursors' ? "
+                    "Response.json({next_page: 'x', cursors: []}) : real(path, options))(fetch))")
         send("PUT", "/v1/cursors/billing?topic=shop/orders&position=60")
         wait_for_rows("cursors", [1], [["60"]])
         send("PUT", "/v1/retention/rules?pattern=shop/*&age=7y")
         browser.wait(r"/^First position 1Next 61Size about .+BLast write .*\d:\d\dKept 7 y \(rule shop.\*\)$/"
                      ".test(document.getElementById('about-topic').textContent)", "the description of the topic")
-        self.click("older")
+        self.click("#older")
         wait_for_rows("records", [0, 4], [["10", "Job 10"], ["9", "Job 9"], ["8", "Job 8"]])
-        self.search("job 6")
+        self.submit(filter="job 6")
         wait_for_rows("records", [0], [["60"], ["6"]])
         browser.set_viewport(320, 640, "light")
         self.assertLessEqual(browser.run("document.documentElement.scrollWidth"), 320)
 
         browser.run("location.hash = '#topic=mail&record=1'")
         browser.wait(f"document.getElementById('record').open && {RECORD_TEXT} === 'hi'", "the record dialog")
-        self.click("close")
+        self.click("#close")
         send("DELETE", "/v1/topics/mail")
         browser.wait("document.getElementById('notice').textContent === 'Topic mail was deleted.'", "a notice")
         browser.wait(f"{RECORDS}[0] === 'plain'", "the entire log")
         self.assertTrue(browser.run("document.getElementById('about-topic').hidden"))
 
         browser.run("location.hash = '#topic=later'")
-        browser.wait("document.getElementById('notice').textContent.startsWith('Waiting for topic later')", "a notice")
+        self.wait_for_text("#records", "Waiting for topic later")
         send("POST", "/v1/records?topic=later", b"first")
         wait_for_rows("records", [0, 4], [["1", "first"]])
 
@@ -271,7 +247,7 @@ class Dashboard(PageTest):
         browser.wait(f"{RECORDS}.length === 2", "two records on the page")
         self.assertEqual(browser.run(RECORDS), ["a\\u202eb\\x1b[31m", MARKUP])
         browser.run("document.querySelector('[aria-label=\"Record 1\"]').click()")
-        browser.wait("document.getElementById('record').open", "the record dialog")
+        browser.wait(f"{IS_OPEN} && {RECORD_TEXT}", "the record dialog")
         self.assertEqual(browser.run(RECORD_TEXT), MARKUP)
         browser.run("document.querySelector('#formats [value=hex]').click()")
         self.assertIn("3c 69 6d 67", browser.run(RECORD_TEXT))
@@ -346,17 +322,64 @@ class Dashboard(PageTest):
 
         reach("#pause")
         browser.press("Enter", 13, "\r")
-        browser.wait("document.getElementById('heading').textContent === 'Records (paused)'", "a pause")
+        self.wait_for_text("#heading", "Records 51 to 100")
         reach("#target")
         browser.call("Input.insertText", text="30")
         browser.press("Enter", 13, "\r")
         browser.wait("document.querySelector('#records [aria-current]')?.lastChild.textContent === '30'", "record 30")
-        reach(".lsn")
+        reach("#records .scroll")
+        browser.press("ArrowDown", 40)
         browser.press("Enter", 13, "\r")
         browser.wait("document.getElementById('record').open", "the record dialog")
         browser.press("Escape", 27)
         browser.wait("!document.getElementById('record').open", "the dialog to close")
         self.assertTrue(browser.run("document.activeElement.matches('.lsn')"))
+
+
+@long_tier
+class Layout(PageTest):
+    def setUp(self):
+        self.open(Cluster(1))
+        self.names = [f"warehouse/shipments{i:02}" for i in range(32)]
+        self.append({"topic": name, "key": "order-17", "data": "packed"} for name in self.names * 2)
+        self.cluster.run("retention", "set", "--topic", "warehouse/*", "--age", "7d", "--bytes", "10GiB", "--yes")
+        self.wait_for_text("#topics", "up to 10 GiB")
+        self.wait_for_rows("records", [0], [["64"], ["63"], ["62"]])
+
+    def test_names_stay_whole_and_a_desktop_shows_many_topics(self):
+        browser = self.browser
+        heights = f"{node('#topics .scroll')}.clientHeight / {node('#topics tbody tr')}.offsetHeight"
+        self.assertGreater(browser.run(heights), 10)
+
+        browser.set_viewport(360, 740, "dark")
+        self.assertEqual(browser.run(node("#topics a") + ".getClientRects().length"), 1)
+        for selector in ("#records .topic", "#records .key"):
+            self.assertTrue(browser.run(f"{node(selector)}.scrollWidth <= {node(selector)}.clientWidth"), selector)
+        self.assertRegex(self.text("#records tbody tr"), r"(?s)\d\d:\d\d.*packed")
+        self.assertLessEqual(browser.run("document.documentElement.scrollWidth"), 360)
+
+    def test_the_keyboard_reaches_a_topic_and_keeps_its_place(self):
+        browser = self.browser
+        for _ in range(15):
+            browser.press("Tab", 9)
+            if browser.run("document.activeElement.matches('#topics .scroll')"):
+                break
+        for key, code in (("ArrowDown", 40), ("End", 35), ("ArrowUp", 38)):
+            browser.press(key, code)
+        self.assertEqual(browser.run("document.activeElement.textContent"), self.names[30])
+        browser.press("Enter", 13, "\r")
+        self.wait_for_rows("records", [0, 1], [["2", "63"], ["1", "31"]])
+
+        # New records push the focused row out of the list.
+        browser.run(node("#records .lsn") + ".focus()")
+        self.append([{"topic": self.names[30], "data": "new"}] * 50)
+        self.wait_for_records(["new"] * 50)
+        self.assertTrue(browser.run("document.activeElement.matches('#records .scroll')"))
+
+        # The button hides itself.
+        browser.run(node("#all-records") + ".focus()")
+        browser.press("Enter", 13, "\r")
+        browser.wait("location.hash === '' && document.activeElement.matches('#records')", "the focus in the records")
 
 
 @long_tier
@@ -367,7 +390,8 @@ class KafkaDashboard(PageTest):
     @requires_kcat
     def test_shows_each_group_once_with_its_total_lag(self):
         run, browser = self.cluster.run, self.browser
-        self.assertTrue(browser.run("loadGroups().then(() => groupPage.groups.length === 0 && $('groups').hidden)"))
+        self.wait_for_text("#summary", "Retention")  # the last of the lists to load
+        self.assertTrue(browser.run(node("#groups") + ".hidden"))
         run("topic", "create", "orders", "idle", "--partitions", 2)
         run("append", "--topic", "orders", "a")
         run("append", "--topic", "orders:1", "b", "c")
@@ -379,7 +403,8 @@ class KafkaDashboard(PageTest):
         self.addCleanup(consumer.kill)
         self.wait_for_rows("groups", [0, 1, 2, 3], [["billing", "empty", "0", "3"], [MARKUP, "active", "1", "0"]])
         self.wait_for_rows("cursors", [0], [["mailer"]])
-        browser.run("document.querySelector('#groups button').click()")
+        self.click("#groups button")
+        self.reload()
         self.wait_for_rows("cursors", [0, 2], [["kafka/billing in orders:1", "2"], ["kafka/billing in orders", "1"]])
         browser.run("document.querySelector('#groups button').click()")
         self.wait_for_rows("cursors", [0], [["mailer"]])
@@ -401,7 +426,7 @@ class KafkaDashboard(PageTest):
             connection.sendall(struct.pack(">i", len(request)) + request)
             self.assertEqual(connection.makefile("rb").read(25)[16:], text(b"users") + b"\0\0")
         self.browser.run("location.hash = '#topic=users'")
-        kept = "$('about-topic').lastChild?.textContent"
+        kept = node("#about-topic") + ".lastChild?.textContent"
         self.browser.wait(f"{kept} === 'Kept 2 d, compacted (settings)'", "the settings")
         self.cluster.run("retention", "set", "--topic", "users", "--age", "7d", "--yes")
         self.browser.wait(f"{kept} === 'Kept 7 d (rule users)'", "the rule that overrides the settings")

@@ -353,7 +353,7 @@ TEST_F(GatewayReads, DashboardHasStrictContentSecurityPolicy) {
     const auto& page = get("/");
     EXPECT_TRUE(page.body.starts_with("<!doctype html>"));
     EXPECT_TRUE(page.body.ends_with("</html>\n"));
-    EXPECT_LT(page.body.size(), 96u << 10);
+    EXPECT_LT(page.body.size(), 128u << 10);
     EXPECT_EQ(page.header("Content-Type"), "text/html; charset=utf-8");
     const std::string policy = page.header("Content-Security-Policy");
     EXPECT_TRUE(policy.starts_with("default-src 'none'; script-src 'sha256-")) << policy;

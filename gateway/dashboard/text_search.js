@@ -1,0 +1,33 @@
+// Decides whether a record contains the text of a search, in its data, its key or its headers.
+/** @import {LogRecord} from "./types.js" */
+import {fieldBytes} from "./bytes.js";
+
+const decoder = new TextDecoder();
+
+/**
+ * Replaces the escape sequences of JSON strings with their characters.
+ * @param {string} text
+ */
+const unescapeJson = (text) => text.replace(/\\(u[\da-fA-F]{4}|["\\/bfnrt])/g, (escape) => JSON.parse(`"${escape}"`));
+
+/**
+ * Returns a function that tells whether a record contains `text`. Case does not matter. Neither does the amount of
+ * white space around words and JSON's punctuation, so text that was copied from formatted JSON matches too.
+ * @param {string} text
+ */
+export function textMatcher(text) {
+  const tokens = text.normalize().match(/[:,{}[\]]|[^\s:,{}[\]]+/g) ?? [];
+  const pattern = new RegExp(tokens.map((token) => token.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")).join("\\s*"), "iu");
+
+  /** @param {string | null | undefined} field @param {string | undefined} base64 */
+  function contains(field, base64) {
+    const bytes = base64 ? fieldBytes(null, base64) : null, value = bytes ? decoder.decode(bytes) : field;
+    if (!value) return false;
+    return pattern.test(value.normalize()) || (value.includes("\\") && pattern.test(unescapeJson(value).normalize()));
+  }
+
+  /** @param {LogRecord} record */
+  return (record) => contains(record.data, record.data_base64) || contains(record.key, record.key_base64)
+    || (record.headers ?? []).some((header) =>
+      contains(header.name, header.name_base64) || contains(header.value, header.value_base64));
+}
