@@ -48,7 +48,6 @@ export class Consumer {
   #appendStart = 0; // if #next is inside an append, its value before that append
   #stored = 0; // the last value of the cursor that was read or written, or 0 if it does not exist
   #unconfirmed = new Set(); // values that may have been written since then
-  #boundary = 0; // a number that is known to start an append
   #saveAt = 0;
 
   /**
@@ -93,7 +92,8 @@ export class Consumer {
     const source = this.#source;
     while (isName(source.topic) && !source.topic_id) {
       try {
-        source.topic_id = (await this.#readTopic(source.topic)).id;
+        const path = `/v1/topics/${encodeURIComponent(source.topic)}`;
+        source.topic_id = (await this.#gateways.request(this.#startCall(), { path })).id;
       } catch (error) {
         if (!isRefused(error, "no_topic") || !this.#options.follow) throw error;
         await sleep(TOPIC_POLL_MS, this.#signals);
@@ -126,21 +126,19 @@ export class Consumer {
       const reader = new Reader(this.#gateways, this.#topicIds, source);
       const range = { from: this.#next, follow: this.#options.follow };
       const batches = reader.read(range, [...this.#signals, reading.signal]);
-      for (let records; (records = await this.#receive(batches.next())); this.#advance(reader.next)) {
+      for (let records; (records = await this.#receive(batches.next())); this.#next = reader.next) {
         for (const record of records) {
           throwIfAborted(this.#signals);
-          this.#advance(Number(record[unit]));
           isInHandler = true;
           await handler(record);
           isInHandler = false;
 
           this.#appendStart = record.isContinued ? this.#appendStart || this.#next : 0;
-          this.#advance(this.#next + 1, this.#next + 1);
+          this.#next = Number(record[unit]) + 1;
           if (performance.now() >= this.#saveAt) await this.#saveProgress();
         }
       }
 
-      this.#appendStart = 0;
       await this.#save(this.#next, this.#startCall());
       return true;
     } catch (error) {
@@ -157,12 +155,6 @@ export class Consumer {
     }
   }
 
-  /** Moves #next to `next`. An append has ended if #boundary is between `first` and `next`. @param {number} next */
-  #advance(next, first = this.#next) {
-    if (first <= this.#boundary && this.#boundary <= next) this.#appendStart = 0;
-    this.#next = next;
-  }
-
   /**
    * Returns the next records, and saves the cursor if they are late.
    * @param {Promise<IteratorResult<api.LogRecord[], void>>} pending
@@ -176,13 +168,6 @@ export class Consumer {
   /** Advances the cursor to the end of the last complete append. */
   async #saveProgress() {
     const start = performance.now();
-
-    // A record also counts as continued if the rest of its append is in other topics, but no append spans the end.
-    if (this.#appendStart && this.#boundary < this.#next) {
-      this.#boundary = await this.#findEnd();
-      this.#advance(this.#next);
-    }
-
     try {
       await this.#save(this.#appendStart || this.#next, this.#startCall());
     } catch (error) {
@@ -191,12 +176,6 @@ export class Consumer {
     }
     const now = performance.now();
     this.#saveAt = now + Math.min(Math.max(WORK_PER_SAVE * (now - start), SAVE_MS_MIN), SAVE_MS_MAX);
-  }
-
-  /** Returns the number of the next record that will be appended. @returns {Promise<number>} */
-  async #findEnd() {
-    if (isName(this.#source.topic)) return (await this.#readTopic(this.#source.topic)).next_position;
-    return (await this.#gateways.request(this.#startCall(), { path: "/v1/retention" })).last_lsn + 1;
   }
 
   /** @param {number} target @param {Call} call */
@@ -224,11 +203,6 @@ export class Consumer {
     if (error instanceof Unknown) throw error;
     const message = `another process moved cursor ${this.#name} from ${this.#stored}`;
     throw new Refused({ code: "condition_failed", message, hint: "run only one consumer per cursor" }, error);
-  }
-
-  /** @param {string} name */
-  #readTopic(name) {
-    return this.#gateways.request(this.#startCall(), { path: `/v1/topics/${encodeURIComponent(name)}` });
   }
 
   /** Returns the cursor's document, or null if there is no such cursor. @param {Call} call */

@@ -68,7 +68,10 @@ export async function startProxy(context, target = urls[0]) {
   });
 
   await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
+  context.after(() => {
+    server.close();
+    server.closeAllConnections();
+  });
   proxy.url = `http://127.0.0.1:${server.address().port}`;
   return proxy;
 }
