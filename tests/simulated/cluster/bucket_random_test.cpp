@@ -23,6 +23,7 @@ using By = RestoreTarget::By;
 Knobs bucket_knobs(uint64_t seed) {
     Knobs knobs = Knobs::generate(seed, Profile::kept, 3, seconds(30));
     knobs.network = knobs.disk = knobs.time = knobs.corruption = knobs.client_faults = knobs.cluster.use_tls = false;
+    knobs.keys.reset();
     knobs.rate_spread = 0;
     knobs.process_every = knobs.topology_every = seconds(8);
     knobs.change_every_min = seconds(4);
