@@ -75,7 +75,7 @@ struct Node::Impl {
     Repair repair{context, replica, *wal, reader, peers, snapshotter, snapshot_files, wal_limiter, installer};
     FileServer file_server{context, replica, peers, transfer_pin, reader, snapshot_files, repair};
     Scrubber scrubber{context, *wal, reader, snapshot_files, repair};
-    KeyWriter key_writer{context, key_index, reader, disk};
+    KeyWriter key_writer{context, key_index, reader, disk, installer};
     KeyBuilder key_builder{context, key_index, reader, key_writer};
     KeyVerifier key_verifier{context, key_index, reader};
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber, key_verifier};

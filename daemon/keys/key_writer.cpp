@@ -58,11 +58,13 @@ struct KeyWriter::RemovalJob {
     void run(io::Files& files) noexcept { result = snapshot::remove_other_key_files(files, dir, used); }
 };
 
-KeyWriter::KeyWriter(Context& context, KeyIndex& index, const LogReader& reader, const DiskMonitor& disk)
+KeyWriter::KeyWriter(Context& context, KeyIndex& index, const LogReader& reader, const DiskMonitor& disk,
+                     const SnapshotInstaller& installer)
     : Component(context),
       index_(index),
       reader_(reader),
       disk_(disk),
+      installer_(installer),
       file_count_(used_runs().size()),
       requested_removals_(index.has_leftovers() ? 1 : 0) {}
 
@@ -87,6 +89,10 @@ Instant KeyWriter::deadline() const {
 }
 
 void KeyWriter::end_turn() {
+    if (must_give_up_space())
+        for (const SharedKeyPart& part : index_.ranges().parts())
+            if (part->run) index_.ranges().drop(part);
+
     const Index archived_upto = reader_.archives().empty() ? Index{} : reader_.archives().back().last();
     if (archived_upto != archived_upto_) wake_at_ = context_.now;
     archived_upto_ = archived_upto;
@@ -122,6 +128,12 @@ std::vector<snapshot::SharedKeyRun> KeyWriter::used_runs() const {
     return runs;
 }
 
+/// A member can compute its runs again, but it cannot catch up or repair itself without room for a snapshot.
+bool KeyWriter::must_give_up_space() const {
+    const std::optional<SnapshotInstaller::Progress> installation = installer_.progress();
+    return installation && installation->has_lacked_space;
+}
+
 void KeyWriter::remove_unused() {
     is_job_running_ = true;
     auto job = std::make_unique<RemovalJob>(RemovalJob{layout::keys_dir(context_.dir.path), used_runs()});
@@ -147,7 +159,7 @@ void KeyWriter::begin_flush() {
     if (part == parts.end()) return problem_.clear();
 
     // The index uses only space that clients could use too, and never the reserve (H19).
-    if (disk_.capacity() < snapshot::KeyRun::file_bytes_for((*part)->row_count())) {
+    if (must_give_up_space() || disk_.capacity() < snapshot::KeyRun::file_bytes_for((*part)->row_count())) {
         problem_ = "the disk has no room for the index";
         write_at_ = context_.now + kKeySpacePollInterval;
         return;

@@ -7,6 +7,7 @@
 #include "base/backoff.h"
 #include "daemon/keys/key_scan.h"
 #include "daemon/log/disk_monitor.h"
+#include "daemon/storage/snapshot_installer.h"
 #include "snapshot/key_run_writer.h"
 
 namespace raftd::daemon {
@@ -22,7 +23,8 @@ MergeChoice choose_key_merge(std::span<const snapshot::SharedKeyRun> runs, const
 /// The only component that changes keys/.
 class KeyWriter final : public Component {
 public:
-    KeyWriter(Context& context, KeyIndex& index, const LogReader& reader, const DiskMonitor& disk);
+    KeyWriter(Context& context, KeyIndex& index, const LogReader& reader, const DiskMonitor& disk,
+              const SnapshotInstaller& installer);
 
     /// Returns why a part in memory cannot be written, or an empty string if nothing has prevented that.
     const std::string& problem() const { return problem_; }
@@ -46,6 +48,7 @@ private:
     };
 
     std::vector<snapshot::SharedKeyRun> used_runs() const;
+    bool must_give_up_space() const;
     void remove_unused();
     void begin_flush();
     void begin_merge();
@@ -56,6 +59,7 @@ private:
     KeyIndex& index_;
     const LogReader& reader_;
     const DiskMonitor& disk_;
+    const SnapshotInstaller& installer_;
     Task flush_, merge_;  // without a writer if there is no such task
     bool is_job_running_ = false, is_flushing_ = false;
     size_t file_count_;  // the complete runs in keys/, used or not

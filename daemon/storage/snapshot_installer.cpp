@@ -250,6 +250,7 @@ void SnapshotInstaller::begin() {
     started_at_ = context_.now;
     bytes_total_ = bytes_done_ = 0;
     last_error_.clear();
+    has_lacked_space_ = false;
     missing_.clear();
     stage_ = Stage::waiting;
 }
@@ -465,8 +466,10 @@ void SnapshotInstaller::on_list_done(Job& job) {
 
     // A rescue that gives up deletes its files, so it must not fill the disk of a working member in vain.
     const bool has_room = missing_.empty() || can_finish_within(context_.world.disk.free_bytes());
-    if (rescue_ && !has_room && !can_adopt())
+    if (rescue_ && !has_room && !can_adopt()) {
+        has_lacked_space_ = true;
         return retry_later(fmt::format("not enough disk space for the {} bytes of the missing files", bytes_left_));
+    }
 
     context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_->at.index))("from", raw(fetcher_.source()))(
         "files", missing_.size())("archives", manifest_->archives.size());
@@ -507,6 +510,7 @@ void SnapshotInstaller::fetch_next_file() {
 /// Ends the attempt, and lets Snapshotter delete the files that the kept files fetched so far replace. This is a last
 /// resort, because the member's snapshot is then unusable for a recovery until the installation is complete.
 void SnapshotInstaller::make_room(std::string_view reason) {
+    has_lacked_space_ = true;
     if (unchecked_ != 0) return;  // on_check_done() continues
 
     // Kept files are numbered first and fetched in order, so those before the lowest missing number are on disk.
@@ -740,7 +744,7 @@ std::optional<SnapshotInstaller::Progress> SnapshotInstaller::progress() const {
     if (stage_ == Stage::idle || stage_ == Stage::resetting) return std::nullopt;
     if (rescue_ && !rescue_->has_note) return std::nullopt;  // it has only read manifests
 
-    Progress progress{offer_.last_included.index, offer_.from, bytes_done_, bytes_total_, {}};
+    Progress progress{offer_.last_included.index, offer_.from, bytes_done_, bytes_total_, {}, has_lacked_space_};
     if (rescue_ || stage_ >= Stage::listing) progress.at = manifest_->at.index;
     if (rescue_) progress.from = fetcher_.source();
     if (stage_ == Stage::fetching) progress.bytes += fetcher_.file_bytes_written();

@@ -64,6 +64,7 @@ public:
         NodeId from{};
         uint64_t bytes = 0, bytes_total = 0;  // fetched and total size of the missing files; 0 if unknown
         std::string last_error;               // why the last attempt failed, or empty
+        bool has_lacked_space = false;        // in any attempt
     };
     /// Returns the progress of the current installation, or std::nullopt if none is in progress.
     std::optional<Progress> progress() const;
@@ -161,6 +162,7 @@ private:
     uint64_t bytes_total_ = 0, bytes_done_ = 0;  // size of the missing files, and of those fetched
     uint64_t disk_full_at_ = 0;                  // the value of bytes_fetched() at which this attempt fills the disk
     std::string last_error_;                     // from the last attempt
+    bool has_lacked_space_ = false;              // see Progress
 };
 
 }  // namespace raftd::daemon
