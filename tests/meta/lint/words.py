@@ -25,6 +25,7 @@ EXEMPT = ("CHANGELOG.md", "tests/support/golden/*", "tests/meta/lint/words.py")
 TOMBSTONE_FILES = ("state/cleaning*", "snapshot/record_filter.*", "snapshot/replacement_check.cpp",
                    "daemon/requests/cursor_lag.*", "daemon/retention/planner.*", "daemon/tails/*", "sim/checks/*",
                    "daemon/retention/erasure_remnants.cpp", "*daemon/requests/key_check*",
+                   "daemon/keys/key_index.*", "daemon/requests/status_requests.cpp",
                    "sim/monitors/file_checker.*", "tests/unit/*/cleaning*", "tests/unit/daemon/retention/*",
                    "tests/unit/daemon/tails/*", "tests/e2e/*retention*", "tests/e2e/gateway/recipes_test.py",
                    "tests/meta/mutants/*", "docs/*")
