@@ -1,8 +1,11 @@
 """Runs the programs in docs/guides/python.md and docs/guides/scaling.md."""
 
+import contextlib
+import pathlib
 import re
 import subprocess
 import sys
+import tempfile
 import unittest
 
 from client.python import raftd
@@ -30,6 +33,37 @@ class Examples(unittest.TestCase):
         outputs = [self.python("-c", block.replace("http://127.0.0.1:7301", self.url)) for block in blocks]
         self.assertEqual(outputs, ["1\n1 hello\n", "processing 1 hello\n", "1 hello\n2 from asyncio\n",
                                    "1 placed\n2 paid\n3 shipped\n"])
+
+    def run_snippet(self, heading, **names):
+        """Runs the first block of a section of the Python guide with `log` and `names`, and returns its variables."""
+        section = (ROOT / "docs/guides/python.md").read_text().split(f"\n## {heading}\n")[1]
+        variables = {"raftd": raftd, "log": self.log, **names}
+        exec(re.search(r"^```python\n(.*?)^```", section, re.M | re.S)[1], variables)
+        return variables
+
+    def test_documented_snippets(self):
+        self.run_snippet("Keys and IDs")
+        self.assertEqual([(each.data, each.is_tombstone) for each in self.log.tail(topic="users", key="ann")],
+                         [(b"free", False), (b"paid", False), (b"", True)])
+        self.assertEqual(self.log.append("paid", topic="users", key="ann", id="upgrade-1").last_lsn, 2)
+
+        self.log.append(["+1"] * 6, topic="account/ann")
+        self.run_snippet("Atomic appends")
+        self.assertEqual([(each.topic, each.data) for each in self.log.tail(last=2)],
+                         [("account/ann", b"-5"), ("account/bob", b"+5")])
+
+        loaded = self.run_snippet("Checkpoints", applied_lsn=9, state="saved", serialize=str.encode,
+                                  deserialize=bytes.decode)
+        self.assertEqual((loaded["state"], [each.lsn for each in loaded["later_records"]]), ("saved", [10, 11]))
+
+        self.log.append(["more"] * 100)
+        self.run_snippet("Reading")
+
+        with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+            for lines in ("a\n", "a\nb\n"):
+                pathlib.Path("input.txt").write_text(lines)
+                self.run_snippet("Appending", url=self.url)
+        self.assertEqual([each.data for each in self.log.tail(last=3)], [b"more", b"a\n", b"b\n"])
 
     def test_sharding_program(self):
         [program] = re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/guides/scaling.md").read_text(), re.M | re.S)
