@@ -120,6 +120,22 @@ test("a truncated read continues without a gap or a repeat, and keeps its end", 
   assert.deepEqual(await collect(tail), records.slice(1));
 });
 
+test("a tail that follows from the end keeps its start through a reconnection", async (context) => {
+  const proxy = await startProxy(context), log = connect(proxy.url);
+  await direct.append("old", { topic: "end", key: "k" });
+
+  const sources = [{ topic: "end" }, { topic: "end*" }, { topic: "end", key: "k" }, {}, { topic: "future" },
+    { topic: "future-key", key: "k" }];
+  for (const [index, source] of sources.entries()) {
+    const record = { data: `${index}`, key: "k", topic: source.topic?.replace("*", "") };
+    const records = [record];
+    proxy.choose = async ({ url }) => url.includes("follow") && records.pop() && direct.append(record).then(() => 429);
+    const tail = log.tail({ ...source, start: "end", follow: true });
+    assert.equal((await tail.next()).value.text(), record.data);
+    await tail.return();
+  }
+});
+
 test("a read does not continue in a new topic with the same name", async (context) => {
   const proxy = await startProxy(context), topic = "again", records = range(9).map(() => "x".repeat(100));
   await direct.append(records, { topic });
