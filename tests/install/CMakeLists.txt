@@ -50,18 +50,15 @@ raftd_add_test(install.election ci
     COMMAND ${python} ${here}/election_test.py ${PROJECT_BINARY_DIR}/examples/election
     PROPERTIES FIXTURES_REQUIRED examples)
 
-raftd_add_test(install.pip long NEEDS debian COMMAND ${python} ${here}/pip_test.py ${RAFTD_VERSION})
+# These tests install each client from a git URL, which has the last commit, and use it with a cluster.
+raftd_add_test(install.pip long PROGRAMS raftd raftctl raftgate NEEDS debian
+    COMMAND ${python} -m tests.install.pip_test ${RAFTD_VERSION})
 raftd_add_test(install.npm long PROGRAMS raftd raftctl raftgate NEEDS linters node
     COMMAND ${python} -m tests.install.npm_test ${RAFTD_VERSION})
-set_tests_properties(install.npm PROPERTIES
+raftd_add_test(install.subproject long PROGRAMS raftd raftctl NEEDS git
+    COMMAND ${python} -m tests.install.subproject_test ${CMAKE_COMMAND} ${CMAKE_CXX_COMPILER})
+set_tests_properties(install.pip install.npm install.subproject PROPERTIES
     ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR}")
-
-# Builds examples/append.cpp in a project that embeds raftd with FetchContent. To save CPU time, only the client is
-# built, without optimization or debug information.
-raftd_add_test(install.subproject long
-    COMMAND nice ${CMAKE_CTEST_COMMAND} --build-and-test ${here}/subproject ${PROJECT_BINARY_DIR}/subproject
-        --build-generator Ninja --build-noclean --build-target append
-        --build-options -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} -DCMAKE_CXX_FLAGS=-O0 -DRAFTD_DEBUG_INFO=0)
 
 raftd_add_test(install.newest long START_EARLY NEEDS clients newest
     COMMAND ${python} ${here}/newest_test.py ${PROJECT_BINARY_DIR}/newest PROPERTIES TIMEOUT 7200)

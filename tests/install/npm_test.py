@@ -10,6 +10,7 @@ import subprocess
 import sys
 
 from tests.harness.cluster import ROOT, TIMEOUT, Cluster
+from tests.install.source import find_git_source
 
 TSC = pathlib.Path("/opt/raftd-test-tools/node/node_modules/.bin/tsc")
 PROGRAM = """
@@ -61,12 +62,9 @@ def main():
         files = check_source(cluster, "tarball", tarball, sys.argv[1])
         assert "LICENSE" in files, files
 
-        if not (ROOT / ".git").exists():
-            print("NOT TESTED: npm install from a git URL (requires a git checkout)")
-            return
-        commit = run("git", "rev-parse", "HEAD", cwd=ROOT).strip()
-        from_git = check_source(cluster, "git", f"git+{ROOT.as_uri()}#{commit}", sys.argv[1])
-        assert from_git == files, f"the last commit installs {from_git}, but the tarball {files}"
+        if source := find_git_source("npm install"):
+            from_git = check_source(cluster, "git", f"git+{source[0]}#{source[1]}", sys.argv[1])
+            assert from_git == files, f"the last commit installs {from_git}, but the tarball {files}"
 
 
 if __name__ == "__main__":

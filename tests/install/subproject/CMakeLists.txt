@@ -2,9 +2,8 @@
 cmake_minimum_required(VERSION 3.25)
 project(application LANGUAGES CXX)
 
-cmake_path(SET raftd_root NORMALIZE ${CMAKE_CURRENT_SOURCE_DIR}/../../..)
 include(FetchContent)
-FetchContent_Declare(raftd SOURCE_DIR ${raftd_root})
+FetchContent_Declare(raftd GIT_REPOSITORY ${URL} GIT_TAG ${REVISION})
 FetchContent_MakeAvailable(raftd)
 
 foreach(target test_raft raftd_archive)
@@ -16,5 +15,5 @@ if(NOT TARGET raftd::raft)
     message(FATAL_ERROR "raftd did not define the target raftd::raft")
 endif()
 
-add_executable(append ${raftd_root}/examples/append.cpp)
+add_executable(append ${raftd_SOURCE_DIR}/examples/append.cpp)
 target_link_libraries(append PRIVATE raftd::client)
