@@ -3,11 +3,12 @@
 # smallest tier, and e2e.NAME.ci and e2e.NAME.long run the rest.
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
-set(groups browser clocks cow ext4 git kafka network node prometheus proxies pytest s3 shells strace)
+set(groups browser clocks cow data ext4 git kafka network node prometheus proxies pytest s3 shells strace)
 set(need_browser dashboard dashboard_outage dashboard_records gateway_tls.long javascript.long kafka_listeners.long
     kcat.long proxy timeline)
 set(need_clocks clocks disk_format.ci mixed)
 set(need_cow copy_on_write)
+set(need_data import_recipe transcript.ci)
 set(need_ext4 failed_disk full_disk keyed_transfers power_loss transfers why.ci)
 set(need_git keyed_transfers owners.long transfers upgrade)
 set(need_kafka confluent_kafka kafka kafka_clients kafka_frameworks kafka_net owners.long sharing.long)
