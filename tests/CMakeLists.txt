@@ -20,7 +20,7 @@ endif()
 
 # raftd_add_sim_test(<profile> FAST <seeds> [LONG <seeds> [<argument>...]])
 #
-# sim.<profile> runs the first FAST seeds of a simulator profile, and sim.<profile>.ci the next LONG / 5 seeds.
+# sim.<profile> runs the first FAST seeds of a simulator profile, and sim.<profile>.ci the next LONG / 10 seeds.
 # sim.<profile>.long runs LONG seeds from seed 1, because coverage points and the arguments apply to a whole batch.
 function(raftd_add_sim_test profile)
     cmake_parse_arguments(ARG "" FAST LONG ${ARGN})
@@ -29,8 +29,8 @@ function(raftd_add_sim_test profile)
     if(ARG_LONG)
         list(POP_FRONT ARG_LONG seeds)
         math(EXPR next_seed "${ARG_FAST} + 1")
-        math(EXPR fifth "${seeds} / 5")
-        raftd_add_cpu_test(sim.${profile}.ci ci ${simulate} --seed ${next_seed} --seeds ${fifth})
+        math(EXPR tenth "${seeds} / 10")
+        raftd_add_cpu_test(sim.${profile}.ci ci ${simulate} --seed ${next_seed} --seeds ${tenth})
         raftd_add_cpu_test(sim.${profile}.long long ${simulate} --seeds ${seeds} ${ARG_LONG})
     endif()
 endfunction()

@@ -34,7 +34,7 @@ set_tests_properties(install.client install.checkpoint PROPERTIES
     ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR}")
 
 list(JOIN instrumentation " " instrumentation)
-raftd_add_test(install.examples ci START_EARLY
+raftd_add_test(install.examples long START_EARLY
     COMMAND ${CMAKE_CTEST_COMMAND} --build-and-test ${PROJECT_SOURCE_DIR}/examples ${PROJECT_BINARY_DIR}/examples
         --build-generator Ninja --build-noclean --build-options -DCMAKE_PREFIX_PATH=${prefix}
         -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} "-DCMAKE_CXX_FLAGS=${instrumentation}"
@@ -46,7 +46,7 @@ raftd_add_test(install.application long
     COMMAND ${python} ${here}/application_test.py ${prefix} ${CMAKE_CXX_COMPILER} ${PROJECT_SOURCE_DIR}
     PROPERTIES FIXTURES_REQUIRED installed)
 
-raftd_add_test(install.election ci
+raftd_add_test(install.election long
     COMMAND ${python} ${here}/election_test.py ${PROJECT_BINARY_DIR}/examples/election
     PROPERTIES FIXTURES_REQUIRED examples)
 

@@ -9,10 +9,12 @@ from tests.e2e.faults import chaos, workload
 from tests.e2e.faults.availability import PROBE_PAUSE, STALL_LIMIT, Availability
 from tests.harness.cluster import main, until
 from tests.harness.small_disk import enter_own_mounts, mount_skip_reason
+from tests.harness.tiers import long_tier
 
 SECONDS = float(os.environ.get("RAFTD_CHAOS_SECONDS", "60"))
 
 
+@long_tier
 class OracleChecks(unittest.TestCase):
     """Tests which histories the oracle accepts and rejects."""
 
@@ -41,6 +43,7 @@ class OracleChecks(unittest.TestCase):
             self.assertIn(words, self.replay(*steps) or "", steps)
 
 
+@long_tier
 class Stalls(unittest.TestCase):
     """Tests the availability check on a virtual clock."""
 
@@ -92,6 +95,7 @@ class Stalls(unittest.TestCase):
         self.assertTrue(self.fails_after(0.4, cpu_wait=PROBE_PAUSE / 2))
 
 
+@long_tier
 class Chaos(unittest.TestCase):
     def setUp(self):
         if reason := chaos.skip_reason() or mount_skip_reason():

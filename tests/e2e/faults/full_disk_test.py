@@ -16,6 +16,7 @@ import unittest
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, EXPIRING, TIMEOUT, Load, Writer, main, until, verify
 from tests.harness.kafka_wire import Client, Connection
 from tests.harness.small_disk import MIB, SmallDisks, enter_own_mounts, mount_skip_reason
+from tests.harness.tiers import long_tier
 
 
 class SlowWriter(Writer):
@@ -115,6 +116,7 @@ class FullDisk(unittest.TestCase):
                     timeout=10 * TIMEOUT)  # 30,000 round trips, one after the other
         self.assertEqual(cluster.alarms("n1"), [])
 
+    @long_tier
     def test_doctor_reports_tmpfs_and_low_disk_space(self):
         cluster = self.cluster()
         done = cluster.run("doctor", check=False)
@@ -171,6 +173,7 @@ class FullDisk(unittest.TestCase):
         self.assertEqual(waits.wait(TIMEOUT), 0)
         self.assertEqual(waits.stdout.read(), "201\n")
 
+    @long_tier
     def test_a_refused_creation_does_not_block_the_lookups_of_another_caller(self):
         cluster = self.cluster(nodes=1)
         cluster.fill("n1", leave=8 * MIB)
@@ -245,6 +248,7 @@ class FullDisk(unittest.TestCase):
                 self.wait_recovered(cluster)
                 cluster.run("append", "-q", "--timeout", "30s", stdin=records)
 
+    @long_tier
     def test_each_way_to_keep_less_frees_a_full_disk(self):
         cluster = self.cluster(size_mib=60)
         cluster.run("retention", "set", "--topic", "audit/*", "--forever")
@@ -290,6 +294,7 @@ class FullDisk(unittest.TestCase):
         until(lambda: all(cluster.free(name) > 11 * MIB for name in cluster.names), "the files to be deleted")
         self.wait_recovered(cluster)
 
+    @long_tier
     def test_compaction_resumes_after_a_pass_has_filled_the_disk(self):
         def kept_mib():
             return [member["kept_file_bytes"] // MIB for member in cluster.status()["members"] if member["reachable"]]

@@ -14,6 +14,7 @@ import urllib.request
 
 from tests.harness.cluster import IMPATIENT, ROOT, TIMEOUT, main, running, suspend, until
 from tests.harness.kafka import KafkaCluster, import_confluent_kafka
+from tests.harness.tiers import long_tier
 
 confluent_kafka = import_confluent_kafka()
 
@@ -304,6 +305,7 @@ def receive_commit_error(connection):
         return int.from_bytes(stream.read(int.from_bytes(stream.read(4), "big"))[-2:], "big")
 
 
+@long_tier
 class Rewind(KafkaTest):
     def setUp(self):
         super().setUp()
@@ -357,6 +359,7 @@ class Rewind(KafkaTest):
         print("a rewind from 90 to 20 held against a commit of 100 by the previous coordinator")
 
 
+@long_tier
 class LaggingMember(KafkaTest):
     def check_no_reset(self, leader):
         """Disconnects n1 from its peers while `leader` leads. Consumers then resume at offsets that n1 lacks."""

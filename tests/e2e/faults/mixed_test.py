@@ -30,6 +30,7 @@ from tests.harness import namespaces
 from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import LOCATION, start_restored
+from tests.harness.tiers import long_tier
 
 TOPICS = {"shop": ["shop.orders", "shop.orders:1", "shop.orders:2", "shop.users"],
           "bank": ["bank.accounts", "bank.accounts:1", "bank.audit"]}
@@ -646,6 +647,7 @@ class Mixed(unittest.TestCase):
         expect("ahead of the clocks", until, world.append, "a timestamp after the jump")
         world.cluster.offset_s = JUMP_S
 
+    @long_tier
     def test_changes_that_bypass_the_model_are_detected(self):
         with contextlib.ExitStack() as stack:
             world, expect = World(stack, nodes=1), functools.partial(self.assertRaisesRegex, AssertionError)

@@ -11,6 +11,7 @@ import unittest
 
 from tests.harness import namespaces
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, raftctl, until, verify
+from tests.harness.tiers import long_tier
 
 TERMS_MAX = 3  # maximum growth of the term during one partition and its healing
 PARTITION_MS = 3000  # duration of a partition: three election timeouts
@@ -104,6 +105,7 @@ class Net(unittest.TestCase):
     def test_tolerates_each_one_way_partition_of_three(self):
         self.check_partitions(3)
 
+    @long_tier
     def test_tolerates_each_one_way_partition_of_five(self):
         self.check_partitions(5)
 
@@ -125,9 +127,11 @@ class Net(unittest.TestCase):
     def test_tolerates_chain_of_three(self):
         self.shape(3, {("n1", "n2"), ("n2", "n3")}, "a chain of 3")
 
+    @long_tier
     def test_tolerates_chain_of_five(self):
         self.shape(5, {("n1", "n2"), ("n2", "n3"), ("n3", "n4"), ("n4", "n5")}, "a chain of 5")
 
+    @long_tier
     def test_tolerates_ring_of_five(self):
         self.shape(5, {("n1", "n2"), ("n2", "n3"), ("n3", "n4"), ("n4", "n5"), ("n5", "n1")}, "a ring of 5")
 

@@ -14,6 +14,7 @@ import unittest.mock
 from client.python import raftd
 from tests.e2e.gateway.python_test import start_with_gateways
 from tests.harness.cluster import TIMEOUT, Cluster, main, until
+from tests.harness.tiers import long_tier
 
 WRITERS, KILLS, INCREMENTS_PER_KILL = 16, 20, 50
 COUNTERS = [f"counter/{number:02}" for number in range(100)]
@@ -60,6 +61,7 @@ class CounterWriter:
 
 
 class TopicCounters(unittest.TestCase):
+    @long_tier
     def test_sums_are_exact_despite_leader_kills(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:

@@ -126,6 +126,7 @@ class Auditor(unittest.TestCase):
         self.log.trim(8, topic=self.topic)
         self.assertIn("positions 7 to 8 are missing", self.audit("extend", code=MISMATCH))
 
+    @long_tier
     def test_a_deleted_or_recreated_topic_fails(self):
         self.log.delete_topic(self.topic)
         self.assert_fails("positions 1 to 6 are missing")
@@ -136,6 +137,7 @@ class Auditor(unittest.TestCase):
         self.append_pair()
         self.assert_fails("positions 1 to 2 differ")
 
+    @long_tier
     def test_what_cannot_be_checked_has_other_exit_codes(self):
         for command in ("extend", "check"):
             self.audit(command, "--timeout", "0.2", code=UNREACHABLE, url=f"http://127.0.0.1:{BASE_PORT + 299}")
@@ -151,6 +153,7 @@ class Auditor(unittest.TestCase):
         self.file.write_text("")
         self.assertIn("has no lines", self.audit("check", code=REFUSED))
 
+    @long_tier
     def test_the_file_survives_a_crash_in_the_middle_of_a_line(self):
         complete = self.file.read_bytes()
         self.append_pair()

@@ -95,6 +95,7 @@ class GeneratedFile(unittest.TestCase):
             raftctl("--endpoint", template.blocks["n1"]["client"], "append", "two")
             template.run("member", "apply")
 
+    @long_tier
     def test_an_outdated_file_does_not_hide_the_addresses_in_use(self):
         with Cluster(1) as cluster:
             template = Template(cluster)
@@ -154,6 +155,7 @@ class GeneratedFile(unittest.TestCase):
         template.run("member", "replace", "n3", "--yes")
         return template
 
+    @long_tier
     def test_only_the_successor_starts(self):
         with Cluster(3, gateways=0) as cluster:
             template = self.replace_n3(cluster)
@@ -164,6 +166,7 @@ class GeneratedFile(unittest.TestCase):
             template.run("stop", "n3")
             self.assertIn("n3-2", template.run("fsck", "n3").stdout)
 
+    @long_tier
     def test_a_successor_can_lose_its_data(self):
         with Cluster(3, gateways=0) as cluster:
             template = self.replace_n3(cluster)

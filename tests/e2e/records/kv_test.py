@@ -108,6 +108,7 @@ def with_a_stale_read(history, rng):
     return history + [Op("get", second.ended + 0.0001, second.ended + 0.0002, result=first.value)]
 
 
+@long_tier
 class Linearizable(unittest.TestCase):
     def test_history_is_linearizable_despite_kills(self):
         with Cluster(5) as cluster:
