@@ -90,13 +90,23 @@ Error missing_record_error(Client& client, const Tail& tail, const Scope& scope,
     return with_nearest_hint(client, scope, nearest, stale, std::move(failure));
 }
 
+/// Parses LOCATION. In a topic, a word that is not a location may have been meant as a key.
+Result<ParsedLocation> parse_get_location(const GetOptions& options) {
+    Result<ParsedLocation> location = parse_location_argument(options.location);
+    if (location || !location.error().hint.empty()) return location;
+    if (options.topic.empty() || !options.key.empty() || options.location.empty()) return location;
+    return error(Errc::bad_input, location.error().message,
+                 fmt::format("to read a key: raftctl get end{} --key={}", topic_flag(named_scope(options.topic)),
+                             shell_quote(options.location)));
+}
+
 Result<Report> run_get(const Context& context, const GetOptions& options) {
     const DataOutputGuard guard(!context.is_json());
     const Scope named = keyed_scope(named_scope(options.topic), options.key);
     TRY_VOID(check_record_key(named));
     TRY_VOID(check_data_flag(context, options.data,
                              fmt::format("raftctl get{} {}", topic_flag(named), shell_quote(options.location))));
-    TRY(location, parse_location_argument(options.location));
+    TRY(location, parse_get_location(options));
     TRY(max_lag, parse_max_lag_ms(options.max_lag, options.stale, false));
 
     TRY(connection, connect(context, {}, options.stale ? Requirement::member : Requirement::leader));

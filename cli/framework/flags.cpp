@@ -136,6 +136,13 @@ std::string closest_match(const std::string& word, const std::vector<std::string
     return closest ? std::string(*closest) : "";
 }
 
+/// Returns the first positional argument that `command` requires and has not received, or nullptr.
+const CLI::Option* find_missing_argument(const CLI::App& command) {
+    for (const CLI::Option* option : options_of(command))
+        if (option->get_positional() && option->get_required() && option->count() == 0) return option;
+    return nullptr;
+}
+
 /// Returns CLI11's error message, reworded for users.
 std::string describe_parse_error(const CLI::ParseError& e) {
     static constexpr std::string_view kNoValue = ": 1 required ", kMissing = " missing", kExcludes = " excludes ",
@@ -473,6 +480,8 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
         }
 
         std::string message = describe_parse_error(e);
+        if (const CLI::Option* missing = required ? find_missing_argument(*command.app_) : nullptr)
+            message = fmt::format("{} is required: {}", missing->get_name(), missing->get_description());
         if (required && &command != this && !command.subcommands_.empty())
             message = fmt::format("`{}` requires a subcommand: {}", command.help_.name,
                                   fmt::join(command_names(command.subcommands_), ", "));

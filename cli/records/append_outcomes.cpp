@@ -102,8 +102,8 @@ void AppendOutcomes::on_failed(const AppendResult& result) {
     if (!failure_ || is_worse) failure_ = result.error;
 
     if (result.refused_key && result.refused_topic && is_utf8(*result.refused_key))
-        failure_->hint =
-            fmt::format("raftctl tail{} --key={}", topic_flag(*result.refused_topic), shell_quote(*result.refused_key));
+        failure_->hint = fmt::format("a version is an LSN, not a position: raftctl tail{} --key={} --with-lsn",
+                                     topic_flag(*result.refused_topic), shell_quote(*result.refused_key));
 
     // Any topic of an atomic append may have the failed condition, so the message always names it.
     if (atomic_ == nullptr || !result.next_position) return;

@@ -657,9 +657,14 @@ std::optional<HttpError> check_key_parameters(const ParsedRequest& parsed) {
     if (parsed.flag("ignore_topics") && parsed.text("format") != "jsonl")
         return bad_request("`ignore_topics` requires format=jsonl");
     if (parsed.flag("tombstone") && !parsed.has("record_key")) return bad_request("`tombstone` requires `record_key`");
-    if (parsed.has("expect_key_lsn") && !(parsed.has("record_key") && parsed.has("topic")))
-        return bad_request("`expect_key_lsn` requires `topic` and `record_key`",
-                           R"(with format=jsonl and `atomic`, send a line with "topic", "key" and "expect_key_lsn")");
+    if (parsed.has("expect_key_lsn") && !(parsed.has("record_key") && parsed.has("topic"))) {
+        const bool has_misnamed_key = parsed.has("key") && !parsed.has("producer");
+        return bad_request(
+            "`expect_key_lsn` requires `topic` and `record_key`",
+            has_misnamed_key
+                ? "write `record_key` instead of `key`, which belongs to a producer"
+                : R"(with format=jsonl and `atomic`, send a line with "topic", "key" and "expect_key_lsn")");
+    }
 
     if (parsed.route->operation != Operation::set_rule) return std::nullopt;
     if (parsed.flag("compact")) return std::nullopt;

@@ -21,6 +21,7 @@ constexpr std::string_view kIdHeader = "idempotency-key";
 constexpr const char* kUseId =
     "send Idempotency-Key with POST /v1/records, or the parameter `id` in each item of POST /v1/appends";
 constexpr const char* kUseCondition = "use the parameter `expect_lsn` or `precondition`";
+constexpr const char* kUseKeyCondition = "use the parameter `expect_key_lsn`, which is 0 for a key without a value";
 
 constexpr UnsupportedHeader kUnsupportedHeaders[] = {
     {"content-encoding", 415, "identity", kSendPlainBody},
@@ -43,6 +44,12 @@ bool is_supported_type(const std::string& type, const ParsedRequest& parsed) {
     return !parsed.has("format") || std::ranges::none_of(kUnsplittableTypes, [&](std::string_view part) {
         return type.find(part) != std::string::npos;
     });
+}
+
+/// Returns what to use instead of `header` in the request `parsed`.
+const char* hint_for(const UnsupportedHeader& header, const ParsedRequest& parsed) {
+    const bool is_condition = header.hint == std::string_view(kUseCondition);
+    return is_condition && parsed.has("record_key") ? kUseKeyCondition : header.hint;
 }
 
 HttpError unsupported_header_error(const std::string& name, const std::string& value, int status, const char* hint) {
@@ -96,7 +103,7 @@ std::optional<HttpError> check_headers(const io::HttpRequest& request, const Par
         if (name == kIdHeader && parsed.route->operation == Operation::append) continue;
         for (const UnsupportedHeader& header : kUnsupportedHeaders)
             if (name == header.name && !value.empty() && to_lower(value) != header.harmless_value)
-                return unsupported_header_error(name, value, header.status, header.hint);
+                return unsupported_header_error(name, value, header.status, hint_for(header, parsed));
         if (accepts_body && name == "content-type" && !is_supported_type(to_lower(value), parsed))
             return unsupported_header_error(name, value, 415, kSendPlainBody);
     }

@@ -19,9 +19,9 @@ class CheckedAppends(OneMember):
     start_proxy, append_together, read = (lists.SharedRequests.start_proxy, lists.SharedRequests.append_together,
                                           lists.SharedRequests.read)
 
-    def curl(self, url: str, header: str, data: str) -> dict:
+    def curl(self, url: str, value: str, data: str, header: str = "Idempotency-Key") -> dict:
         command = ["curl", "-s", "--noproxy", "*", "--retry", "2", "--retry-delay", "1", "--retry-all-errors",
-                   "-H", f"Idempotency-Key: {header}", "--data-binary", data, url]
+                   "-H", f"{header}: {value}", "--data-binary", data, url]
         return json.loads(subprocess.run(command, capture_output=True, check=True, timeout=TIMEOUT).stdout)
 
     def refusal(self, log: raftd.Log, *records: str, **options: object) -> raftd.Refused:
@@ -46,6 +46,12 @@ class CheckedAppends(OneMember):
         self.assertEqual(self.refusal(self.log(), "other", topic="once", id=name).code, "id_reused")
         reused = self.cluster.run("append", "--topic", "once", "--id", name, "other", check=7)
         self.assertIn("different records", reused.stderr)
+
+        for query, header, words in (("&record_key=k", "If-Match", "`expect_key_lsn`"),
+                                     ("&record_key=k", "If-None-Match", "`expect_key_lsn`"),
+                                     ("", "If-Match", "`expect_lsn`"),
+                                     ("&key=k&expect_key_lsn=0", "Idempotency-Key", "write `record_key`")):
+            self.assertIn(words, self.curl(self.url + path + query, "1", "x", header)["error"]["hint"])
         self.assertEqual(self.read("once"), ["paid"])
 
     @long_tier
@@ -61,7 +67,11 @@ class CheckedAppends(OneMember):
 
         stale = append(*flags, "0", "c", check=7)
         self.assertIn(f'nothing was appended: the version of key "ann" in topic cli is LSN {version}', stale.stderr)
-        self.assertRegex(last_hint(stale), "tail --topic cli --key=ann$")
+        self.assertRegex(last_hint(stale), "an LSN, not a position: .*tail --topic cli --key=ann --with-lsn$")
+        self.assertRegex(last_hint(self.cluster.run("get", "ann", "--topic", "cli", check=2)),
+                         "get end --topic cli --key=ann$")
+        self.assertRegex(self.cluster.run("get", "--topic", "cli", "--key", "ann", check=2).stderr,
+                         "LOCATION is required: .* end for the last record")
 
         # A condition must not be stored as data, or be dropped, because a flag was forgotten.
         lines = f'{{"topic":"cli","key":"ann","expect_key_lsn":{version}}}\n{{"topic":"cli2","data":"d"}}\n'
