@@ -16,18 +16,18 @@ from tests.harness.browser import PROGRAM, Browser
 from tests.harness.cluster import ENVIRONMENT, IMPATIENT, Cluster
 
 CHART_SECONDS = 300  # The dashboard's charts cover five minutes if the gateway has been running for that long.
-BATCHES_PER_SECOND = 20
+BATCHES_PER_SECOND = 5
 SIMULATION = "raftsim --seed 2 --nodes 3 --time 20 --profile crash"
 
 
 def generate_orders():
-    """Yields an endless series of JSON records that look like the events of a web shop."""
+    """Yields the topics, keys and data of an endless series of records that look like the events of a web shop."""
     chance = random.Random(1)
     for order in range(48000, sys.maxsize):
-        yield {"order": order, "event": "created", "items": chance.randint(1, 6)}
-        yield {"order": order - 7, "event": "paid", "cents": chance.randint(5, 240) * 100 - 1}
+        yield "orders", order, {"items": chance.randint(1, 6)}
+        yield "payments", order - 7, {"cents": chance.randint(5, 240) * 100 - 1}
         if chance.random() < 0.8:
-            yield {"order": order - 315, "event": "shipped", "to": chance.choice(["US", "DE", "JP", "BR", "CA"])}
+            yield "shipments", order - 315, {"to": chance.choice(["US", "DE", "JP", "BR", "CA"])}
 
 
 def disconnect_follower(cluster):
@@ -41,6 +41,12 @@ def restart_leader(cluster):
     cluster.run("start")
 
 
+def set_cursors(cluster):
+    last = cluster.status()["commit_lsn"]
+    cluster.run("cursor", "set", "billing", last - 20)
+    cluster.run("cursor", "set", "search-index", last - 2500)
+
+
 def capture_dashboard(browser, file):
     """Shows a cluster under a varying load, after a follower was disconnected and the leader was killed."""
     with Cluster(3, start=False, election_timeout=IMPATIENT) as cluster:
@@ -48,26 +54,26 @@ def capture_dashboard(browser, file):
             cluster.configure(name, "debug", faults=True)
         cluster.run("start")
         cluster.run("retention", "set", "--age", "30d", "--yes")
-        incidents = [(0.3, disconnect_follower), (0.7, restart_leader)]
+        browser.set_viewport(1280, 1024, "light")
+        # The page opens before the load ends, so that its chart does not end with an idle period.
+        incidents = [(0.3, disconnect_follower), (0.7, restart_leader), (0.9, set_cursors),
+                     (0.91, lambda cluster: browser.call("Page.navigate", url=cluster.url() + "/"))]
         orders = generate_orders()
-        with subprocess.Popen(["raftctl", "append"], cwd=cluster.dir, env=ENVIRONMENT, text=True,
+        with subprocess.Popen(["raftctl", "append", "--format", "jsonl"], cwd=cluster.dir, env=ENVIRONMENT, text=True,
                               stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as writer:
             start, previous = time.monotonic(), 0
             while (progress := (time.monotonic() - start) / CHART_SECONDS) < 1:
                 if incidents and progress > incidents[0][0]:
                     incidents.pop(0)[1](cluster)
-                rate = 900 + 500 * progress + 300 * math.sin(progress * 11) + 90 * math.sin(progress * 47)
+                rate = 90 + 50 * progress + 30 * math.sin(progress * 11) + 9 * math.sin(progress * 47)
                 for _ in range(round(rate * (progress - previous) * CHART_SECONDS)):
-                    print(json.dumps(next(orders)), file=writer.stdin)
+                    topic, order, data = next(orders)
+                    line = {"topic": topic, "key": f"order-{order}", "data": json.dumps(data)}
+                    print(json.dumps(line), file=writer.stdin)
                 writer.stdin.flush()
                 previous = progress
                 time.sleep(1 / BATCHES_PER_SECOND)
-            last = cluster.status()["commit_lsn"]
-            cluster.run("cursor", "set", "billing", last - 200)
-            cluster.run("cursor", "set", "search-index", last - 25000)
-            browser.set_viewport(1280, 800, "light")
-            browser.open(cluster.url() + "/")
-            browser.wait("['#rate .election', '#records td', '#cursors td', '#events td']"
+            browser.wait("['#rate .election', '#records td', '#topics td', '#cursors td', '#events td']"
                          ".every((part) => document.querySelector(part))", "a complete dashboard")
             browser.screenshot(file)
 

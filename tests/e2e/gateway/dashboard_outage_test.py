@@ -119,7 +119,7 @@ class Revocation(PageTest):
         self.sign_in(first)
         self.wait_for_text("#record pre", "secret")
 
-        self.cluster.run("token", "revoke", "first", "--yes")
+        self.cluster.run("token", "revoke", "first")
         self.wait_for_text("#login", "Access denied")
         self.assertEqual(self.browser.run(f"[{IS_OPEN}, {RECORDS}, document.querySelector('pre').textContent]"),
                          [False, [], ""])

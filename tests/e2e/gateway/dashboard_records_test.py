@@ -236,8 +236,10 @@ class Removal(RecordsTest):
 
     def test_a_compacted_record_leaves_a_history(self):
         self.append({"topic": "users", "key": "ann", "data": plan} for plan in ("free", "paid"))
-        self.go("#topic=users&key=ann&to=2")
+        self.go("#topic=users&key=ann")
+        self.wait_for_text("#heading", " in users")
         self.wait_for_records(["annpaid", "annfree"])
+        self.click("#pause")
         self.cluster.run("retention", "set", "--topic", "users", "--compact", "--yes")
         self.send("POST", "/v1/erase?ticket=new")
         self.wait_for_records(["annpaid"])
