@@ -37,6 +37,17 @@ const aborted = (cause) =>
   new Refused({ code: "aborted", message: "the append was not committed and never will be" }, cause);
 
 /**
+ * Returns `error` with the record or the condition of `append` in place of a line of the body, which no caller sees.
+ * @param {unknown} error @param {EncodedAppend} append
+ */
+function withoutLineNumber(error, { count }) {
+  if (!isRefused(error, "bad_input", "too_large")) return error;
+  const message = error.message.replace(/^line (\d+):/, (_, line) =>
+    (line > count ? `condition ${line - count}:` : `record ${line}:`));
+  return message === error.message ? error : new Refused({ ...error.details, code: error.code, message });
+}
+
+/**
  * Returns the result for `count` records that follow `offset` others in the batch that `document` describes.
  * @param {Document} document @param {number} offset @param {number} count @returns {api.Committed}
  */
@@ -190,7 +201,7 @@ export class Appender {
         await this.#send(waiters.slice(waiters.length >> 1), lane, performance.now());
       } else {
         if (isRefused(error, "condition_failed", "key_changed", "id_reused")) this.#progressAt = performance.now();
-        for (const { reject } of waiters) reject(error);
+        for (const { append, reject } of waiters) reject(withoutLineNumber(error, append));
       }
     }
   }
@@ -241,7 +252,7 @@ export class Appender {
 
       if (producer) lane.producer = undefined;
       if (producer && !isReused) return this.#settle(waiters, { producer, sequence }, call, error);
-      const hint = producer ? "read the log to find out" : "repeat the append with the same ID";
+      const hint = `resolve() cannot find out; ${producer ? "read the log" : "repeat the append with the same ID"}`;
       for (const { reject } of waiters) reject(new Unknown(error, hint));
     }
   }

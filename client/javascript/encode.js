@@ -31,7 +31,7 @@ export function checkFields(what, object, names) {
 
 /** @param {string} name @param {unknown} value */
 export function checkNumber(name, value, minimum = 1) {
-  if (typeof value !== "number") throw new TypeError(`${name} must be a number, got ${typeof value}`);
+  if (typeof value !== "number") throw new TypeError(`${name} must be a number, got ${typeOf(value)}`);
   if (Number.isSafeInteger(value) && value >= minimum) return value;
   throw new RangeError(`${name} must be an integer from ${minimum} to 2 ** 53 - 1, got ${value}`);
 }
@@ -51,17 +51,20 @@ function checkUnicode(text) {
 /** @param {unknown} value @returns {value is api.Data} */
 const isData = (value) => typeof value === "string" || ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
 
+/** @param {unknown} value */
+export const typeOf = (value) => (value === null ? "null" : typeof value);
+
 /** @param {unknown} data */
-export function toBytes(data) {
-  if (!isData(data)) throw new TypeError(`expected a string or bytes, got ${data === null ? data : typeof data}`);
+export function toBytes(data, name = "data") {
+  if (!isData(data)) throw new TypeError(`${name} must be a string or bytes, got ${typeOf(data)}`);
   if (typeof data === "string") return encoder.encode(checkUnicode(data));
   if (data instanceof ArrayBuffer) return new Uint8Array(data);
   return new Uint8Array(data.buffer, data.byteOffset, data.byteLength);
 }
 
-/** @param {unknown} data */
-function toBase64(data) {
-  const bytes = toBytes(data), step = 8192; // The number of arguments of a call is limited.
+/** @param {unknown} data @param {string} name */
+function toBase64(data, name) {
+  const bytes = toBytes(data, name), step = 8192; // The number of arguments of a call is limited.
   let text = "";
   for (let at = 0; at < bytes.length; at += step) {
     text += Reflect.apply(String.fromCharCode, null, bytes.subarray(at, at + step));
@@ -100,7 +103,10 @@ function listRecords(input, { topic, key, headers }) {
 
 /** Returns all conditions on topics and keys. @param {api.NewRecord[]} records @param {api.AppendOptions} options */
 function listConditions(records, options) {
-  const conditions = "expect" in options ? [.../** @type {api.Condition[]} */ (options.expect)] : [];
+  const expect = "expect" in options ? options.expect : [];
+  if (!Array.isArray(expect)) throw new TypeError("expect must be an array, such as [{ topic, key, lsn }]");
+
+  const conditions = [...expect];
   if ("expectPosition" in options) {
     const position = checkNumber("expectPosition", options.expectPosition);
     conditions.push({ topic: checkText("the topic for expectPosition", options.topic), position });
@@ -109,7 +115,7 @@ function listConditions(records, options) {
   if ("expectKeyLsn" in options) {
     const [{ topic, key }] = records;
     const isOther = (/** @type {api.NewRecord} */ record) =>
-      record.topic !== topic || record.key == null || toBase64(record.key) !== toBase64(key);
+      record.topic !== topic || record.key == null || toBase64(record.key, "key") !== toBase64(key, "key");
     if (!topic || key == null || records.some(isOther)) {
       throw new TypeError("expectKeyLsn requires records with one topic and one key; use expect for several");
     }
@@ -123,10 +129,12 @@ function recordLine({ data, key, headers, isTombstone, topic }) {
   const pairs = headers && (Symbol.iterator in headers ? [...headers] : Object.entries(headers));
   return {
     topic,
-    ...(isTombstone ? { tombstone: true } : { data_base64: toBase64(data) }),
-    key_base64: key == null ? undefined : toBase64(key),
-    headers: pairs?.map(([name, value]) =>
-      ({ name_base64: toBase64(name), ...(value === null ? { value } : { value_base64: toBase64(value) }) })),
+    ...(isTombstone ? { tombstone: true } : { data_base64: toBase64(data, "data") }),
+    key_base64: key == null ? undefined : toBase64(key, "key"),
+    headers: pairs?.map(([name, value]) => ({
+      name_base64: toBase64(name, "the name of a header"),
+      ...(value === null ? { value } : { value_base64: toBase64(value, "the value of a header") }),
+    })),
   };
 }
 
@@ -135,7 +143,8 @@ function conditionLine(condition, topicIds) {
   checkFields("a condition", condition, "key" in condition ? ["topic", "key", "lsn"] : ["topic", "position"]);
   const topic = checkText("the topic of a condition", condition.topic);
   if ("key" in condition) {
-    return { topic, key_base64: toBase64(condition.key), expect_key_lsn: checkNumber("lsn", condition.lsn, 0) };
+    const key = toBase64(condition.key, "the key of a condition");
+    return { topic, key_base64: key, expect_key_lsn: checkNumber("lsn", condition.lsn, 0) };
   }
 
   // A position comes from the topic that this Log has seen, and must not match in a newer one with the same name.

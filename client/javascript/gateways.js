@@ -32,7 +32,10 @@ const CLUSTER_HEADER = "Raftd-Cluster";
 
 /** @param {Query} query */
 export function encodeQuery(query) {
-  const escape = (/** @type {number} */ byte) => "%" + byte.toString(16).padStart(2, "0");
+  const escape = (/** @type {number} */ byte) => {
+    const character = String.fromCharCode(byte);
+    return /[\w.~-]/.test(character) ? character : "%" + byte.toString(16).padStart(2, "0");
+  };
   const pairs = [];
   for (const [name, value] of Object.entries(query)) {
     if (value === undefined) continue;

@@ -8,15 +8,16 @@
 /** @import { Signals } from "./signals.js" */
 import { Appender } from "./appends.js";
 import { Consumer } from "./consumer.js";
-import { checkFields, checkNumber, checkText, encodeAppend, toBytes } from "./encode.js";
+import { checkFields, checkNumber, checkText, encodeAppend, toBytes, typeOf } from "./encode.js";
 import { Unknown, isRefused } from "./errors.js";
-import { Gateways } from "./gateways.js";
+import { Gateways, encodeQuery } from "./gateways.js";
 import { Reader } from "./reader.js";
 import { throwIfAborted } from "./signals.js";
 
 export { RaftdError, Refused, Unknown } from "./errors.js";
 
 const TOPIC_IDS_MAX = 100_000; // A cluster has at most this many topics at a time.
+const URL_KEY_BYTES_MAX = 6 << 10; // A gateway accepts 8 KiB for the URL and all headers.
 
 /** The ID that was last seen for each name. @extends {Map<string, number>} */
 class TopicIds extends Map {
@@ -50,8 +51,19 @@ function checkSegment(name, value) {
 }
 
 /** The gateway parses a string. @param {string} name @param {unknown} value */
-const checkLocation = (name, value) =>
-  (typeof value === "string" ? checkSegment(name, value) : checkNumber(name, value));
+function checkLocation(name, value) {
+  if (typeof value === "string") return checkSegment(name, value);
+  if (typeof value === "number") return checkNumber(name, value);
+  throw new TypeError(`${name} must be a number, "first", "end", "@TIME" or "-2h", got ${typeOf(value)}`);
+}
+
+/** Returns a copy of the bytes of the key of a read. @param {unknown} key */
+function checkReadKey(key) {
+  const bytes = toBytes(key, "key").slice(), size = encodeQuery({ key: bytes }).length - "key=".length;
+  if (size <= URL_KEY_BYTES_MAX) return bytes;
+  throw new RangeError(`the key takes ${size} bytes in a URL, but a read over HTTP allows ${URL_KEY_BYTES_MAX}; ` +
+    "use a shorter key, or raftctl or the C++ client, which read keys of up to 64 KiB");
+}
 
 /** @param {{topic?: string, key?: api.Data, allowGaps?: boolean}} options @returns {Source} */
 function selectSource(options) {
@@ -64,7 +76,7 @@ function selectSource(options) {
   if (allowGaps) throw new TypeError("allowGaps applies only to the entire log; omit it or topic");
 
   // A key that is undefined must not select the records of all keys.
-  return { topic: checkSegment("topic", topic), record_key: "key" in options ? toBytes(key).slice() : undefined };
+  return { topic: checkSegment("topic", topic), record_key: "key" in options ? checkReadKey(key) : undefined };
 }
 
 /** @implements {api.Log} */

@@ -145,7 +145,7 @@ export class Log {
    *
    * @throws {Refused} Nothing was appended. The code is `condition_failed` or `key_changed` if a condition is false,
    *   and `details` then has `nextLsn`, `nextPosition` or `keyLsn`. The code is `id_reused` if `id` had other records.
-   * @throws {Unknown} The records may have been committed. Call resolve(), or repeat a call that has an `id`.
+   * @throws {Unknown} The records may have been committed. Repeat a call that has an `id`, and otherwise call resolve().
    */
   append(records: Data | NewRecord | LogRecord | readonly (Data | NewRecord | LogRecord)[],
     options?: AppendOptions): Promise<Committed>;
@@ -154,7 +154,8 @@ export class Log {
    * Returns the result of the append of this Log that has failed with `unknown`. Also works after close().
    *
    * @throws {Refused} The append was not committed and never will be.
-   * @throws {Unknown} No gateway responds, the cluster has forgotten the producer, or the append has an `id`.
+   * @throws {Unknown} No gateway responds, the cluster has forgotten the producer, or the append has an `id`. In the
+   *   last case, repeat the append with the same ID.
    */
   resolve(unknown: Unknown, options?: { signal?: AbortSignal }): Promise<Committed>;
 

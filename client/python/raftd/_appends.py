@@ -5,6 +5,7 @@ thread that is the only caller sends its append itself. Otherwise _lanes.py choo
 
 import collections
 import copy
+from typing import Any
 
 from ._arguments import check_text, condition_query, to_bytes
 from ._atomic import (
@@ -25,6 +26,7 @@ from ._topics import name_of
 from ._types import Committed, NewRecord, Record, Refused, Unknown
 
 COMBINED_BYTES_MAX = 64 << 10  # as in the C++ client
+NO_KEY_CONDITION: Any = object()  # None cannot mean this, because a caller may pass None for a key without a value.
 # These refusals are not caused by any of the records, and would go unreported if a second attempt succeeded.
 _PRODUCER_CODES = ("expired", "not_found", "out_of_order", "sequence_reused")
 _ERROR_TYPES = Refused, Unknown
@@ -38,7 +40,7 @@ class Append(Call):
     has_key_conditions = False
 
     def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, expect=None, key=None, headers=(),
-                 is_tombstone=False, expect_key_lsn=None, id=None):
+                 is_tombstone=False, expect_key_lsn=NO_KEY_CONDITION, id=None):
         if len(records) == 1 and isinstance(records[0], (list, tuple)):
             records = records[0]
         if key is not None or headers or is_tombstone:
@@ -67,10 +69,10 @@ class Append(Call):
             check_text("id", id)
             self.options["id"] = id
 
-        uses = None
-        if expect is not None or expect_key_lsn is not None or (may_name_topics and any(map(has_own_topic, records))):
+        uses, has_own_condition = None, expect_key_lsn is not NO_KEY_CONDITION
+        if expect is not None or has_own_condition or (may_name_topics and any(map(has_own_topic, records))):
             uses = collect_uses(records, topic, expect_position, expect)
-            if expect_key_lsn is not None:
+            if has_own_condition:
                 add_own_key_condition(uses, records, expect_key_lsn)
             self._use_topics(uses)
 

@@ -1,7 +1,11 @@
 """Checks of the arguments of Log's methods. Each function raises TypeError or ValueError for an invalid argument."""
 
+import urllib.parse
+
 from ._topics import AnyTopic, is_pattern, key_of, topic_query, with_key
 from ._types import Record
+
+_URL_KEY_BYTES_MAX = 6 << 10  # A gateway accepts 8 KiB for the URL and all headers.
 
 
 def to_bytes(data):
@@ -68,9 +72,16 @@ def check_topic_name(name):
 
 def select_key(topic: AnyTopic, key: object) -> AnyTopic:
     """Returns what the arguments `topic` and `key` of a read select."""
-    if key is not None and not isinstance(key, str | bytes | bytearray | memoryview):
+    if key is None:
+        return topic
+    if not isinstance(key, str | bytes | bytearray | memoryview):
         raise TypeError(f"key must be bytes or a string, got {type(key).__name__}")
-    return with_key(topic, None if key is None else to_bytes(key))
+
+    data = to_bytes(key)
+    if (size := len(urllib.parse.quote(data, safe=""))) > _URL_KEY_BYTES_MAX:
+        raise ValueError(f"the key takes {size} bytes in a URL, but a read over HTTP allows {_URL_KEY_BYTES_MAX}; use "
+                         "a shorter key, or raftctl or the C++ client, which read keys of up to 64 KiB")
+    return with_key(topic, data)
 
 
 def gap_query(topic, allow_gaps):

@@ -49,7 +49,10 @@ def _add_key_condition(uses, subject, lsn):
         raise TypeError(f"a key condition needs a topic and a key, got {subject!r}")
 
     name, key = topic_query(subject[0])["topic"], to_bytes(subject[1])
-    check_number(f"the expected LSN of key {key[:64]!r} in topic {name}", lsn, minimum=0)
+    argument = f"the expected LSN of key {key[:64]!r} in topic {name}"
+    if lsn is None:
+        raise TypeError(f"{argument} must be an integer, got None; pass 0 for a key that has no value")
+    check_number(argument, lsn, minimum=0)
     if _add_use(uses, subject[0]).versions.setdefault(key, lsn) != lsn:
         raise ValueError(f"key {key[:64]!r} in topic {name} has two conditions")
 

@@ -9,7 +9,7 @@ import urllib.parse
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Self, TypeVar
 
-from ._appends import Append, encode_comparison
+from ._appends import NO_KEY_CONDITION, Append, encode_comparison
 from ._arguments import check_seconds, check_text, check_topic_name, choose_location, condition_query
 from ._blocking_queue import BlockingCallQueue
 from ._calls import make_timeout_error
@@ -214,7 +214,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
                expect: Mapping[str, int] | Mapping[Topic, int] | Mapping[str | Topic, int]
                | Mapping[tuple[Any, Any], int] | Mapping[str | Topic | tuple[Any, Any], int] | None = None,
                key: Data | None = None, headers: Headers = (), is_tombstone: bool = False,
-               expect_key_lsn: int | None = None, id: str | None = None) -> Committed:
+               expect_key_lsn: int = NO_KEY_CONDITION, id: str | None = None) -> Committed:
         """Appends records atomically and exactly once, and returns their position in the log.
 
         Each NewRecord can name its own topic. An append that involves several topics needs feature level 5. It can
@@ -235,7 +235,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
                 A pair `(topic, key)` instead maps to the key's version, as for `expect_key_lsn`.
             expect_key_lsn: If set, the append succeeds only if this is the LSN of the newest record with the key of
                 `records` in their topic, or 0 and the key has no value. Appends with key conditions keep their order
-                only with those that have a condition on the same key.
+                only with those that have a condition on the same key. None is refused.
             id: Makes the call safe to repeat. While the topic of the first record has a record with this ID, nothing
                 is appended, and the call returns the first result. Cannot be used with a named producer.
 
@@ -243,7 +243,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             Refused: Nothing was appended. The code is `condition_failed` if a condition did not match. `details` then
                 has `next_lsn`, or `topic` and `next_position`. For a key, the code is `key_changed`, with `topic`,
                 `key` and `key_lsn`. The code is `id_reused` if the first append with `id` had other records.
-            Unknown: The records may have been committed. Call resolve() to find out, or repeat a call with `id`.
+            Unknown: The records may have been committed. Repeat a call that has an `id`, and otherwise call resolve().
         """
         append = Append(*records, expect_lsn=expect_lsn, topic=topic, expect_position=expect_position, expect=expect,
                         key=key, headers=headers, is_tombstone=is_tombstone, expect_key_lsn=expect_key_lsn, id=id)
@@ -252,7 +252,8 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     def resolve(self, unknown: Unknown) -> Committed:
         """Returns Committed if the append that raised `unknown` was committed.
 
-        Can be called before or after further appends.
+        Can be called before or after further appends. For an append with an ID, this method always raises `unknown`
+        again, so repeat the append with the same ID instead.
 
         Raises:
             Refused: The append was not committed and never will be.

@@ -258,7 +258,7 @@ class Producer:
             # Nothing can stop a lost attempt, unless the ID belongs to other records.
             refusal = refusal_from(document)
             if lost and refusal.code != "id_reused":
-                unknown = Unknown(str(refusal), 0, 0, "repeat the append with the same ID")
+                unknown = Unknown(str(refusal), 0, 0, "resolve() cannot find out; repeat the append with the same ID")
                 unknown.details = {"id": batch.options["id"]}
                 raise unknown
             if not batch.unpin(refusal):

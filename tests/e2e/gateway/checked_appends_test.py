@@ -91,7 +91,8 @@ class CheckedAppends(OneMember):
                 ("x", {"key": "k", "expect_key_lsn": 0}, "requires a topic and a key"),
                 (pair, {"topic": "bad", "expect_key_lsn": 0}, "several keys"),
                 ("x", {"expect": {("bad", "k"): 0, ("bad", b"k"): 1}}, "two conditions"),
-                ("x", {"expect": {("bad", "k"): None}}, "LSN of key b'k' in topic bad must be an integer"),
+                ("x", {"expect": {("bad", "k"): None}}, "LSN of key b'k' in topic bad must be an integer.*pass 0"),
+                ("x", {"topic": "bad", "key": "k", "expect_key_lsn": None}, "pass 0 for a key that has no value"),
                 ("x", {"expect": {("bad", 7): 0}}, "needs a topic and a key"),
                 ("x", {"topic": "bad", "id": ""}, "id must not be empty")):
             self.assertRaisesRegex((TypeError, ValueError), words, log.append, records, **options)
@@ -142,8 +143,8 @@ class CheckedAppends(OneMember):
         async def run() -> list:
             async with raftd.AsyncLog(self.url, producer="keys") as log:
                 with log._log._get_queue(log._log._get_producer(), log._create_queue)._lock:
-                    tasks = [asyncio.create_task(log.append("x", topic="named", key="k", expect_key_lsn=version))
-                             for version in (None, 0)]
+                    tasks = [asyncio.create_task(log.append("x", topic="named", key="k", **condition))
+                             for condition in ({}, {"expect_key_lsn": 0})]
                     await asyncio.sleep(0)
                 return await asyncio.gather(*tasks, return_exceptions=True)
 
@@ -160,7 +161,8 @@ class CheckedAppends(OneMember):
         with self.assertRaises(raftd.Unknown) as caught:
             log.append("second", topic="lost", key="k", expect_key_lsn=0, id="2")
         self.assertEqual(caught.exception.details, {"id": "2"})
-        self.assertRaises(raftd.Unknown, log.resolve, caught.exception)
+        self.assertRaisesRegex(raftd.Unknown, "cannot find out; repeat the append with the same ID", log.resolve,
+                               caught.exception)
 
         proxy.loses = "one answer"
         self.assertEqual(self.refusal(log, "other", topic="lost", id="1").code, "id_reused")

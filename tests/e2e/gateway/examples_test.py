@@ -42,7 +42,8 @@ class Examples(unittest.TestCase):
         return variables
 
     def test_documented_snippets(self):
-        self.run_snippet("Keys and IDs")
+        version = self.run_snippet("Keys and IDs")["version"]
+        self.assertEqual([version("ann"), version("new")], [0, 0])
         self.assertEqual([(each.data, each.is_tombstone) for each in self.log.tail(topic="users", key="ann")],
                          [(b"free", False), (b"paid", False), (b"", True)])
         self.assertEqual(self.log.append("paid", topic="users", key="ann", id="upgrade-1").last_lsn, 2)

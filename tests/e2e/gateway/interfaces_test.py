@@ -146,9 +146,9 @@ def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
     values["start"] = values.get("at", ...)
     name, topic = values.get("name"), options("topic")
     expect = {"expect_" + unit_of(arguments): values.get("expect")}
+    key_condition = {"expect_key_lsn": values["expect"]} if "expect" in values else {}
     call = {
-        "append": lambda: log.append(values["data"], **options("topic", "key", "id"),
-                                     expect_key_lsn=values.get("expect")).first_lsn,
+        "append": lambda: log.append(values["data"], **options("topic", "key", "id"), **key_condition).first_lsn,
         "trim": lambda: log.trim(values["at"], **topic),
         "erase": lambda: log.erase(wait=True, **options("timeout")),
         "set_cursor": lambda: log.set_cursor(name, values["at"], **options("topic", "hold"), **expect),

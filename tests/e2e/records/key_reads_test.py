@@ -97,6 +97,10 @@ class KeyReads(unittest.TestCase):
             self.assertIn("`record_key`", json.load(response)["error"]["message"])
         self.assertRaisesRegex(ValueError, "key requires a topic", self.log.get, "end", key="k")
         self.assertRaisesRegex(TypeError, "key must be", self.log.tail, topic="t", key=17)
+        for key in "k" * 6145, b"\xff" * 2049:
+            self.assertRaisesRegex(ValueError, "the key takes .* raftctl", self.log.get, "end", topic="t", key=key)
+        for key in "k" * 6144, b"\xff" * 2048:
+            self.assertEqual(list(self.log.tail(topic="t", key=key)), [])
 
     @long_tier
     def test_a_history_with_a_loss_fails_with_a_way_out(self) -> None:

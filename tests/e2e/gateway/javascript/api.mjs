@@ -169,6 +169,17 @@ test("invalid arguments are not ignored", async () => {
     ["x", { topic, expect: [{ topic, lsn: 1 }] }], [{ topic: "u", data: "x" }, { topic }]]) {
     await assert.rejects(log.append(records, options), /^(Type|Range)Error/, JSON.stringify([records, options]));
   }
+  const expect = range(65).map((index) => ({ topic, key: `${index}`, lsn: 0 }));
+  for (const [call, message] of [
+    [() => log.append("x", { topic, expect: { k: 0 } }), /^expect must be an array/],
+    [() => log.append("x", { topic, key: 17 }), /^key must be a string or bytes, got number/],
+    [() => log.append("x", { topic, expect }), /^condition 65: .* at most 64 conditions/],
+    [() => log.get({ topic }), /^at must be a number, "first", "end"/],
+    [() => log.get("end", { topic, key: "k".repeat(6145) }), /^the key takes 6145 bytes.* raftctl/],
+    [() => log.get("end", { topic, key: "\0".repeat(2049) }), /^the key takes 6147 bytes/]]) {
+    await assert.rejects(call, { message });
+  }
+  assert.equal(await log.get("end", { topic, key: "k".repeat(6144) }), null);
   assert.equal((await log.get("end")).lsn, before);
   assert.throws(() => log.tail({ topic, key: undefined }), TypeError);
   assert.throws(() => log.tail({ from: 1 }), TypeError);

@@ -105,7 +105,9 @@ test("a number is never rounded", async () => {
   script([opened(1, 0), () => [200, { first_lsn: 2 ** 53 - 1 }]]);
   assert.equal((await connect(GATEWAY).append("x")).lastLsn, 2 ** 53 - 1);
   script([() => [200, { first_lsn: 2 ** 53 - 1 }]]);
-  await assert.rejects(connect(GATEWAY).append(["x", "y"], { id: "1" }), { name: "Unknown", message: /exactly/ });
+  const log = connect(GATEWAY), unknown = await log.append(["x", "y"], { id: "1" }).catch((error) => error);
+  await assert.rejects(log.resolve(unknown),
+    { name: "Unknown", message: /exactly.*cannot find out; repeat the append with the same ID/ });
   script([() => [416, { code: "beyond_end", last_lsn: 2 ** 53 }]]);
   await assert.rejects(connect(GATEWAY).get(1), RangeError);
 
