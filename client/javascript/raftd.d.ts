@@ -145,7 +145,7 @@ export class Log {
    *
    * @throws {Refused} Nothing was appended. The code is `condition_failed` or `key_changed` if a condition is false,
    *   and `details` then has `nextLsn`, `nextPosition` or `keyLsn`. The code is `id_reused` if `id` had other records.
-   * @throws {Unknown} The records may have been committed. Repeat a call that has an `id`, and otherwise call resolve().
+   * @throws {Unknown} The records may have been committed. Repeat a call that has an `id`, or else call resolve().
    */
   append(records: Data | NewRecord | LogRecord | readonly (Data | NewRecord | LogRecord)[],
     options?: AppendOptions): Promise<Committed>;
