@@ -304,7 +304,7 @@ Result<std::optional<InputRecord>> RecordHandler::finish_condition() {
     if (expected_key_lsn_ && !key) return error(Errc::bad_input, R"("expect_key_lsn" needs "key" or "key_base64")");
 
     std::optional<std::string>& topic = bytes_of(Role::topic);
-    if (!topic) return error(Errc::bad_input, R"(a condition needs "topic")");
+    if (!topic) return error(Errc::bad_input, R"(a condition needs "topic")", R"(add "topic" to the line)");
     TRY_VOID(check_topic_text(*topic));
     return std::optional(
         InputRecord{"", "", std::move(*topic), topic_id_, expected_position_, expected_key_lsn_, key.value_or("")});
