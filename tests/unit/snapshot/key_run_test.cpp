@@ -15,7 +15,7 @@ namespace {
 constexpr KeySecret kTestSecret{11, 12};
 constexpr KeyRunOwner kTestOwner{{1, 2}, {3, 4}};
 constexpr TopicId kKeyTopic{1024};
-const std::string kZeroId(48, '0');
+constexpr std::string_view kZeroId = "000000000000000000000000000000000000000000000000";
 
 std::string item_with_key(std::string_view key, bool is_tombstone = false) {
     return RecordMetadata{0, is_tombstone, key}.encode_if_needed();
