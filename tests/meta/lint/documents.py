@@ -17,7 +17,7 @@ TEST_MAP = "docs/internals/test-map.md"
 FILE = re.compile(rf"(?<!\]\()(?<![\w/.*-])((?:{DIRECTORIES})/[\w/.-]*\w|\w+)\.(h|cpp|md|py|txt|proto|cmake)\b(?![*/])")
 
 # Code counts too, as with `wc -w`. Lower the limit for docs/ whenever the pages shrink.
-WORDS_MAX = {"docs/*.md": 106_800, "CHANGELOG.md": 2_000}
+WORDS_MAX = {"docs/*.md": 91_000, "CHANGELOG.md": 2_000}
 CITATION = re.compile(r"(?<![\w/.-])([\w/.-]+\.md)#([\w-]+)")
 
 PLACEHOLDER = re.compile("NAME|TARGET")  # as in tests/fuzz/TARGET_fuzz.cpp
