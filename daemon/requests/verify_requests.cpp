@@ -154,8 +154,9 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     if (request.run() == 0)
         return send_error(clients_, from, error(Errc::bad_input, "a verification request requires a run number"));
     // A requested run may replace the background run, but not the run of another request.
-    const bool is_running = keys_.is_running() || (scrubber_.is_running() && !scrubber_.is_background_run());
-    if (is_running && keys_.run() != request.run())
+    const bool is_reading_log = scrubber_.is_running() && !scrubber_.is_background_run();
+    if ((is_reading_log && scrubber_.report().run != request.run()) ||
+        (keys_.is_running() && keys_.run() != request.run()))
         return send_error(clients_, from,
                           error(Errc::conflict, "another verification is running on this member",
                                 "run raftctl verify --deep again after it finishes"));
@@ -163,9 +164,11 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
     // The client polls by repeating its request, so a known run number starts nothing.
     if (scrubber_.report().run != request.run())
         scrubber_.begin_verify(request.run(), Lsn{request.from_lsn()}, replica_.core().status().durable);
-    if (keys_.run() != request.run()) keys_.begin(request.run(), Lsn{request.from_lsn()});
 
+    // The key index goes last. Its reads of the log start repairs, which would hide corruption from the scrubber.
     const Scrubber::Report& report = scrubber_.report();
+    if (report.done && keys_.run() != request.run()) keys_.begin(request.run(), Lsn{request.from_lsn()});
+
     pb::Response response;
     pb::VerifyProgress& verified = *response.mutable_verify_progress();
     verified.set_run(report.run);
@@ -185,7 +188,7 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
         to.set_lsn(raw(corruption.lsn));
     }
 
-    add_key_index(verified);
+    if (keys_.run() == request.run()) add_key_index(verified);
 
     verified.set_state_index(raw(report.state_index));
     verified.set_state_digest(report.state_digest);
