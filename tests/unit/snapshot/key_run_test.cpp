@@ -303,7 +303,7 @@ TEST_F(KeyRuns, APowerLossDuringAMergeLeavesItsSourcesOrItsResult) {
         KeyRunWriter writer = merge(runs);
         is_done = finish(writer).has_value();
         files.power_cut();
-        EXPECT_EQ(list().runs.size(), is_done ? 1U : 3U);
+        ASSERT_EQ(list().runs.size(), is_done ? 1U : 3U);
         EXPECT_EQ(list().errors.size(), 0U);
         check_lookups(list().runs, 50);
     }
