@@ -450,6 +450,9 @@ void Simulation::converge(const std::set<uint32_t>& healed, const char* descript
 
 /// L5: requires that the membership can be changed and leadership can be transferred to another healed voter.
 void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
+    // A leader does not hand over to a member that cannot complete its key index.
+    if (keys_) keys_->faults().heal();
+
     // A new member must receive the whole log before it becomes a voter.
     const Duration bound = catch_up_timeout();
     auto done = [&](auto&& begin) {
