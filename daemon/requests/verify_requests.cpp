@@ -155,8 +155,8 @@ void VerifyRequests::handle_verify(const Requester& from, const pb::Request& con
         return send_error(clients_, from, error(Errc::bad_input, "a verification request requires a run number"));
     // A requested run may replace the background run, but not the run of another request.
     const bool is_reading_log = scrubber_.is_running() && !scrubber_.is_background_run();
-    if ((is_reading_log && scrubber_.report().run != request.run()) ||
-        (keys_.is_running() && keys_.run() != request.run()))
+    const bool has_other_key_run = keys_.is_running() && keys_.run() != request.run();
+    if ((is_reading_log && scrubber_.report().run != request.run()) || has_other_key_run)
         return send_error(clients_, from,
                           error(Errc::conflict, "another verification is running on this member",
                                 "run raftctl verify --deep again after it finishes"));
