@@ -298,12 +298,12 @@ std::string FileChecker::find_record(uint32_t member, const std::function<bool(L
     for (const std::string& path : storage.paths()) {
         const std::vector<std::byte> bytes = storage.visible_bytes(path);
         std::vector<Lsn> lsns = oracle_.find_records(bytes);
-        // The bytes of a record are not visible in a compressed file.
+        // Compression hides the bytes of a record, and can also join other bytes so that they resemble one.
         if (path.ends_with(".zst")) {
             const Result<std::string> content = decompress(bytes);
             if (!content && unreadable == Unreadable::report)
                 return fmt::format("has the unreadable file {}: {}", path, content.error().message);
-            if (content) std::ranges::copy(oracle_.find_records(as_bytes(*content)), std::back_inserter(lsns));
+            if (content) lsns = oracle_.find_records(as_bytes(*content));
         }
         for (const Lsn lsn : lsns)
             if (is_due(lsn)) return fmt::format("has not erased {} from {}", model_.describe(lsn), path);
