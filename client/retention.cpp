@@ -19,10 +19,12 @@ Result<TrimResult> check_trim(TrimOutcome outcome) {
     const std::string& cursor = outcome.held_by;
     if (cursor.empty()) return std::move(outcome.result);
 
-    return error(Errc::conflict, Reason::held,
-                 "cannot trim LSN " + std::to_string(raw(outcome.result.first_lsn)) + " or later records: cursor " +
-                     escape_unprintable(cursor) + " holds them",
-                 "move the cursor with " + cursor_set_command(cursor, "LSN") + "; add --no-hold to release its hold");
+    const std::string first = "LSN " + std::to_string(raw(outcome.result.first_lsn));
+    const std::string effect = outcome.result.first_lsn > Lsn{1} ? "; the log is trimmed before " + first : "";
+    return error(
+        Errc::conflict, Reason::held,
+        "cannot trim " + first + " or later records: cursor " + escape_unprintable(cursor) + " holds them" + effect,
+        "move the cursor with " + cursor_set_command(cursor, "LSN") + "; add --no-hold to release its hold");
 }
 
 uint64_t encode_tombstone_age(std::optional<std::chrono::milliseconds> age) {

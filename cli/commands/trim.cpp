@@ -110,6 +110,15 @@ Result<void> check_single_partition(Client& client, const std::string& name) {
     return remaining_partitions_error(others, "trim each partition without --erase, and then run raftctl trim --erase");
 }
 
+/// Names what a trim has cost besides the records, because --yes skips the preview.
+void warn_of_side_effects(const Context& context, const TrimEffect& effect) {
+    std::vector<std::string> losses;
+    if (!effect.overtaken.empty()) losses.push_back("overtakes " + format_overtaken_cursors(effect.overtaken));
+    if (effect.checkpoint != Lsn{})
+        losses.push_back(fmt::format("deletes the newest checkpoint, for LSN {}", effect.checkpoint));
+    for (const std::string& loss : losses) print_warning(context, "this trim " + loss);
+}
+
 Result<Report> run_trim(const Context& context, const TrimOptions& options) {
     if (options.before.empty()) return run_erase(context, options);
 
@@ -148,8 +157,7 @@ Result<Report> run_trim(const Context& context, const TrimOptions& options) {
 
     TRY(outcome, scope.is_topic() ? client::request_trim(client, client::in_scope(position, scope), scope)
                                   : trim_as_previewed(client, before, effect));
-    if (effect && !effect->overtaken.empty())
-        print_warning(context, "this trim overtakes " + format_overtaken_cursors(effect->overtaken));
+    if (effect) warn_of_side_effects(context, *effect);
     TRY(result, client::check_trim(std::move(outcome)));
 
     // The trim is reported at once, because an erasure can take long, and can fail.

@@ -67,8 +67,8 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     Lsn newest = trim.checkpoint;
     for (const Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
-    if (newest != Lsn{} && state::is_checkpoint_obsolete(newest, before))
-        loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
+    const bool deletes_checkpoint = newest != Lsn{} && state::is_checkpoint_obsolete(newest, before);
+    if (deletes_checkpoint) loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
 
     TRY(retention, client.retention());
     std::erase_if(cursors,
@@ -78,6 +78,7 @@ Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim) {
     TrimEffect effect = make_trim_effect(std::move(loss), std::move(overtaken));
     if (const std::string kept = describe_topic_policies(retention); !kept.empty()) effect.loss += "; " + kept;
     effect.hold = remaining;
+    if (deletes_checkpoint) effect.checkpoint = newest;
     return effect;
 }
 

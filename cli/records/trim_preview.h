@@ -37,6 +37,7 @@ struct TrimEffect {
     bool are_cursors_known = true;  // false if the client may not list them, or cannot read the records
     Lsn topic_end{};                // if records are removed from topics only, they precede this LSN
     state::TrimLimit hold{};        // where a trim of the log stops; `hold.cursor` is empty unless a hold stops it
+    Lsn checkpoint{};               // the LSN of the newest checkpoint, if a trim of the log deletes that checkpoint
 };
 /// Returns the effect that `trim` would have on the current log and cursors.
 Result<TrimEffect> predict_trim(Client& client, const ProposedTrim& trim);

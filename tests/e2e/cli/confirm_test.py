@@ -79,6 +79,18 @@ class Records(unittest.TestCase):
         self.cluster.run("retention", "set", "--records", 500)
         self.assertIn("nothing would be lost", self.cluster.run("trim", "--before", 400, "--dry-run").stdout)
 
+    @long_tier
+    def test_trim_reports_what_it_has_deleted_although_a_hold_stops_it(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", *"abcde")
+            cluster.run("checkpoint", "put", "-", "--name", "app", "--upto", 1, stdin="state")
+            cluster.run("cursor", "set", "audit", 1, "--hold")
+            self.assertNotRegex(cluster.run("trim", "--before", 5, "--yes", check=7).stderr, "is trimmed|checkpoint")
+            cluster.run("cursor", "set", "audit", 4)
+            errors = cluster.run("trim", "--before", 5, "--yes", check=7).stderr
+            self.assertIn("the log is trimmed before LSN 4", errors)
+            self.assertIn("deletes the newest checkpoint, for LSN 1", errors)
+
     def test_cursor_set_reports_skipped_records(self):
         with Cluster(1) as cluster:
             cluster.run("append", "--topic", "t", *range(9))
