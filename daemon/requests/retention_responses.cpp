@@ -110,7 +110,7 @@ Error explain_complete_reader_rejection(const state::State& state, Rejection rej
                              "before LSN {}",
                              is_hold ? "hold" : "checkpoint", gapless),
                  is_hold
-                     ? "set the hold at `first`, which is that LSN"
+                     ? fmt::format("to skip the earlier records, set the hold at LSN {}", gapless)
                      : fmt::format("store a checkpoint for LSN {} or later; a hold keeps the log complete meanwhile",
                                    gapless - 1));
 }

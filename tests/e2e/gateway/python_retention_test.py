@@ -146,9 +146,10 @@ class Gaps(OneMember):
         assert_gap(1, consume, "reader", skip_trimmed=True)
         self.assertEqual((consume("reader", allow_gaps=True), log.cursor("reader")), ([2, 4], 6))
         self.assertRaises(ValueError, log.tail, topic="kept", allow_gaps=True)
-        for location in "-1h", "first":  # LSNs 2 and 4 would be skipped.
-            with self.assertRaisesRegex(raftd.Refused, "a hold needs the complete log"):
+        for location in "-1h", "first", 1:  # LSNs 2 and 4 would be skipped.
+            with self.assertRaisesRegex(raftd.Refused, "a hold needs the complete log") as caught:
                 log.set_cursor("holder", location, hold=True)
+            self.assertIn("set the hold at LSN 6", caught.exception.hint)
         log.set_cursor("holder", 6, hold=True)
         self.assertEqual(log.cursor("holder"), 6)
 
