@@ -67,8 +67,8 @@ std::optional<Error> explain_checked_refusal(const EncodedBatch& batch, const pr
             return error(code, "the client certificate does not have the read permission for " + topic,
                          "a key condition needs the read permission");
         case AppendCode::bad_batch:
-            // A member that does not know the flags of the request names no part.
-            if (item.term != 0) return std::nullopt;
+            // A member that knows the flags of the request says so, and then the request is really malformed.
+            if (item.lsn_first != 0) return std::nullopt;
             receipt.refusal = Refusal::needs_feature;
             return error(Errc::too_new, "the leader rejected " + feature + ", which needs feature level 6",
                          "upgrade all members, and then run: raftctl feature raise");

@@ -30,6 +30,14 @@ proto::AppendRequest request_of(const io::Frame& frame) {
 
 bool is_atomic(const proto::AppendRequest& append) { return (append.flags & proto::kAppendAtomic) != 0; }
 
+/// Returns `refusal`, marked so that the client can tell a malformed `append` with an ID or key conditions from one
+/// whose flags are unknown. A member of an older release responds to those flags with an unmarked `bad_batch`.
+AppendRefusal mark_known_flags(AppendRefusal refusal, const proto::AppendRequest& append) {
+    const bool are_flags_known = (append.flags & ~kKnownFlags) == 0;
+    if (refusal.code == AppendCode::bad_batch && are_flags_known && has_key_checks(append)) refusal.value = 1;
+    return refusal;
+}
+
 /// Returns false while a member cannot propose anything, so that no append needs to wait for a lookup.
 bool can_propose(const Context& context, const raft::Core& core) {
     return core.role() == raft::Role::leader && !context.stopping && core.accepts_proposals();
@@ -169,7 +177,7 @@ void AppendService::process(ClientConn& conn, const ReceivedAppend& received) {
     std::optional<AppendRefusal> refusal =
         code ? AppendRefusal{unknown_if_pending(*code, append.draft)} : read_drafts(append, body);
     if (refusal)
-        refuse(conn, received.frame.stream, *refusal, sequenced);
+        refuse(conn, received.frame.stream, mark_known_flags(*refusal, append), sequenced);
     else
         admit(conn, received, append);
     if (received.ends_run) conn.pipeline_broken = true;
@@ -316,7 +324,9 @@ void AppendService::admit(ClientConn& conn, const ReceivedAppend& received, cons
     const io::Frame& frame = received.frame;
     const bool sequenced = append.draft.producer != 0;
     if (sequenced && deduplicate(conn, frame, append.draft)) return;
-    const auto reject = [&](const AppendRefusal& refusal) { refuse(conn, frame.stream, refusal, sequenced); };
+    const auto reject = [&](const AppendRefusal& refusal) {
+        refuse(conn, frame.stream, mark_known_flags(refusal, append), sequenced);
+    };
 
     // Until this leader has applied an entry of its own term, its state may lack a raise that is already committed.
     const bool has_checks = has_key_checks(append);

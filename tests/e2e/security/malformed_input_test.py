@@ -9,7 +9,8 @@ import unittest
 from tests.harness import wire
 from tests.harness.cluster import Cluster, TIMEOUT, main
 from tests.harness.helpers import address
-from tests.harness.tiers import fast_tier
+from tests.harness.message_proxy import MessageProxy, read_frame
+from tests.harness.tiers import fast_tier, long_tier
 
 
 @fast_tier
@@ -66,6 +67,18 @@ class MalformedInput(unittest.TestCase):
             member.sendall(wire.append(92, 2, body, body_bytes=12))
             self.assertEqual(member.recv(1), b"")
             self.assertEqual(cluster.records("n1"), [(1, "ab"), (2, "cde")])
+
+    @long_tier
+    def test_a_corrupt_append_with_an_id_is_not_blamed_on_the_feature_level(self):
+        class CorruptingProxy(MessageProxy):
+            def _forward_requests(self, client, requests, server, faults):
+                while request := read_frame(requests):
+                    server.sendall(request.replace(b"payload", b"pAyload"))
+
+        with Cluster(1) as cluster, CorruptingProxy(address(cluster, "client")[1], False, None, 0) as proxy:
+            errors = cluster.run("--endpoint", proxy.address, "append", "--topic", "t", "--id", "a", "payload",
+                                 check=2).stderr
+            self.assertIn("malformed", errors)
 
 
 if __name__ == "__main__":

@@ -324,7 +324,8 @@ TEST_F(KeyChecksTest, AtomicConditionsReferToTheTimeBeforeTheAppend) {
 TEST_F(KeyChecksTest, MalformedOrExcessivePartIsNamed) {
     AppendDraft truncated = update(a, "k", 0);
     truncated.extension.pop_back();
-    expect_refused(truncated, AppendCode::bad_batch, 0);
+    // Without the value 1, the client would take this member for one that does not know key conditions.
+    EXPECT_EQ(expect_refused(truncated, AppendCode::bad_batch, 0), 1u);
     expect_refused(keyed(a, "k").with_key_conditions({}), AppendCode::bad_batch, 0);
     expect_refused(update(kNoTopic, "k", 0), AppendCode::bad_batch, 2);
     expect_refused(with_id_flag(keyed(a, "k")), AppendCode::bad_batch, 1);
