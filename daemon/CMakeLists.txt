@@ -8,6 +8,7 @@ raftd_add_library(raftd_daemon PCH raftd_proto_pch
         event_log.cpp
         health.cpp
         keys/key_builder.cpp
+        keys/key_filters.cpp
         keys/key_index.cpp
         keys/key_ranges.cpp
         keys/key_scan.cpp

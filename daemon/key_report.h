@@ -22,6 +22,8 @@ struct KeyIndexLimits {
     size_t unwritten_max = 2;
     /// The gaps are *brief* while they have at most this weight and the builder is not blocked.
     uint64_t brief_gap_bytes = 512u << 20;
+    /// The memory for the filters of all runs, and the number of searches in vain before even a tiny run gets one.
+    uint64_t filter_bytes = 16u << 20, filter_misses = 64;
 };
 
 /// What has happened to the key index since startup.
@@ -38,6 +40,7 @@ struct KeyIndexReport {
         state::LsnRange lsns;
         std::shared_ptr<const snapshot::KeyRows> rows;  // the last source's rows grow with the next applied entry
         snapshot::SharedKeyRun run;
+        bool has_filter = false;
     };
 
     bool is_enabled = false;

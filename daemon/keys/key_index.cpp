@@ -36,6 +36,12 @@ state::LsnRange clip_lsns(const LogRange& range, const state::LsnRange& lsns) {
     return {std::max(range.before.lsn_next, lsns.begin), std::min(range.end.lsn_next, lsns.end)};
 }
 
+/// Returns false if `part` certainly has no row with one of the hashes of `request`.
+bool may_have_rows(const KeyPart& part, const KeySearch& request) {
+    const auto may_contain = [&](const snapshot::KeyHash& hash) { return part.filter->may_contain(hash); };
+    return part.filter ? std::ranges::any_of(request.hashes, may_contain) : part.row_count() != 0;
+}
+
 constexpr std::string_view kOtherHistory = "keys/ was written for other entries than those of the log";
 
 /// Returns false if one log cannot have both the point `earlier` and the point `later`.
@@ -275,7 +281,8 @@ KeyIndex::Search KeyIndex::plan(const KeySearch& request) const {
             search.matches.is_gap_brief = !has_lasting_gaps();
             return search;
         }
-        if (range.part->row_count() != 0) search.steps.push_back({lsns, range.part, range.part->rows, range.part->run});
+        if (may_have_rows(*range.part, request))
+            search.steps.push_back({lsns, range.part, range.part->rows, range.part->run});
     }
 
     if (!request.is_newest_first) search.steps.push_back(std::move(open));
@@ -301,6 +308,8 @@ void KeyIndex::find_all(std::vector<Query> queries) {
 void KeyIndex::finish(Search& search) {
     // A search that had not run would report its key as absent.
     CHECK(search.error || search.next == search.steps.size() || search.missing() == 0);
+    for (const Search::Step& step : std::span(search.steps).first(search.next))
+        if (step.run && step.found.empty()) filters_.note_miss(step.part);
     if (!search.error) return search.done(std::move(search.matches));
 
     // A run that was replaced in the meantime may have been removed. An unreadable run is a gap in the next search.
@@ -375,7 +384,7 @@ KeyIndexReport KeyIndex::report() const {
     for (const KeyRange& range : ranges_.all()) {
         const state::LsnRange lsns{range.before.lsn_next, range.end.lsn_next};
         if (range.part)
-            report.sources.push_back({lsns, range.part->rows, range.part->run});
+            report.sources.push_back({lsns, range.part->rows, range.part->run, range.part->filter.has_value()});
         else if (!lsns.empty())
             report.gaps.push_back(lsns);
     }

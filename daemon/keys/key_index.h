@@ -11,7 +11,7 @@
 
 #include "base/random.h"
 #include "daemon/key_report.h"
-#include "daemon/keys/key_ranges.h"
+#include "daemon/keys/key_filters.h"
 #include "daemon/log/applier.h"
 
 namespace raftd::daemon {
@@ -132,6 +132,7 @@ private:
     Random random_;
     snapshot::KeySecret secret_;
     KeyRanges ranges_;
+    KeyFilters filters_{context_, ranges_};
     std::shared_ptr<snapshot::KeyRows> open_;  // the rows of `open_range_`; null while the index is disabled
     LogRange open_range_;
     bool has_refused_ = false, has_lost_rows_ = false;  // since the index last had no gaps

@@ -5,8 +5,10 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <vector>
 
+#include "snapshot/key_filter.h"
 #include "snapshot/key_run.h"
 
 namespace raftd::daemon {
@@ -29,6 +31,9 @@ struct KeyPart {
     std::shared_ptr<const snapshot::KeyRows> rows{};
     snapshot::SharedKeyRun run{};
     Rebuild rebuild = Rebuild::none;
+    /// If set, it has the hash of every row of `run`. See daemon/keys/key_filters.h, which also counts the `misses`.
+    std::optional<snapshot::KeyFilter> filter{};
+    uint64_t misses = 0;
 
     LogRange range() const { return {info.before, info.end}; }
     uint64_t row_count() const { return run ? run->rows.count : rows->size(); }

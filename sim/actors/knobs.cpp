@@ -508,6 +508,8 @@ void randomize_keys(Knobs& knobs, Profile profile, uint64_t seed) {
     limits.run_rows = (uint64_t{4} << random.below(5)) + other_rows / 100;
     if (random.chance(0.3)) limits.run_bytes = knobs.cluster.state.archive.bytes;
     if (random.chance(0.3)) limits.brief_gap_bytes = random.below(4096);
+    if (random.chance(0.6)) limits.filter_misses = random.below(4);
+    if (random.chance(0.3)) limits.filter_bytes = random.below(512);
 
     if (knobs.cluster.feature_level != feature_level_max() || knobs.gateways || random.chance(0.8)) return;
     knobs.cluster.feature_level = kPreviousFeatureLevel;

@@ -248,6 +248,7 @@ constexpr PointInfo kPoints[] = {
     {"id_in_compacted_topic", kKeys},
     {"run_written", kWithKeys},
     {"runs_merged", kKeys},
+    {"run_filtered", kKeys},
     {"run_rebuilt", kKeys},
     {"run_damaged", kKeys},
     {"run_survived_purge", kKeys},

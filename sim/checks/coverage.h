@@ -247,6 +247,7 @@ enum class CoveragePoint : uint8_t {
     id_in_compacted_topic,  // a new ID was refused because its topic is or was compacted
     run_written,            // a member had a run with rows
     runs_merged,            // a member had merged runs
+    run_filtered,           // a member had a filter for a run
     run_rebuilt,            // a member had replaced a run by one with the same range
     run_damaged,            // a run was corrupted or deleted
     run_survived_purge,     // a member reported a purge as done, and had rows from before its end

@@ -61,6 +61,11 @@ void RunChecker::audit(uint32_t member) {
     if (storage.call_count() == known.disk_calls && purge == known.purge) return;
     known.disk_calls = storage.call_count();
     known.purge = purge;
+    if (cluster_.is_serving(member)) {
+        const daemon::KeyIndexReport report = cluster_.node(member)->key_index_report();
+        coverage_.hit(CoveragePoint::run_filtered,
+                      std::ranges::any_of(report.sources, &daemon::KeyIndexReport::Source::has_filter));
+    }
 
     // A power loss would bring back a file whose removal is not synced.
     std::vector<std::string> paths = storage.paths();

@@ -5,6 +5,7 @@
 #include "base/append_id.h"
 #include "base/checksum.h"
 #include "base/compacted_batch.h"
+#include "snapshot/key_filter.h"
 #include "snapshot/key_run_writer.h"
 #include "tests/support/archive_log.h"
 #include "tests/support/faulty_files.h"
@@ -164,6 +165,18 @@ TEST(KeyRows, AnEntryHasARowForEachKeyAndForTheIdOfItsFirstRecord) {
     const std::vector<KeyRow> expected{{a, Lsn{1}, true}, {id, Lsn{1}}, {test_hash(""), Lsn{4}},
                                        {a, Lsn{5}, true}, {id, Lsn{8}}, {a, Lsn{5}, true}};
     EXPECT_EQ(rows, expected);
+}
+
+TEST(KeyFilter, AcceptsEveryAddedHashAndFewOthers) {
+    for (const int count : {1, 21, 22, 20'000}) {
+        KeyFilter filter(count);
+        for (int i = 0; i < count; ++i) filter.add(test_hash(std::to_string(i)));
+
+        int accepted = 0;
+        for (int i = 0; i < count; ++i) ASSERT_TRUE(filter.may_contain(test_hash(std::to_string(i))));
+        for (int i = 0; i < 20'000; ++i) accepted += filter.may_contain(test_hash("absent" + std::to_string(i)));
+        EXPECT_LT(accepted, 200) << count;
+    }
 }
 
 // Stored IDs must keep their meaning. The expected value was computed by a separate program.

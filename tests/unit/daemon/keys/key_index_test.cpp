@@ -144,6 +144,62 @@ TEST_F(KeyIndexTest, CorruptRunIsAGapUntilItIsRebuilt) {
     expect_complete();
 }
 
+struct KeyFiltersTest : KeyIndexTest {
+    KeyFiltersTest() {
+        harness.options.key_index.filter_misses = 1;
+        harness.options.key_index.filter_bytes = 3 * snapshot::KeyFilter::bytes_for(4);
+    }
+    /// Searches every run in vain several times, and returns for each run whether it then has a filter.
+    std::vector<bool> search_in_vain() {
+        for (int i = 0; i < 8; ++i) {
+            harness.run_for(milliseconds(200));
+            EXPECT_TRUE(find(a, "absent" + std::to_string(i), true, 1).rows.empty());
+        }
+        std::vector<bool> filtered;
+        for (const daemon::KeyIndexReport::Source& source : report().sources)
+            if (source.run && source.run->rows.count != 0) filtered.push_back(source.has_filter);
+        return filtered;
+    }
+};
+
+TEST_F(KeyFiltersTest, SearchesInVainEndInMemoryAndNoKeyIsHidden) {
+    put_many(12);
+    const daemon::KeySearch absent{{keys().hash(snapshot::KeyKind::key, a, "absent")}};
+    harness.run_for(seconds(1));
+    EXPECT_FALSE(keys().find_in_memory(absent));
+
+    EXPECT_EQ(search_in_vain(), std::vector(3, true));
+    EXPECT_TRUE(keys().find_in_memory(absent));
+    expect_complete();
+}
+
+TEST_F(KeyFiltersTest, UnreadableRunGetsNoFilter) {
+    put_many(4);
+    harness.run_for(seconds(1));
+
+    // The search opens the run once, and the filter's job opens it again.
+    harness.storage.fault_hook = [opens = 0](uint64_t, const DiskCall& call) mutable {
+        if (call.op != DiskOp::open || !call.path.ends_with(".run")) return DiskFault{};
+        ++opens;
+        return DiskFault{opens == 2 ? EMFILE : 0};
+    };
+    EXPECT_TRUE(find(a, "absent", true, 1).rows.empty());
+    harness.run_for(seconds(1));
+    expect_complete();
+}
+
+TEST_F(KeyFiltersTest, SmallRunsTakeTheMemoryFromALargeOne) {
+    put_many(64);
+    take_snapshot();
+    harness.run_for(seconds(5));
+    EXPECT_EQ(search_in_vain(), std::vector{true});
+    put_many(16);
+    const std::vector<bool> filtered = search_in_vain();
+    EXPECT_FALSE(filtered.front());
+    EXPECT_EQ(std::ranges::count(filtered, true), 3);
+    expect_complete();
+}
+
 TEST_F(KeyIndexTest, UnwritableRowsBecomeAGapWithoutDelayingAppends) {
     put(a, "old");
     lose_rows();
