@@ -80,8 +80,8 @@ void append_key_rows(const KeySecret& secret, const EntryHeader& header, ByteVie
         if (metadata->key)
             rows.push_back({hash_key(secret, KeyKind::key, header.topic, *metadata->key), lsn, metadata->is_null});
 
-        // The offset decides, so a record does not gain an ID when compaction removes the records before it.
-        const std::optional<StoredId> stored = record->offset == 0 ? find_stored_id(*metadata) : std::nullopt;
+        // An import forms other batches, so an ID can be on any record.
+        const std::optional<StoredId> stored = find_stored_id(*metadata);
         if (stored) rows.push_back({hash_key(secret, KeyKind::append_id, header.topic, stored->id), lsn});
     }
 }

@@ -40,8 +40,8 @@ struct KeyRow {
     auto operator<=>(const KeyRow&) const = default;
 };
 
-/// Appends the rows of an entry to `rows`, in order of LSN: one for each record with a key, and one for the ID on the
-/// first record of a batch. The entry may be of any kind, or a compacted batch. Its body must have been validated.
+/// Appends the rows of an entry to `rows`, in order of LSN: one for each record with a key, and one for each record
+/// with an ID. The entry may be of any kind, or a compacted batch. Its body must have been validated.
 void append_key_rows(const KeySecret& secret, const EntryHeader& header, ByteView body, std::vector<KeyRow>& rows);
 
 /// The number of rows in a set, and a checksum of them that does not depend on their order.

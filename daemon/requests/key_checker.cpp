@@ -8,14 +8,15 @@ namespace {
 
 using proto::AppendCode;
 
-/// Returns the ID on the first record of the encoded `entry`, or std::nullopt if that record is not the one at `lsn`.
+/// Returns the ID on the record `lsn` of the encoded `entry`, or std::nullopt if there is none.
 std::optional<IdRecord> find_id_record(ByteView entry, Lsn lsn) {
     EntryCursor cursor(entry);
     const EntryHeader header = *cursor.next();
     const std::optional<RecordMetadata> metadata = find_metadata(header, cursor.body(), lsn);
     const std::optional<StoredId> id = metadata ? find_stored_id(*metadata) : std::nullopt;
-    if (!id || Lsn{header.lsn_first} != lsn) return std::nullopt;
-    return IdRecord{std::string(id->content), {header.position, header.term, header.timestamp_ms}};
+    if (!id) return std::nullopt;
+    const Position position = header.topic == kNoTopic ? Position{} : header.position + (lsn - Lsn{header.lsn_first});
+    return IdRecord{std::string(id->content), {position, header.term, header.timestamp_ms}};
 }
 
 /// Returns true if `metadata`, from a batch of `topic`, is what the row of `check` describes.
@@ -28,10 +29,13 @@ bool matches_row(const KeyIndex& index, const KeyCheck& check, TopicId topic, co
     return has_key && metadata.is_null == check.row->is_tombstone;
 }
 
-/// Returns true if the watch of `check` has a row that makes the lookup irrelevant.
+/// Returns true if the watch of `check` has a row that the lookup does not cover.
 bool has_later_row(const KeyCheck& check) {
     return check.watch->newest() && check.watch->newest()->lsn >= check.applied_end;
 }
+
+/// Returns true if a later row makes the lookup irrelevant. The later row of an ID can belong to a copy of its record.
+bool is_superseded(const KeyCheck& check) { return !check.is_id() && has_later_row(check); }
 
 }  // namespace
 
@@ -98,8 +102,8 @@ void KeyChecker::search(const Lookup& lookup, std::vector<KeyIndex::Query>& file
         return end_with(KeyCheck::Lookup::unfinished);
 
     check.applied_end = state_.point().lsn_next;
-    const KeySearch query{{check.hash}, live_range(check.topic)};
-    if (has_later_row(check) || query.lsns.empty()) return end_with(KeyCheck::Lookup::complete);
+    const KeySearch query{.hashes = {check.hash}, .lsns = live_range(check.topic), .is_newest_first = !check.is_id()};
+    if (is_superseded(check) || query.lsns.empty()) return end_with(KeyCheck::Lookup::complete);
 
     if (index_.has_unswept_files() && is_compacted(check.topic)) return end_with(KeyCheck::Lookup::gap);
 
@@ -203,23 +207,25 @@ std::optional<AppendRefusal> KeyChecker::check_id(const Permissions& permissions
 /// Returns std::nullopt if the ID of `append` is new and may be stored.
 std::optional<AppendRefusal> KeyChecker::find_original(const KeyChecks& append) {
     const KeyCheck& check = append.checks.front();
-    const Newest newest = find_newest(check);
-    if (newest.refusal) return newest.refusal;
+    const Found found = find_row(check);
+    if (found.refusal) return found.refusal;
 
     // Compaction could remove the record, and with it the ID, before a retry arrives.
-    if (!newest.row && is_compacted(check.topic)) return refusal(AppendCode::topic_compacted, check);
-    if (!newest.row) return std::nullopt;
+    if (!found.row && is_compacted(check.topic)) return refusal(AppendCode::topic_compacted, check);
+    if (!found.row) return std::nullopt;
 
-    // The lookup has not read a record that was appended since. The next attempt will, if it has left the buffer.
+    // The lookup has not read a record that was appended since. The next attempt will, if the record has left the
+    // buffer or is not the only one.
     std::optional<IdRecord> record = check.record;
-    if (has_later_row(check)) {
-        const std::optional<Slice> entry = find_buffered(newest.row->lsn);
-        record = entry ? find_id_record(entry->view(), newest.row->lsn) : std::nullopt;
+    if (found.row->lsn >= check.applied_end) {
+        if (check.watch->previous() >= check.applied_end) return AppendRefusal{AppendCode::retry};
+        const std::optional<Slice> entry = find_buffered(found.row->lsn);
+        record = entry ? find_id_record(entry->view(), found.row->lsn) : std::nullopt;
     }
     if (!record) return AppendRefusal{AppendCode::retry};
     if (record->content != append.content) return refusal(AppendCode::id_reused, check);
 
-    AppendRefusal repeated = refusal(AppendCode::repeated_id, check, raw(newest.row->lsn));
+    AppendRefusal repeated = refusal(AppendCode::repeated_id, check, raw(found.row->lsn));
     repeated.original = record->append;
     if (!append.has_one_batch) repeated.original->position = {};
     return repeated;
@@ -228,29 +234,30 @@ std::optional<AppendRefusal> KeyChecker::find_original(const KeyChecks& append) 
 std::optional<AppendRefusal> KeyChecker::check_keys(const KeyChecks& append) {
     for (const KeyCheck& check : append.checks) {
         if (check.is_id()) continue;
-        const Newest newest = find_newest(check);
-        if (newest.refusal) return newest.refusal;
+        const Found found = find_row(check);
+        if (found.refusal) return found.refusal;
 
         // A deleted key has the version 0, but the LSN of its tombstone describes the same state.
-        const Lsn version = newest.row && !newest.row->is_tombstone ? newest.row->lsn : Lsn{};
-        const bool is_newest_record = newest.row && newest.row->lsn == check.version;
+        const Lsn version = found.row && !found.row->is_tombstone ? found.row->lsn : Lsn{};
+        const bool is_newest_record = found.row && found.row->lsn == check.version;
         if (check.version != version && !is_newest_record) return refusal(AppendCode::key_changed, check, raw(version));
     }
     return std::nullopt;
 }
 
-KeyChecker::Newest KeyChecker::find_newest(const KeyCheck& check) {
-    const Newest unknown{.refusal = AppendRefusal{AppendCode::retry}};
+KeyChecker::Found KeyChecker::find_row(const KeyCheck& check) {
+    const Found unknown{.refusal = AppendRefusal{AppendCode::retry}};
     if (!check.watch || !check.watch->is_valid()) return unknown;
 
     const bool is_turned_off = !context_.options.settings.log.index_keys;
-    if (is_turned_off || (check.lookup == KeyCheck::Lookup::gap && !has_later_row(check))) {
+    if (is_turned_off || (check.lookup == KeyCheck::Lookup::gap && !is_superseded(check))) {
         index_.report_refusal();
         return {.refusal = refusal(AppendCode::indexing, check, is_turned_off ? 1 : 0)};
     }
-    if (check.lookup != KeyCheck::Lookup::complete && !has_later_row(check)) return unknown;
+    if (check.lookup != KeyCheck::Lookup::complete && !is_superseded(check)) return unknown;
 
     // The floor may have risen since the lookup.
+    if (check.is_id() && check.row && check.row->lsn >= live_range(check.topic).begin) return {check.row};
     const std::optional<snapshot::KeyRow>& row = has_later_row(check) ? check.watch->newest() : check.row;
     if (!row || row->lsn < live_range(check.topic).begin) return {};
     return {row};

@@ -52,8 +52,9 @@ private:
         size_t number = 0;
         io::ConnId conn{};
     };
-    /// The newest live record of a key or an ID at the end of the log, or why it is not known.
-    struct Newest {
+    /// The newest live record of a key at the end of the log, or why it is not known. For an ID, it is the oldest one,
+    /// because a writer that copies a record's headers also copies its ID.
+    struct Found {
         std::optional<snapshot::KeyRow> row{};
         std::optional<AppendRefusal> refusal{};
     };
@@ -70,7 +71,7 @@ private:
     state::LsnRange live_range(TopicId topic) const;
     bool is_compacted(TopicId topic) const;
     std::optional<Slice> find_buffered(Lsn lsn) const;
-    Newest find_newest(const KeyCheck& check);
+    Found find_row(const KeyCheck& check);
     std::optional<AppendRefusal> find_original(const KeyChecks& append);
     AppendRefusal refusal(proto::AppendCode code, const KeyCheck& check, uint64_t value = 0) const;
 

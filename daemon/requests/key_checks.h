@@ -27,7 +27,7 @@ struct KeyCheck {
     enum class Lookup : uint8_t {
         unfinished,  // or abandoned for a temporary reason
         complete,
-        gap,  // the index may lack the newest row, and will not have it soon
+        gap,  // the index may lack the row, and will not have it soon
     };
 
     snapshot::KeyKind kind = snapshot::KeyKind::key;
@@ -39,7 +39,7 @@ struct KeyCheck {
     std::unique_ptr<KeyWatcher::Watch> watch{};
     Lookup lookup = Lookup::unfinished;
     Lsn applied_end{UINT64_MAX};            // the lookup covers the records before this LSN
-    std::optional<snapshot::KeyRow> row{};  // the newest of those records that has the key or the ID
+    std::optional<snapshot::KeyRow> row{};  // the newest of those with the key, or the oldest with the ID
     std::optional<IdRecord> record{};       // the record of `row`, for an ID
 
     bool is_id() const { return kind == snapshot::KeyKind::append_id; }

@@ -72,6 +72,7 @@ void KeyWatcher::scan(const EntryHeader& header, ByteView body) {
     for (const snapshot::KeyRow& row : rows_) {
         const auto slot = is_kept ? slots_.try_emplace(row.hash).first : slots_.find(row.hash);
         if (slot == slots_.end()) continue;
+        slot->second.previous = slot->second.newest ? slot->second.newest->lsn : Lsn{};
         slot->second.newest = row;
         if (!is_kept) continue;
         ++slot->second.references;

@@ -22,6 +22,7 @@ namespace raftd::daemon {
 class KeyWatcher {
     struct Slot {
         std::optional<snapshot::KeyRow> newest;
+        Lsn previous{};           // of the row that `newest` has replaced, or 0
         uint32_t references = 0;  // from watches and from `unapplied_`
     };
     using Slots = std::map<snapshot::KeyHash, Slot>;
@@ -45,6 +46,8 @@ public:
         bool is_valid() const { return generation_ == watcher_.generation_; }
         /// Returns the key's newest row as of the last catch_up(), if the watcher has seen one.
         const std::optional<snapshot::KeyRow>& newest() const { return slot_->second.newest; }
+        /// Returns the LSN of the row that the watcher has seen before newest(), or 0.
+        Lsn previous() const { return slot_->second.previous; }
 
     private:
         KeyWatcher& watcher_;

@@ -32,8 +32,7 @@ void KeyHistory::add_batch(const EntryHeader& header, ByteView body) {
         if (!metadata) continue;
 
         const Lsn lsn{header.lsn_first + record->offset};
-        if (const std::optional<StoredId> id = find_stored_id(*metadata); id && record->offset == 0)
-            records_[raw(lsn)].stored_id = id->id;
+        if (const std::optional<StoredId> id = find_stored_id(*metadata)) records_[raw(lsn)].stored_id = id->id;
         if (!metadata->key) continue;
         records_[raw(lsn)].key = std::string(*metadata->key);
         keys_[{header.topic, std::string(*metadata->key)}].push_back(lsn);

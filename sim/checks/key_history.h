@@ -14,7 +14,7 @@ class KeyHistory {
 public:
     struct Record {
         std::optional<std::string> key{};
-        std::string stored_id{};  // StoredId::id, if the record is the first of its batch and has that header
+        std::string stored_id{};  // StoredId::id, if the record has that header
         Lsn append_first{};       // the first record of the append that contains this one
     };
 

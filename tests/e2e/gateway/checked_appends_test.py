@@ -54,6 +54,21 @@ class CheckedAppends(OneMember):
             self.assertIn(words, self.curl(self.url + path + query, "1", "x", header)["error"]["hint"])
         self.assertEqual(self.read("once"), ["paid"])
 
+    def test_an_id_survives_an_import_and_names_its_first_record(self) -> None:
+        log = self.log()
+        for name in "abc":
+            log.append(name, name, topic="moved", id=name)
+        exported = self.cluster.run("tail", "--topic", "moved", "-o", "jsonl").stdout
+        log.delete_topic("moved")
+        self.cluster.run("append", "--format", "jsonl", stdin=exported)
+        records = list(self.log().tail(topic="moved"))
+
+        # A writer that keeps the headers of the record that it changes also copies the ID.
+        log.append("changed", topic="moved", headers=records[2].headers)
+        for name, record in zip("abc", records[::2], strict=True):
+            self.assertEqual(log.append(name, name, topic="moved", id=name),
+                             raftd.Committed(record.lsn, record.lsn + 1, 2, record.position, record.position + 1))
+
     @long_tier
     def test_raftctl_prints_the_version_for_the_next_condition(self) -> None:
         def append(*words: str, **options: object) -> subprocess.CompletedProcess:

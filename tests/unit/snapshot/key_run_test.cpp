@@ -141,7 +141,7 @@ TEST(KeyRows, SipHashMatchesThePublishedVectors) {
     EXPECT_EQ(siphash128(secret, secret, as_bytes(message).subspan(16)), vectors.at(63));
 }
 
-TEST(KeyRows, AnEntryHasARowForEachKeyAndForTheIdOfItsFirstRecord) {
+TEST(KeyRows, AnEntryHasARowForEachKeyAndEachId) {
     ArchiveLog log;
     log.topic = kKeyTopic;
     const std::string with_id = with_stored_id(as_bytes(item_with_key("a", true)), kZeroId);
@@ -162,8 +162,8 @@ TEST(KeyRows, AnEntryHasARowForEachKeyAndForTheIdOfItsFirstRecord) {
             append_key_rows(kTestSecret, *header, each.body(), rows);
 
     const KeyHash a = test_hash("a"), id = test_hash(kZeroId.substr(0, 32), KeyKind::append_id);
-    const std::vector<KeyRow> expected{{a, Lsn{1}, true}, {id, Lsn{1}}, {test_hash(""), Lsn{4}},
-                                       {a, Lsn{5}, true}, {id, Lsn{8}}, {a, Lsn{5}, true}};
+    const std::vector<KeyRow> expected{{a, Lsn{1}, true}, {id, Lsn{1}}, {test_hash(""), Lsn{4}}, {a, Lsn{5}, true},
+                                       {id, Lsn{5}},      {id, Lsn{8}}, {a, Lsn{5}, true},       {id, Lsn{5}}};
     EXPECT_EQ(rows, expected);
 }
 
