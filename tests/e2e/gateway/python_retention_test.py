@@ -149,7 +149,7 @@ class Gaps(OneMember):
         for location in "-1h", "first", 1:  # LSNs 2 and 4 would be skipped.
             with self.assertRaisesRegex(raftd.Refused, "a hold needs the complete log") as caught:
                 log.set_cursor("holder", location, hold=True)
-            self.assertIn("set the hold at LSN 6", caught.exception.hint)
+            self.assertIn("set the hold at LSN 6", str(caught.exception))
         log.set_cursor("holder", 6, hold=True)
         self.assertEqual(log.cursor("holder"), 6)
 
