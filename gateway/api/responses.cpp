@@ -542,9 +542,15 @@ std::vector<FieldSchema> item_result_fields() {
 }
 
 const ObjectSchema kItemResultSchema{"ItemResult", item_result_fields()};
-const ObjectSchema kItemResultsSchema{
-    "ItemResults",
-    {{"results", kObjects, "", "The results in the order of the appends.", kAlways, &kItemResultSchema}}};
+/// The results of the two appends in the route's example.
+constexpr std::string_view kExampleItemResults =
+    R"([{"item":1,"status":200,"schema":1,"first_lsn":1,"last_lsn":1,"count":1,"term":1,"timestamp_ms":1795168800000,)"
+    R"("topic":"a","topic_id":5120,"first_position":1,"last_position":1},)"
+    R"({"item":2,"status":200,"schema":1,"first_lsn":2,"last_lsn":2,"count":1,"term":1,"timestamp_ms":1795168800000,)"
+    R"("topic":"b","topic_id":5121,"first_position":1,"last_position":1}])";
+const ObjectSchema kItemResultsSchema{"ItemResults",
+                                      {{"results", kObjects, kExampleItemResults,
+                                        "The results in the order of the appends.", kAlways, &kItemResultSchema}}};
 
 // Operations
 

@@ -106,10 +106,8 @@ resume at the same position through any gateway, send the last `id` unchanged as
 - If the start is relative or no record is available yet, the stream begins with an event that has an `id` but no data.
 - A stream with `count` or `to` ends with the comment `: end`. Resuming it after that returns 204.
 - An `EventSource` closes permanently after an error status. Instead of 429 or 5xx, the gateway therefore responds with
-  status 200 and a body that contains only `retry:` and the error as a comment. Reconnect, preferably to another
-  gateway. If `from` is `end` or a time, the body also includes an `id` with that time, so that the next attempt skips
-  no records. For `end`, this relies on the gateway's clock. `last` is counted from the end of the log when the stream
-  finally opens.
+  status 200 and a body that contains only `retry:`, the error as a comment, and an `id` if `from` is `end` or a time.
+  The next attempt then skips no records. For `end`, this relies on the gateway's clock.
 
 After every 15 seconds without a record, the gateway sends a heartbeat: a comment in an event stream, or a space before
 the next line for `follow` with `jsonl`. Formats with only data have none. The gateway aborts a stream if it is
@@ -135,7 +133,7 @@ latter replaces invalid bytes with U+FFFD, so the original bytes are lost.
 The guide to [topics](../guides/topics.md) explains names and partitions.
 
 - In a read of the entire log, `"topic":null` marks the records of a deleted topic.
-- A gateway queries the leader for the ID of a topic that it has not used recently, even for a `stale` read.
+- Even a `stale` read needs a leader, unless the gateway has used the topic recently.
 - A read that follows a missing topic returns 200 without `Raftd-Topic-Id` and waits for the topic, unless it has a
   `topic_id`. `last` and `from=end` then start at position 1. Any other read of a missing topic fails with 404.
 - Creating `t:1` while `t` exists adds a partition, which moves keys. That requires `admin` for the topic, even in an
@@ -148,9 +146,7 @@ read. Once that topic is deleted, an append fails with 404 `no_topic`, and any o
 - Pass `topic_id` together with an `expect_position` that comes from an earlier read.
 - Pass `topic_id` together with `sequence`. A retry then returns the original positions even if the topic was deleted,
   whereas a retry by name would create a new topic and fail with `sequence_reused`.
-- If the topic is deleted during an upload, the status is 422.
-- If the outcome of a deletion without `topic_id` is unknown, the status is 424. Send the request in `resolve`, which
-  returns 204, or 409 if the topic is already deleted.
+- Pass `topic_id` with a deletion, which is otherwise not safe to repeat.
 
 ## Keys, headers and tombstones
 
@@ -207,18 +203,13 @@ upload only after five minutes without progress.
 The committed records are always a prefix of the body. If an append without a `sequence` or an ID fails, the status
 gives their number:
 
-| status | committed records | what to do |
-|---|---|---|
-| 422 | exactly `committed`, not counting blank lines; see `cause` | send the rest |
-| 424 | `committed`, and up to `unknown` more | send the request in `resolve`, then send the rest |
-| any other gateway status | none | fix the cause, then send the body again |
+- With 422, exactly `committed` records are in the log, not counting blank lines. See `cause`, and send the rest.
+- With 424, up to `unknown` more may be. Send the request in `resolve` to any gateway, which returns the final value of
+  `committed`, unless its `outcome` is `forgotten`. Then send the rest.
+- With any other status of the gateway, nothing was appended.
 
-The `resolve` request works through any gateway and returns the final value of `committed`. Its `outcome` describes the
-unknown records: `committed`, `partial`, `aborted`, or `forgotten` if the cluster has dropped the gateway's producer in
-the meantime. Neither `curl --retry` nor common proxies retry 422 or 424. However, they may retry after a timeout, a
-lost connection or a proxy's own error, and only a `sequence` or an ID makes that safe.
-
-The gateway rejects `Content-Encoding`, `Content-Range`, `If-Match` and multipart bodies.
+Neither `curl --retry` nor common proxies retry 422 or 424. However, they may retry after a timeout, a lost connection
+or a proxy's own error, and only a `sequence` or an ID makes that safe.
 
 ## Trimmed records
 
@@ -227,10 +218,8 @@ that are left. If such a read reaches back to the oldest available record and ea
 `Raftd-Trimmed-Before` gives the LSN or position of that record. The event stream of a topic then also begins with an
 event named `trimmed`, whose data is `{"schema":1,"first_position":N}`.
 
-- A trim before a time that is more than a minute ahead fails with 400.
-- A read that is in progress may still deliver trimmed records that it has already fetched.
-- If the outcome of a trim is unknown and a retry could delete other records, the status is 424. Send the request in
-  `resolve`, which has a number for `before` and the topic's ID.
+A read that is in progress may still deliver trimmed records that it has already fetched. A trim before a time that is
+more than a minute ahead fails with 400.
 
 To wait until deleted records have left all disks, send `POST /v1/erase?ticket=new`, and repeat the request with the
 returned `ticket` until `state` is `done`.
@@ -300,8 +289,8 @@ While other records pass, an event stream sends at most one event per second tha
 To restore an application's state, download `/v1/checkpoints/latest?name=NAME` and then read the records from
 `Raftd-Upto` + 1. A download has no size limit, and is aborted before the last byte if the SHA-256 does not match.
 
-After a lost response or a 504, repeat an upload to resume it. Its limit of 16 MiB can be lower if the gateway's
-`memory_bytes_max` is below its default. Store larger checkpoints with `raftctl checkpoint put`.
+After a lost response or a 504, repeat an upload to resume it. Its [limit](settings.md#input-limits) can be lower if the
+gateway's `memory_bytes_max` is below its default.
 
 ## Retrying changes
 
@@ -327,12 +316,11 @@ An error response has the body `{"schema":1,"error":{"code":…,"message":…,"h
 | status | `code` | meaning |
 |---|---|---|
 | 400 | `bad_input` | a parameter, a header or the body is invalid; nothing was appended |
-| 400, 415 | `unsupported_header` | the gateway does not support the header named in the message |
-| 401 | `denied` | the request has no credentials, or the token is unknown or revoked (HTTPS only) |
-| 403 | `denied` | the permission named in the message is missing, or the cross-origin request is not allowed |
+| 400, 415 | `unsupported_header` | a header such as `Content-Encoding` or `If-Match`, or a multipart body |
+| 401, 403, 421 | `denied` | no valid credentials; a missing permission or a foreign origin; an unknown `Host` |
 | 404 | `not_found` | the path, cursor, producer or checkpoint does not exist, or compaction has removed the record |
 | 404, 409 | `no_topic` | the topic does not exist; the topic of `topic_id` or `Last-Event-ID` was deleted |
-| 405, 408, 431 | `bad_input` | the method is not allowed; the request is too slow; headers exceed 8 KiB or 128 lines |
+| 405, 408, 431 | `bad_input` | the method is not allowed; the request is too slow; its headers are too large |
 | 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | stale producer state; see `epoch` or `last_sequence` |
 | 409 | `conflict` | the checkpoint is not the newest, the cursor has another pattern, or a member has diverged |
 | 409 | `held` | the hold of the cursor `held_by` has stopped a trim; only the records before `first_lsn` are deleted |
@@ -340,20 +328,17 @@ An error response has the body `{"schema":1,"error":{"code":…,"message":…,"h
 | 409 | `too_new` | the append needs `raftctl feature raise` |
 | 409 | `topic_compacted` | the topic cannot remember an ID; use a key condition |
 | 409 | `wrong_cluster` | `Raftd-Cluster`, `Last-Event-ID`, `key`, `receipt` or `precondition` is another cluster's |
-| 410 | `trimmed` | the record was trimmed; `first_lsn` or `first_position` gives the oldest available record |
-| 410 | `trimmed` | the LSN `gap_lsn` is in a [gap](#gaps), or a hold or checkpoint would precede `gapless_lsn` |
-| 410 | `trimmed` | a topic that matches the pattern has lost records; `accepted_loss` allows the read to continue |
+| 410 | `trimmed` | records are lost; see `first_lsn`, `first_position`, [`gap_lsn`](#gaps) or `accepted_loss` |
+| 410 | `trimmed` | a hold or checkpoint would precede `gapless_lsn` |
 | 411 | `bad_input` | the request needs a `Content-Length`; send 0 to append an empty record |
-| 412 | `condition_failed` | an append's condition is false; `next_lsn` or `next_position` gives the actual value |
+| 412 | `condition_failed` | a condition is false; for an append, `next_lsn` or `next_position` is the actual value |
 | 412 | `key_changed` | a key condition is false; `key_lsn` gives the version of `key` |
-| 412 | `condition_failed` | the cursor is not at `expect_lsn` or `expect_position`; nothing changed |
 | 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` holds a new value |
 | 413 | `too_large` | a record, batch or checkpoint exceeds the size limit; `record` identifies the record |
 | 416 | `beyond_end` | the record does not exist yet; `last_lsn` or `last_position` gives the newest record |
-| 421 | `denied` | the `Host` header is not a loopback name or an allowed host (plain HTTP only) |
 | 422 | `partially_committed` | only the first `committed` records of the body were appended |
 | 422 | `id_reused` | an earlier append had this ID and other records |
-| 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |
+| 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe**; see `resolve` |
 | 429, 503, 507 | `busy`, `unavailable`, `disk_full` | **the request had no effect**; retry after `Retry-After` |
 | 502 | `failed`, `damaged` | a member sent an invalid response, or the stored data is corrupt |
 | 503 | `indexing` | nothing was appended, because the index of keys and IDs is incomplete or turned off |
@@ -369,8 +354,8 @@ A request succeeds with status 200, or with 204 if the response has no body. A `
 constexpr std::string_view kOtherRequestsSection = R"(
 ### Other requests
 
-Each request is followed by the permission that it requires. `GET /openapi.json` has the details. **Requests that change
-retention delete records without asking for confirmation.**
+Each request is followed by the permission that it requires and by its parameters, which `GET /openapi.json` describes.
+**Requests that change retention delete records without asking for confirmation.**
 
 )";
 
@@ -440,15 +425,13 @@ std::string describe_main_route(const Route& route) {
     return text + "```\n";
 }
 
-/// Describes a route with the first sentence of its description, and the names of its parameters.
+/// Names a route, its permission and its parameters. The OpenAPI document describes them.
 std::string describe_other_route(const Route& route) {
-    const std::string_view summary =
-        route.description.substr(0, std::min(route.description.find(". "), route.description.size() - 1));
     std::vector<std::string_view> names;
     for (const Parameter& parameter : route.parameters) names.push_back(parameter.name);
-    const std::string parameters = names.empty() ? "" : fmt::format(" Parameters: `{}`.", fmt::join(names, "`, `"));
-    return conf::wrap_list_item(fmt::format("- **`{} {}`** ({}): {}.{}", route.method, route.path,
-                                            describe_permission(route), summary, parameters));
+    const std::string parameters = names.empty() ? "" : fmt::format(": `{}`", fmt::join(names, "`, `"));
+    return conf::wrap_list_item(
+        fmt::format("- **`{} {}`** ({}){}", route.method, route.path, describe_permission(route), parameters));
 }
 
 std::string render_api_docs() {
