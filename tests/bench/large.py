@@ -179,7 +179,7 @@ def measure_reads(cluster):
         evict_from_cache(cluster.directory)
         times = []
         for topic, at in locations:
-            seconds, record = time_call(partial(log.get, at, topic=topic))
+            seconds, record = time_call(partial(log.get, at, topic=topic or ...))
             if (record.position if topic else record.lsn) != at:
                 fail(f"the read of {at} in {topic or 'the log'} returned LSN {record.lsn}")
             check_record(topic or record.topic, record.position, record.data)

@@ -7,7 +7,7 @@ import collections
 import copy
 from typing import Any
 
-from ._arguments import check_text, condition_query, to_bytes
+from ._arguments import check_text, choose_topic, condition_query, to_bytes
 from ._atomic import (
     add_own_key_condition,
     collect_uses,
@@ -39,8 +39,9 @@ class Append(Call):
     uses = None  # the result of collect_uses(), if the append involves several topics
     has_key_conditions = False
 
-    def __init__(self, *records, expect_lsn=None, topic=None, expect_position=None, expect=None, key=None, headers=(),
+    def __init__(self, *records, expect_lsn=None, topic=..., expect_position=None, expect=None, key=None, headers=(),
                  is_tombstone=False, expect_key_lsn=NO_KEY_CONDITION, id=None):
+        topic = choose_topic(topic)
         if len(records) == 1 and isinstance(records[0], (list, tuple)):
             records = records[0]
         if key is not None or headers or is_tombstone:

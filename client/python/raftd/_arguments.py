@@ -1,11 +1,14 @@
 """Checks of the arguments of Log's methods. Each function raises TypeError or ValueError for an invalid argument."""
 
 import urllib.parse
+from types import EllipsisType
 
 from ._topics import AnyTopic, is_pattern, key_of, topic_query, with_key
-from ._types import Record
+from ._types import Record, Topic
 
 _URL_KEY_BYTES_MAX = 6 << 10  # A gateway accepts 8 KiB for the URL and all headers.
+
+TopicArgument = str | Topic | EllipsisType
 
 
 def to_bytes(data):
@@ -70,10 +73,18 @@ def check_topic_name(name):
         raise ValueError(f"expected the name of one topic, got the pattern {name}")
 
 
-def select_key(topic: AnyTopic, key: object) -> AnyTopic:
+def choose_topic(topic: TopicArgument) -> str | Topic | None:
+    """Returns the optional argument `topic`, or None if it was omitted. Log.topic() returns None for a missing topic,
+    so that value must not select the entire log."""
+    if topic is None:
+        raise TypeError("topic is None, so it may not exist; for the entire log, omit `topic` or pass `...`")
+    return None if topic is ... else topic
+
+
+def select_key(topic: TopicArgument, key: object) -> AnyTopic:
     """Returns what the arguments `topic` and `key` of a read select."""
     if key is None:
-        return topic
+        return choose_topic(topic)
     if not isinstance(key, str | bytes | bytearray | memoryview):
         raise TypeError(f"key must be bytes or a string, got {type(key).__name__}")
 
@@ -81,7 +92,7 @@ def select_key(topic: AnyTopic, key: object) -> AnyTopic:
     if (size := len(urllib.parse.quote(data, safe=""))) > _URL_KEY_BYTES_MAX:
         raise ValueError(f"the key takes {size} bytes in a URL, but a read over HTTP allows {_URL_KEY_BYTES_MAX}; use "
                          "a shorter key, or raftctl or the C++ client, which read keys of up to 64 KiB")
-    return with_key(topic, data)
+    return with_key(choose_topic(topic), data)
 
 
 def gap_query(topic, allow_gaps):

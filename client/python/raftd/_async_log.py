@@ -12,7 +12,7 @@ from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from ._appends import Append
-from ._arguments import select_key
+from ._arguments import TopicArgument, select_key
 from ._calls import Action, attempt, is_progress
 from ._deadline import Deadline
 from ._lanes import LANES_MAX, CallQueue
@@ -20,7 +20,7 @@ from ._log import Log
 from ._producer import keep_unknown
 from ._tails import TURN_S, AsyncTail
 from ._threads import Completion, Threads, wake_tasks
-from ._types import Erased, Record, Topic
+from ._types import Erased, Record
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -193,7 +193,7 @@ class AsyncLog:
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
-             topic: str | Topic | None = None, allow_gaps: bool = False,
+             topic: TopicArgument = ..., allow_gaps: bool = False,
              key: bytes | str | None = None) -> AsyncGenerator[Record, None]:
         """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors.
 
@@ -210,7 +210,7 @@ class AsyncLog:
         return tail
 
     async def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                      skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False,
+                      skip_trimmed: bool = False, topic: TopicArgument = ..., allow_gaps: bool = False,
                       whole_appends: bool = False) -> None:
         """Calls `handler` for each record at least once. Log.consume() describes the arguments and errors.
 

@@ -83,7 +83,7 @@ class Consumer:
         last = self._find_last()
 
         # Continue at the cursor. The cursor of a pattern also stores which losses its consumer has accepted.
-        info = self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic))
+        info = self._retry(lambda: self._log.cursor_info(self._name, topic=self._topic or ...))
         if is_pattern(self._topic):
             self._topic = Pattern(self._topic, info.accepted_loss, info.as_of) if info else Pattern(self._topic)
         elif info and is_pattern(info.topic):
@@ -99,10 +99,8 @@ class Consumer:
                     self._load_as_of()
                 return (yield from self._read_from_next(last))
             except Refused as refusal:
-                if refusal.code != "trimmed" or "gap_lsn" in refusal.details:
-                    raise
-                if self._stored and not self._skip_trimmed:
-                    refusal.add_note("pass skip_trimmed=True to continue with the remaining records")
+                may_skip = self._skip_trimmed or not self._stored
+                if refusal.code != "trimmed" or "gap_lsn" in refusal.details or not may_skip:
                     raise
 
                 if is_pattern(self._topic):  # Jumping ahead would skip the records of other topics.
@@ -212,7 +210,7 @@ class Consumer:
             self._unconfirmed.clear()
 
     def _read_cursor(self, last_deadline):
-        topic = self._topic.name if is_pattern(self._topic) else self._topic
+        topic = self._topic.name if is_pattern(self._topic) else self._topic or ...
         if not last_deadline:
             return self._log.cursor(self._name, topic=topic)
 

@@ -10,7 +10,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Self, TypeVar
 
 from ._appends import NO_KEY_CONDITION, Append, encode_comparison
-from ._arguments import check_seconds, check_text, check_topic_name, choose_location, condition_query
+from ._arguments import (
+    TopicArgument,
+    check_seconds,
+    check_text,
+    check_topic_name,
+    choose_location,
+    choose_topic,
+    condition_query,
+)
 from ._blocking_queue import BlockingCallQueue
 from ._calls import make_timeout_error
 from ._checkpoints import CheckpointMethods
@@ -24,7 +32,18 @@ from ._reads import ReadMethods
 from ._responses import refusal_from, settle
 from ._retention import RetentionMethods
 from ._threads import is_held
-from ._topics import Pattern, TopicIds, is_name, is_pattern, key_of, name_of, position_of, topic_path, topic_query
+from ._topics import (
+    AnyTopic,
+    Pattern,
+    TopicIds,
+    is_name,
+    is_pattern,
+    key_of,
+    name_of,
+    position_of,
+    topic_path,
+    topic_query,
+)
 from ._types import Committed, Cursor, Data, Headers, NewRecord, Record, Refused, Topic, Unknown
 
 _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
@@ -80,7 +99,8 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
 
     A `topic` argument is a name or a Topic. With a topic, records are addressed by their positions in the topic instead
     of by LSN. If the topic does not exist or was deleted, a method raises Refused with the code `no_topic` unless it is
-    documented to create the topic or to wait for it.
+    documented to create the topic or to wait for it. `...` is the same as no argument. None is refused, because topic()
+    returns it for a missing topic.
 
     tail(), consume() and the cursor methods also accept a pattern such as `order/*` as `topic`. A pattern selects the
     records of all existing topics whose names start with that prefix. They are in log order and are addressed by LSN.
@@ -210,7 +230,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     # Appending
 
     def append(self, *records: Data | Record | NewRecord | Sequence[Data | Record | NewRecord],
-               expect_lsn: int | None = None, topic: str | Topic | None = None, expect_position: int | None = None,
+               expect_lsn: int | None = None, topic: TopicArgument = ..., expect_position: int | None = None,
                expect: Mapping[str, int] | Mapping[Topic, int] | Mapping[str | Topic, int]
                | Mapping[tuple[Any, Any], int] | Mapping[str | Topic | tuple[Any, Any], int] | None = None,
                key: Data | None = None, headers: Headers = (), is_tombstone: bool = False,
@@ -282,7 +302,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         if not self._name:
             raise ValueError("this method requires a named producer; create the Log with producer=NAME")
 
-    def resume(self, records: Iterable[_DataT], *, topic: str | Topic | None = None) -> Iterator[_DataT]:
+    def resume(self, records: Iterable[_DataT], *, topic: TopicArgument = ...) -> Iterator[_DataT]:
         """Skips the records that were committed under the producer's name, and returns an iterator over the rest.
 
         Like take_over(), this method fences all other writers that use the name. It compares the latest batches with
@@ -298,13 +318,14 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             found = producer.gateways.get(f"/v1/producers/{state['id']}", {"batches": _COMPARED_BATCHES}, deadline)
             return producer, state, [batch for batch in found["batches"] if batch["sequence"] <= state["last_sequence"]]
 
+        chosen = choose_topic(topic)
         self._check_named()
-        if is_pattern(topic):
+        if is_pattern(chosen):
             raise ValueError(f"resume() does not accept a pattern; {_RESUME_HINT}")
 
         # The cluster ignores the condition of a repeated batch. The expected position 2 only keeps the gateway from
         # recreating a deleted topic. With a topic's ID, the comparison would succeed even after the topic's deletion.
-        options = condition_query(topic, None, None if topic is None else 2)
+        options = condition_query(chosen, None, None if chosen is None else 2)
         topic_id = options.pop("topic_id", None)
 
         # The cluster remembers only the latest batches, so the records before them are skipped without a comparison.
@@ -317,7 +338,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             if len(part) < batch["count"]:
                 break
 
-            status, document = producer.compare(state, batch["sequence"], *encode_comparison(part, topic, options),
+            status, document = producer.compare(state, batch["sequence"], *encode_comparison(part, chosen, options),
                                                 Deadline(self._timeout))
 
             if status == 200 and topic_id not in (None, document.get("topic_id")):
@@ -402,7 +423,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
     # Consumers and their cursors
 
     def consume(self, cursor: str, handler: Callable[[Record], object], *, follow: bool = True,
-                skip_trimmed: bool = False, topic: str | Topic | None = None, allow_gaps: bool = False,
+                skip_trimmed: bool = False, topic: TopicArgument = ..., allow_gaps: bool = False,
                 whole_appends: bool = False) -> None:
         """Calls `handler` for each record in order, at least once, and stores the progress in a cursor.
 
@@ -455,18 +476,20 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
 
     def _create_consumer(self, cursor, handler, follow, skip_trimmed, topic, allow_gaps, whole_appends):
         check_text("the cursor name", cursor)
+        topic = choose_topic(topic)
         topic_query(topic)  # checks the argument
         if not callable(handler):
             raise TypeError(f"handler must be callable, got {type(handler).__name__}")
         return Consumer(self, cursor, follow, skip_trimmed, topic, allow_gaps, whole_appends)
 
-    def cursors(self, *, topic: str | Topic | None = None) -> dict[str, int]:
+    def cursors(self, *, topic: TopicArgument = ...) -> dict[str, int]:
         """Returns the LSN of each cursor that has no topic, or the position of each cursor of `topic`, by name.
 
         In the name of a cursor, a byte that is not UTF-8 is a surrogate, as with the error handler `surrogateescape`.
         """
-        query = topic_query(topic)
-        return {_cursor_name(cursor): cursor[key_of(topic)] for cursor in self._list_cursors(query)
+        chosen = choose_topic(topic)
+        query = topic_query(chosen)
+        return {_cursor_name(cursor): cursor[key_of(chosen)] for cursor in self._list_cursors(query)
                 if cursor.get("topic") == name_of(query.get("topic"))}
 
     def _list_cursors(self, query):
@@ -478,16 +501,16 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             cursors += page["cursors"]
         return cursors
 
-    def cursor(self, name: str, *, topic: str | Topic | None = None) -> int | None:
+    def cursor(self, name: str, *, topic: TopicArgument = ...) -> int | None:
         """Returns the LSN or position of the consumer's next record, or None if there is no such cursor."""
         info = self.cursor_info(name, topic=topic)
-        return position_of(info, topic) if info else None
+        return position_of(info, choose_topic(topic)) if info else None
 
-    def cursor_info(self, name: str, *, topic: str | Topic | None = None) -> Cursor | None:
+    def cursor_info(self, name: str, *, topic: TopicArgument = ...) -> Cursor | None:
         """Returns the position and lag of a cursor, or None if there is no such cursor."""
         check_text("the cursor name", name)
         try:
-            found = self._get(_cursor_path(name), topic_query(topic))
+            found = self._get(_cursor_path(name), topic_query(choose_topic(topic)))
         except Refused as refusal:
             if refusal.code == "not_found":
                 return None
@@ -496,7 +519,7 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
                                              "position", "accepted_loss", "as_of")))
 
     def set_cursor(self, name: str, at: int | str | None = None, advance: bool = False, hold: bool | None = None, *,
-                   expect_lsn: int | None = None, topic: str | Topic | None = None,
+                   expect_lsn: int | None = None, topic: TopicArgument = ...,
                    expect_position: int | None = None, lsn: int | None = None) -> None:
         """Creates the cursor `name` or moves it to the location `at`, the next record to read.
 
@@ -518,40 +541,42 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             Refused: The cursor was not changed. The code is `condition_failed` if the cursor was not where expected.
             Error: With the code `unknown_outcome` if the change may have taken effect.
         """
-        at = choose_location(at, lsn, topic)
+        chosen: AnyTopic = choose_topic(topic)
+        at = choose_location(at, lsn, chosen)
         if advance and hold is not None:
             raise ValueError(f"advance=True leaves the hold unchanged, so it cannot be combined with hold={hold}")
-        if topic is not None and hold:
+        if chosen is not None and hold:
             raise ValueError("only a cursor of the entire log can have a hold; omit topic")
-        if key_of(topic) != "lsn" and expect_lsn is not None:
+        if key_of(chosen) != "lsn" and expect_lsn is not None:
             raise ValueError("the cursor of a topic stores a position; pass expect_position instead of expect_lsn")
 
-        query = condition_query(topic, expect_lsn, expect_position) | ({"advance": "true"} if advance else {})
+        query = condition_query(chosen, expect_lsn, expect_position) | ({"advance": "true"} if advance else {})
         if hold is not None:
             query["hold"] = "true" if hold else "false"
 
         # All attempts must set the same position in the same topic. Only the gateway can check a hold at `first`.
         if isinstance(at, str) and not (hold and at == "first"):
-            topic, number, newest = self._create_locator().locate(at, topic)
+            chosen, number, newest = self._create_locator().locate(at, chosen)
             at = number or newest + 1
-            if advance and isinstance(topic, Pattern):  # The lookup must not let an advance pass a deletion.
-                topic = Pattern(topic.name, topic.accepted_loss)
-        elif is_name(topic):
-            topic = self._create_locator().find_last(topic)[0]
+            if advance and isinstance(chosen, Pattern):  # The lookup must not let an advance pass a deletion.
+                chosen = Pattern(chosen.name, chosen.accepted_loss)
+        elif is_name(chosen):
+            chosen = self._create_locator().find_last(chosen)[0]
 
         self._change_cursor(self._get_producer().gateways, "PUT", name,
-                            {key_of(topic): at, **query, **topic_query(topic)})
+                            {key_of(chosen): at, **query, **topic_query(chosen)})
 
-    def delete_cursor(self, name: str, *, topic: str | Topic | None = None) -> None:
+    def delete_cursor(self, name: str, *, topic: TopicArgument = ...) -> None:
         """Deletes a cursor.
 
         Raises:
             Refused: The cursor was not deleted. The code is `not_found` if the cursor does not exist.
             Error: With the code `unknown_outcome` if the deletion may have taken effect.
         """
-        if is_name(topic):  # With the ID, a retry cannot delete the cursor of a newer topic.
-            topic = self._create_locator().find_last(topic)[0]
-        self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(topic))
+        chosen = choose_topic(topic)
+        if is_name(chosen):  # With the ID, a retry cannot delete the cursor of a newer topic.
+            chosen = self._create_locator().find_last(chosen)[0]
+        self._change_cursor(self._get_producer().gateways, "DELETE", name, topic_query(chosen))
 
     def _change_cursor(self, gateways, method, name, query, deadline=None):
         check_text("the cursor name", name)

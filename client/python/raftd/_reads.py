@@ -12,7 +12,15 @@ from collections.abc import Callable, Generator
 from types import EllipsisType
 from typing import Any, TypeVar, cast
 
-from ._arguments import check_location, check_number, check_seconds, choose_location, gap_query, select_key
+from ._arguments import (
+    TopicArgument,
+    check_location,
+    check_number,
+    check_seconds,
+    choose_location,
+    gap_query,
+    select_key,
+)
 from ._deadline import Deadline
 from ._http import PAUSE_MAX_S, Gateways, _NoResponse
 from ._locator import Locator, warn_of_trim
@@ -66,7 +74,7 @@ class ReadMethods:
     _get: Callable[..., Any]
     _get_producer: Callable[..., Any]
 
-    def get(self, at: int | str | None = None, *, topic: str | Topic | None = None, lsn: int | None = None,
+    def get(self, at: int | str | None = None, *, topic: TopicArgument = ..., lsn: int | None = None,
             key: bytes | str | None = None) -> Record:
         """Returns the record at the location `at`, or the last one for `end`. Without a topic, `lsn` can replace `at`.
 
@@ -91,7 +99,7 @@ class ReadMethods:
 
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
-             topic: str | Topic | None = None, allow_gaps: bool = False,
+             topic: TopicArgument = ..., allow_gaps: bool = False,
              key: bytes | str | None = None) -> Generator[Record, None, None]:
         """Returns an iterator over the records in order, without duplicates, and by default without gaps.
 

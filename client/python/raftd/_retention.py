@@ -5,14 +5,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._arguments import check_location, check_number, check_text
+from ._arguments import TopicArgument, check_location, check_number, check_text, choose_topic
 from ._deadline import Deadline
 from ._responses import settle
 from ._topics import is_pattern, parse_rule, topic_query
-from ._types import Erased, Error, Refused, Remnant, Retention, Topic, Trimmed
+from ._types import Erased, Error, Refused, Remnant, Retention, Trimmed
 
 _ERASURE_POLL_S = 0.1
-_ENTIRE_LOG: Any = object()  # None cannot mean this in a deletion, because topic() returns None for a missing topic.
 
 
 def _format_age(age):
@@ -105,7 +104,7 @@ class RetentionMethods:
         """Lets the rules delete records again after the cluster was restored from a backup."""
         self._change_retention("POST", "/v1/retention/resume", {})
 
-    def trim(self, before: int | str, *, topic: str | Topic = _ENTIRE_LOG) -> Trimmed:
+    def trim(self, before: int | str, *, topic: TopicArgument = ...) -> Trimmed:
         """Deletes the records that precede the location `before`.
 
         A trim of the entire log spares the topics that have an age of their own. A trim of `topic` ignores rules and
@@ -118,9 +117,7 @@ class RetentionMethods:
             Error: With the code `held` if the hold of the cursor `details["held_by"]` has stopped the trim. Only the
                 records before `details["first_lsn"]` are deleted.
         """
-        if topic is None:
-            raise TypeError("topic is None, so it may not exist; to trim the entire log, omit `topic`")
-        return self._trim(before, None if topic is _ENTIRE_LOG else topic)
+        return self._trim(before, choose_topic(topic))
 
     def _trim(self, before, topic):
         check_location("before", before)

@@ -62,14 +62,14 @@ class Atomic(OneMember):
         first = log.append("before").last_lsn + 1
 
         # The second round finds the followers on the gateway's shared tail.
-        followers = {topic: log.tail("end", topic=topic, follow=True) for topic in expected}
+        followers = {topic: log.tail("end", topic=topic or ..., follow=True) for topic in expected}
         for _ in range(2):
             append_all()
             for topic, text in expected.items():
                 self.assertEqual(flags(itertools.islice(followers[topic], len(text))), text, topic)
 
         for topic, text in expected.items():
-            self.assertEqual(flags(log.tail(1 if topic else first, topic=topic)), 2 * text, topic)
+            self.assertEqual(flags(log.tail(1 if topic else first, topic=topic or ...)), 2 * text, topic)
         lines = self.cluster.run("tail", "--topic", "e/*", "-o", "jsonl").stdout
         self.assertEqual([json.loads(line).get("continued") for line in lines.splitlines()[:3]], [True, True, None])
         self.cluster.run("append", "--format", "jsonl", "--topic", "copy", "--ignore-topics", stdin=lines)

@@ -71,16 +71,15 @@ class Retention(OneMember):
         log = self.log()
         self.assertEqual(read(), [])
         lsns = [log.append(data, topic=topic).last_lsn for data, topic in (
-            ("a", "order/1"), ("x", "orders"), ("b", "order/2"), ("x", None), ("c", "order/1"), ("x", "mail"))]
+            ("a", "order/1"), ("x", "orders"), ("b", "order/2"), ("x", ...), ("c", "order/1"), ("x", "mail"))]
         self.assertEqual([read(), read("first"), read("-1h")], [["a", "b", "c"]] * 3)
         self.assertEqual([read(lsns[1]), read(lsns[5]), read("end"), read("@4000000000")], [["b", "c"], [], [], []])
         self.assertEqual([read(to=lsns[3]), read(to=lsns[3], follow=True)], [["a", "b"]] * 2)
         self.assert_refused("bad_input", log.append, "d", topic="order/*")
         self.assertRaises(ValueError, log.delete_topic, "order/*")
-        self.assertRaisesRegex(TypeError, "omit `topic`", log.trim, "end", topic=log.topic("misspelled"))
         log.trim(2, topic="order/1")
         self.assert_refused("trimmed", read)
-        self.assertRaisesRegex(raftd.Refused, "from=first", read)
+        self.assertRaisesRegex(raftd.Refused, 'at "first"', read)
         self.assertEqual(read("first"), ["b", "c"])
 
     def test_the_consumer_of_a_pattern_skips_only_trimmed_records(self):
@@ -97,12 +96,12 @@ class Retention(OneMember):
         self.assert_refused("trimmed", consume, "jobs")
         with self.assertRaises(raftd.Refused) as caught:
             consume("jobs")
-        self.assertIn("skip_trimmed=True", caught.exception.__notes__[0])
+        self.assertIn("skip_trimmed=True", str(caught.exception))
         self.assertEqual((consume("jobs", skip_trimmed=True), log.cursor("jobs", topic="job/*")), (["a", "b"], end))
         log.set_cursor("rest", "first", topic="job/*")
         self.assertEqual(consume("rest"), ["a", "b"])
         self.assertEqual((log.cursors(topic="job/*"), log.cursors()), ({"jobs": end, "rest": end}, {}))
-        for topic in (None, "j*"):
+        for topic in (..., "j*"):
             self.assert_refused("conflict", log.consume, "jobs", print, follow=False, topic=topic)
         with concurrent.futures.ThreadPoolExecutor(1) as thread, self.log() as follower:
             records = []
@@ -132,7 +131,7 @@ class Gaps(OneMember):
 
         log = self.log()
         log.set_retention_rule("kept", bytes=1 << 30)
-        for topic in ("gone", None, "gone", "kept", "gone"):
+        for topic in ("gone", ..., "gone", "kept", "gone"):
             log.append("x", topic=topic)
         self.assertEqual((log.topic("kept").policy.bytes, log.retention().rules[0].bytes), (1 << 30, 1 << 30))
         self.cluster.run("topic", "delete", "gone", "--erase", "--yes", "--timeout", "30s")

@@ -6,6 +6,7 @@ import concurrent.futures
 import contextlib
 import datetime
 import functools
+import inspect
 import queue
 import signal
 import sys
@@ -90,6 +91,14 @@ class Topics(OneMember):
                               lambda: log.set_cursor("c", 1, topic="t", expect_lsn=1)))):
             for call in calls:
                 self.assertRaises(kind, call)
+
+        # topic() returns None for a missing topic, which must not select the entire log.
+        for name, method in inspect.getmembers(log, inspect.ismethod):
+            parameters = inspect.signature(method).parameters
+            if "topic" in parameters and parameters["topic"].kind is inspect.Parameter.KEYWORD_ONLY:
+                required = ["end" for each in parameters.values() if each.default is each.empty]
+                with self.subTest(name), self.assertRaisesRegex(TypeError, "omit `topic`"):
+                    method(*required, topic=None)
 
     def test_conditional_append_ignores_other_topics(self):
         log = self.log()
@@ -188,7 +197,7 @@ class Topics(OneMember):
         log.append("a", "b", topic="imported")
         log.create_topic("different")
         self.assertEqual(list(log.resume("abc", topic="imported")), ["c"])
-        for topic in (None, "different"):
+        for topic in (..., "different"):
             self.assertIn("the topic", str(self.assert_refused("different_input", log.resume, "abc", topic=topic)))
         self.assertRaisesRegex(ValueError, "take_over", log.resume, "abc", topic="import*")
         self.assert_refused("no_topic", log.resume, "abc", topic="misspelled")

@@ -30,7 +30,7 @@ class Locations(unittest.TestCase):
         """Appends the LSNs 1 to 6 with distinct times, and returns the times by LSN. Every second record is in t."""
         times = {}
         for lsn in range(1, 7):
-            self.log.append(f"r{lsn}", topic=None if lsn % 2 else "t")
+            self.log.append(f"r{lsn}", topic=... if lsn % 2 else "t")
             times[lsn] = self.log.get(lsn).timestamp_ms
             while time.time() * 1000 < times[lsn] + 3:
                 time.sleep(0.001)
@@ -51,15 +51,16 @@ class Locations(unittest.TestCase):
             self.cluster.run("cursor", "set", "cli", location, *flags)
             self.assertEqual(self.http("PUT", f"/v1/cursors/http?{query}={location}"), (204, ""))
             with warnings.catch_warnings(action="ignore"):
-                self.log.set_cursor("python", location, topic=topic)
-            self.assertEqual(self.log.cursors(topic=topic), dict.fromkeys(("cli", "http", "python"), position))
+                self.log.set_cursor("python", location, topic=topic or ...)
+            self.assertEqual(self.log.cursors(topic=topic or ...),
+                             dict.fromkeys(("cli", "http", "python"), position))
             for name in ("cli", "http", "python"):
-                self.log.delete_cursor(name, topic=topic)
+                self.log.delete_cursor(name, topic=topic or ...)
             self.assertEqual(self.cluster.run("get", location, *flags, check=0 if record else 6).stdout, record or "")
             found = self.http("GET", f"/v1/records/{location}" + (f"?topic={topic}" if topic else ""))
             self.assertEqual(found, (200, record) if record else (404, "not_found"))
             if record:
-                self.assertEqual(self.log.get(location, topic=topic).data.decode(), record)
+                self.assertEqual(self.log.get(location, topic=topic or ...).data.decode(), record)
 
     def trim(self, location, *flags):
         return json.loads(self.cluster.run("trim", "--before", location, "-o", "json", *flags).stdout)
@@ -116,7 +117,7 @@ class Locations(unittest.TestCase):
         for topic, first in ((None, "LSN 3"), ("t", "position 2")):
             flags = ["--topic", topic] if topic else []
             with self.assertWarnsRegex(RuntimeWarning, f"before {first} were trimmed"):
-                self.log.set_cursor("c", "-2h", topic=topic)
+                self.log.set_cursor("c", "-2h", topic=topic or ...)
             self.assertIn(f"before {first} were trimmed", self.cluster.run("cursor", "set", "c", "-2h", *flags).stderr)
             for location in ("first", at(times[5])):
                 self.assertNotIn("warning", self.cluster.run("cursor", "set", "c", location, *flags).stderr)

@@ -150,7 +150,7 @@ class TailByTime(TimedLog):
             for topic, start, expected in ((None, 1, [b"a", b"b"]), ("order/1", 1, [b"a"]), ("order/*", 1, [b"a"]),
                                            (None, "end", []), ("order/1", "end", []), ("none/*", 1, []),
                                            (None, 9, []), ("missing", 1, [])):
-                records = log.tail(start, follow=True, to=self.at(stamp), topic=topic, timeout=TIMEOUT)
+                records = log.tail(start, follow=True, to=self.at(stamp), topic=topic or ..., timeout=TIMEOUT)
                 self.assertEqual([record.data for record in records], expected, (topic, start))
 
             # A later bound ends them too, and includes what is appended before it.
