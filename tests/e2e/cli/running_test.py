@@ -1,5 +1,5 @@
 """Runs each code block of the guides and the reference that is marked `run=` on a fresh cluster. Every line must
-succeed. Also checks the raftctl commands in the runbook's text."""
+succeed. Also checks raftctl commands that the guides give in their text."""
 
 import re
 import subprocess
@@ -38,26 +38,11 @@ class Running(unittest.TestCase):
     def test_block_grow(self):
         self.run_block("grow")
 
-    def test_block_gateway(self):
-        self.run_block("gateway")
-
-    def test_block_apply(self):
-        self.run_block("apply")
-
-    def test_block_replace(self):
-        self.run_block("replace")
-
-    def test_block_rebase(self):
-        self.run_block("rebase")
-
     def test_block_lost_quorum(self):
         self.run_block("lost_quorum", ends_in="demo-recovered")
 
     def test_block_port(self):
         self.run_block("port")
-
-    def test_block_upgrade(self):
-        self.run_block("upgrade")
 
     def test_block_certificates(self):
         self.run_block("certificates")
@@ -101,28 +86,36 @@ class Running(unittest.TestCase):
         block = BLOCKS["undo"].replace("--nodes 1", "--nodes 1 --base-port $PORT")
         self.run_script(block + 'test "$(raftctl tail --topic orders -n all | xargs)" = "a b"', prepare=prepare)
 
-    def test_block_incremental(self):
-        self.run_block("incremental")
-
-    def test_block_fsck(self):
-        self.run_block("fsck")
-
-    def test_block_transfer(self):
-        self.run_block("transfer")
-
     def test_block_trim(self):
         self.run_block("trim", prepare=["append a", "append b"])
 
     def test_block_diverged(self):
         self.run_block("diverged", prepare=["append a"])
 
-    def test_block_cursor(self):
-        self.run_block("cursor", prepare=["append a", "append b", "cursor set mailer 1", "trim --before 2 --yes"])
+    def test_commands_in_the_text_of_the_guides(self):
+        self.run_script("""
+            raftctl member set n2 --http 127.0.0.1:$PORT
+            raftctl member set n2 --http off
+            raftctl member apply --rebase
+            raftctl member list --toml > elsewhere.toml
+            raftctl transfer-leader n2
+            raftctl restart --rolling
+            raftctl feature raise
+            raftctl snapshot save --into ../backup
+            raftctl append one
+            raftctl snapshot save --into ../backup --keep 7d
+            raftctl snapshot verify ../backup
+            raftctl snapshot restore ../backup ../demo-restored --dry-run
+            raftctl stop n3 --kill
+            raftctl fsck n3
+            rm -r n3/data
+            raftctl member replace n3
+            raftctl status --check""")
 
     def test_commands_in_the_text_of_the_runbook(self):
         commands = set(re.findall(r"`raftctl ([^`]+)`", RUNBOOK))
         self.assertGreater(len(commands), 10)
-        commands.remove("member replace")  # The runbook only names this command; test_block_replace runs it.
+        commands.remove("member replace")  # The runbook only names this command; the previous test runs it.
         with Cluster(3, start=False, flags=["--tls"]) as cluster:
             cluster.configure("n2", "debug", faults=True)
             cluster.run("start")

@@ -42,9 +42,9 @@ def code_blocks(document, language):
     return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / document).read_text(encoding="utf-8"), re.M | re.S)
 
 
-def read_transcript(document, blocks=slice(None)):
+def read_transcript(document):
     """Returns a (command, quoted output lines) pair for each command in the document's console blocks."""
-    return parse_transcript("".join(code_blocks(document, "console")[blocks]))
+    return parse_transcript("".join(code_blocks(document, "console")))
 
 
 def parse_transcript(text):
@@ -211,17 +211,16 @@ class Examples(unittest.TestCase):
     @requires_kcat
     def test_kafka(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
-        for command, quoted in read_transcript("docs/guides/kafka.md", slice(3)):  # The last block shows a failure.
+        for command, quoted in read_transcript("docs/guides/kafka.md"):
             self.check_step(command, quoted)
-        groups, *_, listener = code_blocks("docs/guides/kafka.md", "sh")
-        confirmed = re.sub(r"raftctl group (reset|delete)", r"\g<0> --yes", groups)
-        self.assertEqual(self.shell("set -e\n" + confirmed + listener)[0], 0)
+        *_, listener = code_blocks("docs/guides/kafka.md", "sh")
+        self.assertEqual(self.shell("set -e\n" + listener)[0], 0)
 
     @requires_kcat
     def test_kafka_with_tls(self):
         self.variables["PATH"] = ENVIRONMENT["PATH"]
         self.assertEqual(self.shell("raftctl init demo --kafka --tls -q && cd demo && raftctl start")[0], 0)
-        for script in code_blocks("docs/guides/kafka.md", "sh")[1:-1]:  # test_kafka runs the first and the last.
+        for script in code_blocks("docs/guides/kafka.md", "sh")[:-1]:  # test_kafka runs the last.
             self.assertEqual(self.shell("set -e\n" + script)[0], 0, script)
         for guide in ("docs/guides/kafka.md", "docs/guides/gateway.md"):
             [settings] = code_blocks(guide, "toml")
