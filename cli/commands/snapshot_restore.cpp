@@ -446,6 +446,19 @@ bool warn_about_clocks(const state::ClockHistory& history, WallTime time) {
     return true;
 }
 
+/// Fails if `source` ends before the time `upto`, because the original may have had more records by then. A bucket has
+/// already chosen a period that contains the time.
+Result<void> check_reaches_time(const RestoreSource& source, const RestoreTarget& upto) {
+    const uint64_t end_ms = raw(source.last.timestamp_ms);
+    if (upto.by != RestoreTarget::By::time_ms || source.bucket != nullptr || upto.value <= end_ms) return {};
+    return error(
+        Errc::not_found,
+        fmt::format("{} is beyond the end of the {}; the last entry is from {}",
+                    format_time_ms(static_cast<int64_t>(upto.value)), source.is_member() ? "member's log" : "backup",
+                    format_time_ms(static_cast<int64_t>(end_ms))),
+        "restore a later backup, or omit --to");
+}
+
 /// Ends `source` at `upto`, if that is given, and prints the effect on the records.
 Result<SuspendedRetention> select_restored_log(const Context& context, io::Files& files, RestoreSource& source,
                                                const std::optional<RestoreTarget>& upto) {
@@ -455,6 +468,7 @@ Result<SuspendedRetention> select_restored_log(const Context& context, io::Files
         suspended.is_time_unreliable = warn_about_clocks(retention.clock_history, WallTime{upto->value});
 
     if (upto) {
+        TRY_VOID(check_reaches_time(source, *upto));
         // The restore may end early, but certificates that were revoked later must stay revoked.
         if (!source.newest_tokens) source.newest_tokens = retention.tokens;
         TRY_VOID(backup::truncate_source(files, source, *upto));

@@ -379,7 +379,9 @@ class Backup(unittest.TestCase):
             restore(cluster, file, cluster.work / "early", "--to", "@2001-01-01", check=6)
             restore(cluster, file, cluster.work / "what", "--to", "first", check=2)
             restore(cluster, file, cluster.work / "early", "--to", "-1h", check=6)
-            for number, location in enumerate(("end", "-0s")):
+            # Records may have been appended between the backup and this time.
+            later = restore(cluster, file, cluster.work / "later", "--to", "-0s", "--yes", check=6)
+            for number, location in enumerate(("end", "@" + re.search(r"last entry is from (\S+)", later.stderr)[1])):
                 whole = cluster.work / f"whole{number}"
                 restore(cluster, file, whole, "--to", location, "--base-port", PORTS)
                 with Restored(cluster.work, whole, ["n1"]) as restored:
@@ -777,7 +779,7 @@ class Incremental(unittest.TestCase):
     def test_restore_reads_stdin_and_prints_the_actual_last_lsn(self):
         with Cluster(1) as cluster:
             for batch in ("ab", "cde"):
-                cluster.run("append", *batch)
+                last_ms = json.loads(cluster.run("append", *batch, "-o", "jsonl").stdout)["timestamp_ms"]
             cluster.run("snapshot", "save", "../save.tar")
             cluster.run("stop")
             content, directory = (cluster.work / "save.tar").read_bytes(), cluster.work / "new"
@@ -785,7 +787,7 @@ class Incremental(unittest.TestCase):
             for invalid, code in ((b"", 2), (b"text\n" * 1000, 2), (content[:len(content) // 2], 8)):
                 done = restore_from_stdin(cluster, invalid, directory)
                 self.assertEqual((done.returncode, b"standard input" in done.stderr), (code, True), done.stderr)
-            for to, last in (("4", 2), ("5", 5), ("@2100-01-01", 5)):
+            for to, last in (("4", 2), ("5", 5), (f"@{last_ms // 1000}.{last_ms % 1000:03}", 5)):
                 done = restore_from_stdin(cluster, content, directory, "--to", to, "--dry-run")
                 self.assertIn(f"the last restored record is LSN {last}\n", done.stderr.decode())
                 self.assertIn(f"omit {5 - last} records and all", done.stdout.decode())

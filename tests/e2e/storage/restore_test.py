@@ -3,6 +3,7 @@ corrupt derived data nor the files of other programs prevent a backup or a resto
 
 import json
 import os
+import re
 import shlex
 import socket
 import struct
@@ -118,7 +119,9 @@ class RestorePoints(unittest.TestCase):
             old = cluster.dir
             for source, expected in (("../backup.tar", ["created"]), ("n1/data", ["created", "in-the-log"])):
                 cluster.dir = cluster.work / f"new{len(expected)}"
-                raftctl("snapshot", "restore", source, cluster.dir, "--to", "@2200-01-01", "--yes", cwd=old)
+                restore = ("snapshot", "restore", source, cluster.dir, "--yes", "--to")
+                refused = raftctl(*restore, "@2200-01-01", cwd=old, check=6).stderr
+                raftctl(*restore, "@" + re.search(r"last entry is from (\S+)", refused)[1], cwd=old)
                 cluster.run("start")
                 lines = cluster.run("topic", "list", "-o", "jsonl").stdout.splitlines()
                 self.assertEqual([json.loads(line)["name"] for line in lines], expected)
