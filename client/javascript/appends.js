@@ -6,11 +6,11 @@
 // append_list.js lets the first attempts of several lanes share a request.
 
 /** @import * as api from "./raftd.js" */
-/** @import { EncodedAppend } from "./encode.js" */
+/** @import { EncodedAppend, Pins } from "./encode.js" */
 /** @import { Document } from "./errors.js" */
 /** @import { Call, Gateways } from "./gateways.js" */
 import { AppendList } from "./append_list.js";
-import { nameOf } from "./encode.js";
+import { nameOf, pinTopics } from "./encode.js";
 import { Refused, Unknown, exact, isRefused } from "./errors.js";
 import { concat } from "./packed.js";
 import { nextTurn, onAbort, waitFor } from "./signals.js";
@@ -162,8 +162,11 @@ export class Appender {
 
   /** @param {Batch} batch @param {unknown[]} earlier the promises of the batches that must end first */
   async #run(batch, earlier) {
-    await Promise.all(earlier);
+    // The timeout starts once the caller yields, which a loop over a large input may not do for a long time.
     await nextTurn();
+    batch.joinedAt = performance.now();
+    if (earlier.some(Boolean)) await Promise.all(earlier).then(nextTurn);
+
     /** @type {Lane} */
     const lane = this.#idleLanes.pop() ?? (await new Promise((resolve) => this.#laneWaiters.push(resolve)));
 
@@ -181,21 +184,26 @@ export class Appender {
   /**
    * Gives each of the `waiters` its outcome. Their timeout counts from `calledAt` or from the cluster's last progress,
    * so a long queue fails only in an outage, and then all at once.
+   *
+   * The batch states the known IDs of its topics, so that a retry cannot create a topic again after its deletion.
    * @param {Waiter[]} waiters @param {Lane} lane @param {number} calledAt
    */
-  async #send(waiters, lane, calledAt) {
+  async #send(waiters, lane, calledAt, topicIds = this.#topicIds) {
     const deadline = Math.max(calledAt, this.#progressAt) + this.#gateways.timeoutMs;
+    const pins = pinTopics(waiters[0].append, topicIds);
     try {
       await this.#prepare(lane, !waiters[0].append.query.id, deadline);
       for (const { signal, reject } of waiters) if (signal?.aborted) reject(aborted(signal.reason));
       waiters = waiters.filter(({ signal }) => !signal?.aborted);
-      if (waiters.length > 0) await this.#commit(waiters, lane, deadline);
+      if (waiters.length > 0) await this.#commit(waiters, lane, deadline, pins);
       this.#progressAt = performance.now();
     } catch (error) {
       if (isRefused(error, "expired", "fenced", "out_of_order")) {
         lane.producer = undefined;
         await this.#send(waiters, lane, calledAt);
-      } else if (isRefused(error, "bad_input", "too_large") && waiters.length > 1) {
+      } else if (isRefused(error, "no_topic") && (pins.topicId || pins.lines)) {
+        await this.#send(waiters, lane, calledAt, new Map());
+      } else if (isRefused(error, "bad_input", "too_large") && waiters.length > 1 && waiters[0].isSent) {
         // One record must not fail the appends of other callers.
         await this.#send(waiters.slice(0, waiters.length >> 1), lane, performance.now());
         await this.#send(waiters.slice(waiters.length >> 1), lane, performance.now());
@@ -230,10 +238,11 @@ export class Appender {
 
   /**
    * Sends one batch, and resolves its `waiters` or rejects them with Unknown. Throws only if nothing was appended.
-   * @param {Waiter[]} waiters @param {Lane} lane @param {number} deadline
+   * @param {Waiter[]} waiters @param {Lane} lane @param {number} deadline @param {Pins} pins
    */
-  async #commit(waiters, lane, deadline) {
-    const { query, body } = waiters[0].append;
+  async #commit(waiters, lane, deadline, { topicId, lines }) {
+    const query = { ...waiters[0].append.query, topic_id: topicId };
+    const parts = waiters.map(({ append }) => append.body).concat(lines ?? []);
     const producer = query.id ? undefined : lane.producer, sequence = producer && producer.last_sequence + 1;
     const call = this.#gateways.startCall([], deadline);
     for (const waiter of waiters) waiter.isSent = true;
@@ -241,7 +250,7 @@ export class Appender {
     try {
       const document = await this.#list.send(
         call, { ...query, producer: producer?.id, key: producer?.key, epoch: producer?.epoch, sequence },
-        waiters.length > 1 ? concat(waiters.map(({ append }) => append.body)) : body);
+        parts.length > 1 ? concat(parts) : parts[0]);
       if (producer) producer.last_sequence = sequence;
       this.#report(waiters, { ...document, repeated: !producer && document.repeated });
     } catch (error) {

@@ -25,6 +25,7 @@ export async function putCursor(gateways, call, path, query) {
     try {
       return await gateways.request(call, { method: "PUT", path, query: { ...query, precondition } });
     } catch (error) {
+      throwIfAborted(call.signals);
       if (precondition === "new") call.isLost = false; // Such a request changes nothing.
       if (!(error instanceof Refused)) throw error;
 
@@ -72,7 +73,7 @@ export class Consumer {
     } catch (error) {
       // The last save ignores the signals. Its failure must not hide the error of a handler.
       const target = (this.#options.wholeAppends && this.#appendStart) || this.#next;
-      const isStopped = this.#signals.some((signal) => signal?.aborted && signal.reason === error);
+      const isStopped = this.#isStop(error);
       try {
         if (this.#stored) await this.#save(target, this.#gateways.startCall());
       } catch (failure) {
@@ -80,6 +81,11 @@ export class Consumer {
       }
       throw error;
     }
+  }
+
+  /** The reason of a signal can be any error, such as the refusal of another call. @param {unknown} error */
+  #isStop(error) {
+    return this.#signals.some((signal) => signal?.aborted && signal.reason === error);
   }
 
   /** A consumer that follows waits through outages of any length. */
@@ -143,7 +149,7 @@ export class Consumer {
       return true;
     } catch (error) {
       // A new cursor of the log starts at the oldest available record. A jump in a pattern would skip other topics.
-      const maySkip = !isInHandler && (this.#options.skipTrimmed || !this.#stored);
+      const maySkip = !isInHandler && !this.#isStop(error) && (this.#options.skipTrimmed || !this.#stored);
       if (!maySkip || !isRefused(error, "trimmed") || error.details.gapLsn) throw error;
       const { acceptedLoss, firstLsn, firstPosition } = error.details;
       if (isPattern) source.accepted_loss = acceptedLoss;
@@ -194,8 +200,9 @@ export class Consumer {
    * @param {unknown} error of the attempt to write `target` @param {number} target @param {Call} call
    */
   async #findOwnValue(error, target, call) {
-    if (!(error instanceof Refused)) this.#unconfirmed.add(target);
-    if (!(error instanceof Unknown) && !isRefused(error, "condition_failed")) throw error;
+    const isStopped = this.#isStop(error);
+    if (isStopped || !(error instanceof Refused)) this.#unconfirmed.add(target);
+    if (isStopped || !(error instanceof Unknown || isRefused(error, "condition_failed"))) throw error;
 
     const cursor = this.#unconfirmed.size > 0 && (await this.#readCursor(call).catch(() => Promise.reject(error)));
     const value = cursor && cursor[unitOf(this.#source)];

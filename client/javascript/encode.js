@@ -14,11 +14,13 @@ import { LogRecord, concat } from "./packed.js";
  * @property {Uint8Array<ArrayBuffer>} body
  * @property {number} count the number of records
  * @property {string[]} subjects the topics or keys among whose other appends this one keeps its order
+ * @property {string[]} namedTopics the topics of the records, except for those with a condition on their position
  * @property {boolean} canCombine whether the append may share a batch with others that have the same query
+ *
+ * @typedef {{topicId?: number, lines?: Uint8Array<ArrayBuffer>}} Pins topic IDs for the query or the end of the body
  */
 
-const APPEND_OPTIONS =
-  ["topic", "key", "headers", "id", "expectLsn", "expectPosition", "expectKeyLsn", "expect", "signal"];
+const APPEND_OPTIONS = ["topic", "key", "headers", "id", "expectLsn", "expectPosition", "expectKeyLsn", "expect"];
 const encoder = new TextEncoder();
 
 /** @param {string} what @param {unknown} object @param {string[]} names */
@@ -26,6 +28,14 @@ export function checkFields(what, object, names) {
   if (typeof object !== "object" || object === null) throw new TypeError(`${what} must be an object, got ${object}`);
   for (const name in object) {
     if (!names.includes(name)) throw new TypeError(`${what} cannot have ${name}, but only ${names.join(", ")}`);
+  }
+}
+
+/** @param {string} method @param {{signal?: AbortSignal}} options @param {string[]} names besides `signal` */
+export function checkOptions(method, options, names) {
+  checkFields(`the options of ${method}()`, options, [...names, "signal"]);
+  if (options.signal != null && typeof options.signal.throwIfAborted !== "function") {
+    throw new TypeError("signal must be an AbortSignal, such as controller.signal");
   }
 }
 
@@ -127,6 +137,10 @@ function listConditions(records, options) {
 /** @param {api.NewRecord} record @returns {Document} */
 function recordLine({ data, key, headers, isTombstone, topic }) {
   const pairs = headers && (Symbol.iterator in headers ? [...headers] : Object.entries(headers));
+  if (pairs?.some((pair) => !Array.isArray(pair) || pair.length !== 2)) {
+    throw new TypeError('headers must be an object or pairs, such as { source: "web" } or [["source", "web"]]');
+  }
+
   return {
     topic,
     ...(isTombstone ? { tombstone: true } : { data_base64: toBase64(data, "data") }),
@@ -152,6 +166,9 @@ function conditionLine(condition, topicIds) {
   return { topic, expect_position: position, topic_id: position > 1 ? topicIds.get(nameOf(topic)) : undefined };
 }
 
+/** @param {Document[]} lines */
+const encodeLines = (lines) => encoder.encode(lines.map((line) => JSON.stringify(line) + "\n").join(""));
+
 /** Returns the body in the format `length`. @param {api.NewRecord[]} records */
 function encodePlain(records) {
   return concat(records.flatMap(({ data }) => {
@@ -166,7 +183,7 @@ function encodePlain(records) {
  * @returns {EncodedAppend}
  */
 export function encodeAppend(input, options, topicIds) {
-  checkFields("the options of append()", options, APPEND_OPTIONS);
+  checkOptions("append", options, APPEND_OPTIONS);
   if (options.topic !== undefined) checkText("topic", options.topic);
   const id = options.id === undefined ? undefined : checkText("id", options.id);
   const lsn = "expectLsn" in options ? checkNumber("expectLsn", options.expectLsn) : undefined;
@@ -179,8 +196,7 @@ export function encodeAppend(input, options, topicIds) {
 
   // The conditions follow the records, so that the line number in an error is the record's number.
   const lines = isPlain ? [] : [...records.map(recordLine), ...conditions];
-  const text = lines.map((line) => JSON.stringify(line) + "\n").join("");
-  const body = isPlain ? encodePlain(records) : encoder.encode(text);
+  const body = isPlain ? encodePlain(records) : encodeLines(lines);
 
   // An append with key conditions waits only for those with a condition on the same key, as in the other clients.
   const subjects = conditions.some((line) => "key_base64" in line)
@@ -189,5 +205,17 @@ export function encodeAppend(input, options, topicIds) {
 
   const topic = topics.length === 1 ? topics[0] : undefined;
   const query = { format: isPlain ? "length" : "jsonl", topic, id, expect_lsn: lsn };
-  return { query, body, count: records.length, subjects, canCombine: isSimple && !id && !lsn };
+  const namedTopics = topics.filter((name) => name && records.some((record) => record.topic === name) &&
+    !conditions.some((line) => line.expect_position && nameOf(line.topic) === nameOf(name)));
+  return { query, body, count: records.length, subjects, namedTopics, canCombine: isSimple && !id && !lsn };
+}
+
+/** @param {EncodedAppend} append @param {Map<string, number>} topicIds @returns {Pins} */
+export function pinTopics({ query, namedTopics }, topicIds) {
+  const lines = namedTopics.flatMap((topic) => {
+    const id = topicIds.get(nameOf(topic));
+    return id ? [{ topic, topic_id: id }] : [];
+  });
+  if (lines.length === 0) return {};
+  return query.topic ? { topicId: lines[0].topic_id } : { lines: encodeLines(lines) };
 }

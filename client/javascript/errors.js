@@ -52,11 +52,19 @@ export class Failure extends Error {
     this.isTemporary = status >= 500 || status === 429;
     const hadNoEffect = isFromGateway && (status === 503 || status === 507);
     this.isLost = status === 424 || (status >= 500 && !hadNoEffect);
-
-    const code = error.code === "unknown_outcome" ? "unavailable" : error.code;
-    const hint = error.gap_lsn ? "pass allowGaps to tail() or consume() to skip deleted records" : error.hint;
-    this.refusal = new Refused({ ...error, code, hint });
+    this.refusal = new Refused({ ...error, ...translate(error) });
   }
+}
+
+/** Returns the fields of a gateway's `error` that would mislead a caller of this library. @param {Document} error */
+function translate({ code, message, gap_lsn: gapLsn }) {
+  if (code === "unknown_outcome") return { code: "unavailable" };
+  if (gapLsn) return { hint: "pass allowGaps to tail() or consume() to skip deleted records" };
+  if (code === "trimmed") return { hint: 'pass start: "first" to tail() or skipTrimmed to consume() to skip a loss' };
+
+  // `not_found` would mean that a key has no value, or that a cursor does not exist.
+  const isWrongUrl = code === "not_found" && message.startsWith("unknown path");
+  return isWrongUrl ? { code: "bad_input", hint: "check the path in the gateway's URL" } : {};
 }
 
 /** Returns the Failure for a response that is missing, incomplete or invalid. @param {string} message */

@@ -7,6 +7,7 @@
 /** @import { Document } from "./errors.js" */
 /** @import { Signals } from "./signals.js" */
 import { Failure, Refused, lostResponse, notSent, parseDocument, readFailure, toFailure } from "./errors.js";
+import { ReadQueue } from "./read_queue.js";
 import { onAbort, sleep, throwIfAborted, waitFor } from "./signals.js";
 
 /**
@@ -47,6 +48,7 @@ export function encodeQuery(query) {
 export class Gateways {
   #urls;
   #headers;
+  #reads;
   #current = 0; // the index of the gateway that gets the next request
   #patienceMs = CHECK_MS_MIN; // how long a health check may take
   #needsComparison;
@@ -59,6 +61,7 @@ export class Gateways {
   constructor(urls, headers, timeoutMs) {
     this.#urls = urls;
     this.#headers = headers;
+    this.#reads = new ReadQueue(timeoutMs);
     this.#needsComparison = urls.length > 1 && !headers[CLUSTER_HEADER];
     this.timeoutMs = timeoutMs;
   }
@@ -122,11 +125,8 @@ export class Gateways {
   /** Like attempt(), but yields the blocks of the body. @param {Call} call @param {Request} request */
   async *stream(call, { method = "GET", path, query = {}, body, type = "application/json" }) {
     throwIfAborted(call.signals);
-    if (this.#needsComparison) {
-      this.#comparison ??= this.#compareClusters();
-      await waitFor(this.#comparison, call.deadline - performance.now(), call.signals);
-      if (this.#needsComparison) throw notSent(`timed out waiting for ${this.#urls.join(" and ")}`);
-    }
+    if (this.#needsComparison) await this.#awaitComparison(call);
+    const leave = query.format === "packed" ? await this.#reads.enter(call) : () => {};
     const url = (call.url = this.#urls[this.#current]);
 
     // Some versions of Node.js stop watching a request's signal once its response has begun, so the reader is canceled
@@ -145,6 +145,10 @@ export class Gateways {
       const limitMs = Math.max(Math.min(attemptMs, call.deadline - performance.now()), ATTEMPT_MS_MIN);
       const sent = this.#fetch(`${url}${path}?${encodeQuery(query)}`, link.signal, method, body);
       const response = await this.#watch(sent, call, limitMs);
+      leave(response.status < 500);
+
+      // An error also tells the caller something about this cluster, such as a key's version.
+      if (!this.cluster) this.checkCluster(response.headers.get(CLUSTER_HEADER));
       if (!response.ok) throw await this.#watch(readFailure(response), call, limitMs);
 
       reader = response.body?.getReader();
@@ -163,6 +167,7 @@ export class Gateways {
       if (error instanceof Failure || error instanceof RangeError) throw error;
       throw toFailure(url, error);
     } finally {
+      leave();
       release();
       disconnect();
     }
@@ -240,6 +245,13 @@ export class Gateways {
     } finally {
       link.abort();
     }
+  }
+
+  /** @param {Call} call */
+  async #awaitComparison(call) {
+    this.#comparison ??= this.#compareClusters();
+    await waitFor(this.#comparison, call.deadline - performance.now(), call.signals);
+    if (this.#needsComparison) throw notSent(`timed out waiting for ${this.#urls.join(" and ")}`);
   }
 
   /** Asks all gateways for their cluster. A majority does not decide, because the right cluster may be mostly down. */

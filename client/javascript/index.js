@@ -8,7 +8,7 @@
 /** @import { Signals } from "./signals.js" */
 import { Appender } from "./appends.js";
 import { Consumer } from "./consumer.js";
-import { checkFields, checkNumber, checkText, encodeAppend, toBytes, typeOf } from "./encode.js";
+import { checkFields, checkNumber, checkOptions, checkText, encodeAppend, toBytes, typeOf } from "./encode.js";
 import { Unknown, isRefused } from "./errors.js";
 import { Gateways, encodeQuery } from "./gateways.js";
 import { Reader } from "./reader.js";
@@ -128,14 +128,14 @@ export class Log {
 
   /** @type {api.Log["resolve"]} */
   async resolve(unknown, options = {}) {
-    checkFields("the options of resolve()", options, ["signal"]);
+    checkOptions("resolve", options, []);
     if (!(unknown instanceof Unknown)) throw new TypeError("expected the Unknown with which append() has failed");
     return this.#appender.resolve(unknown, options.signal);
   }
 
   /** @type {api.Log["get"]} */
   async get(at, options = {}) {
-    checkFields("the options of get()", options, ["topic", "key", "signal"]);
+    checkOptions("get", options, ["topic", "key"]);
     const source = { ...selectSource(options), allow_gaps: undefined };
     const call = this.#gateways.startCall([options.signal, this.#lifetime.signal]);
     try {
@@ -148,8 +148,7 @@ export class Log {
 
   /** @type {api.Log["tail"]} */
   tail(options = {}) {
-    checkFields("the options of tail()", options,
-      ["topic", "key", "start", "last", "to", "follow", "allowGaps", "signal"]);
+    checkOptions("tail", options, ["topic", "key", "start", "last", "to", "follow", "allowGaps"]);
     const { start, last, to, follow = false, signal } = options, source = selectSource(options);
     if (last !== undefined && (start ?? to) !== undefined) throw new TypeError("last excludes start and to");
     if (to !== undefined) checkNumber("to", to);
@@ -177,9 +176,11 @@ export class Log {
 
   /** @type {api.Log["consume"]} */
   async consume(cursor, handler, options = {}) {
-    checkFields("the options of consume()", options,
-      ["topic", "follow", "skipTrimmed", "allowGaps", "wholeAppends", "signal"]);
+    checkOptions("consume", options, ["topic", "follow", "skipTrimmed", "allowGaps", "wholeAppends"]);
     if (typeof handler !== "function") throw new TypeError(`handler must be a function, got ${typeof handler}`);
+    if (handler.constructor.name.endsWith("GeneratorFunction")) {
+      throw new TypeError("handler cannot be a generator, because its body would not run");
+    }
 
     const { follow = true, signal } = options;
     const consumer = new Consumer(this.#gateways, this.#topicIds, checkSegment("the cursor name", cursor),

@@ -5,6 +5,8 @@
 
 /** @typedef {(AbortSignal | undefined)[]} Signals */
 
+const TIMER_MS_MAX = 2 ** 31 - 1; // A longer timer expires at once, and Node.js warns of a negative one.
+
 /** @type {WeakMap<AbortSignal, Set<(reason: unknown) => void>>} */
 const actions = new WeakMap();
 
@@ -46,7 +48,7 @@ export function waitFor(promise, limitMs, signals) {
     promise?.then(resolve, reject);
     throwIfAborted(signals);
     release = onAbort(signals, reject);
-    if (limitMs < Infinity) timer = setTimeout(resolve, limitMs);
+    if (limitMs < Infinity) timer = setTimeout(resolve, Math.min(Math.max(limitMs, 0), TIMER_MS_MAX));
   }).finally(() => {
     clearTimeout(timer);
     release();

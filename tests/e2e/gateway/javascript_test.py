@@ -41,11 +41,11 @@ def post(port, path, key):
 @unittest.skipUnless(shutil.which("node"), "NOT TESTED: the JavaScript client (requires nodejs)")
 class Node(unittest.TestCase):
     def run_script(self, name, urls=(), directory=None, **environment):
-        """A script also fails if it does not exit by itself, or if Node.js warns of too many listeners."""
+        """A script also fails if it does not exit by itself, or if Node.js warns of listeners or timers."""
         done = subprocess.run(["node", SCRIPTS / name, *urls], cwd=directory, env=ENVIRONMENT | environment, text=True,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=5 * TIMEOUT, check=False)
         self.assertEqual(done.returncode, 0, done.stdout)
-        self.assertNotIn("MaxListeners", done.stdout)
+        self.assertNotRegex(done.stdout, r"MaxListeners|Timeout\w+Warning")
 
     def start_node(self, *arguments):
         process = self.enterContext(subprocess.Popen(["node", *map(str, arguments)], cwd=ROOT, text=True,

@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Log } from "raftd";
-import { admin, collect, connect, range, refused, startProxy, until, urls } from "./common.mjs";
+import { TIMEOUT_MS, admin, collect, connect, range, refused, startProxy, until, urls } from "./common.mjs";
 
 const log = connect();
 const bytes = (text) => new TextEncoder().encode(text);
@@ -81,6 +82,37 @@ test("concurrent appends share requests, and keep their order and their own resu
   assert.equal(proxy.requests.at(-1).method, "DELETE");
 });
 
+test("the timeout of an append starts when its caller yields", async () => {
+  const now = performance.now.bind(performance), calls = range(2).map(() => log.append("x", { topic: "busy" }));
+  performance.now = () => now() + TIMEOUT_MS; // The clock must not go back afterward.
+  await Promise.all(calls);
+});
+
+test("concurrent reads share connections, and a tail that waits does not delay them", async (context) => {
+  const proxy = await startProxy(context), shared = connect(proxy.url), stop = new AbortController(), topic = "wide";
+  await log.append("a", { topic });
+  let active = 0, activeMax = 0;
+  proxy.choose = async () => {
+    activeMax = Math.max(activeMax, ++active);
+    await sleep(100);
+    active--;
+  };
+
+  const tails = range(100).map(() => shared.tail({ topic, follow: true }).next());
+  const stopped = range(100).map(() => shared.get(1, { topic, signal: stop.signal }).catch((error) => error));
+  const reads = range(100).map(() => shared.get(1, { topic }));
+  stop.abort("stopped");
+  await Promise.all([...tails, ...reads]).finally(() => shared.close());
+  assert.deepEqual(new Set(await Promise.all(stopped)), new Set(["stopped"]));
+  assert.ok(activeMax <= 64, `${activeMax}`);
+});
+
+test("an absent key is a statement of one cluster", async () => {
+  const own = connect(), absent = { topic: "users", key: "absent" };
+  assert.deepEqual([await own.get("end", absent), own.cluster], [null, log.cluster]);
+  await refused(connect(`${urls[0]}/v1`).get("end", absent), "bad_input");
+});
+
 test("ranges", async () => {
   const topic = "range";
   await log.append(["a", "b", "c"], { topic });
@@ -91,7 +123,7 @@ test("ranges", async () => {
   }
 
   await admin("POST", "/v1/trim?topic=range&before=2");
-  await refused(collect(log.tail({ topic })), "trimmed");
+  await assert.rejects(collect(log.tail({ topic })), { code: "trimmed", message: /pass start: "first"/ });
   await refused(collect(log.tail({ topic, start: 9 })), "beyond_end");
   await refused(log.get(1, { topic: "missing" }), "no_topic");
   assert.deepEqual(await collect(log.tail({ topic, start: "first" })), ["b", "c"]);
@@ -156,6 +188,12 @@ test("a consumer accepts a loss only if it is told to", async () => {
     assert.equal(await consume("old", { topic }), "");
   }
   await refused(consume("old", {}), "conflict");
+
+  // The failure of one task can be the reason for stopping another.
+  const stop = new AbortController(), reason = await log.get(1, { topic: "loss/a" }).catch((error) => error);
+  const options = { topic: "loss/a", skipTrimmed: true, signal: stop.signal };
+  await assert.rejects(log.consume("new", () => stop.abort(reason), options), (error) => error === reason);
+
   await admin("POST", `/v1/trim?before=${(await log.append("4")).firstLsn}`);
   assert.equal(await consume("log", {}), "4");
 });
@@ -163,7 +201,7 @@ test("a consumer accepts a loss only if it is told to", async () => {
 test("invalid arguments are not ignored", async () => {
   const before = (await log.get("end")).lsn, topic = "t";
   for (const [records, options] of [[[]], [5], [null], [{ amount: 5 }], [{ key: "k" }], [{ isTombstone: true }],
-    ["\ud800"], ["x", topic],
+    ["\ud800"], ["x", topic], ["x", { signal: new AbortController() }], ["x", { headers: ["source", "web"] }],
     ["x", { expect_lsn: 1 }], ["x", { topic, key: "k", expectKeyLsn: undefined }], ["x", { expectLsn: 2 ** 53 }],
     ["x", { topic, expectKeyLsn: 0 }], ["x", { expectPosition: 1 }], [["x", "y"], { key: "k" }],
     ["x", { topic, expect: [{ topic, lsn: 1 }] }], [{ topic: "u", data: "x" }, { topic }]]) {
@@ -174,6 +212,7 @@ test("invalid arguments are not ignored", async () => {
     [() => log.append("x", { topic, expect: { k: 0 } }), /^expect must be an array/],
     [() => log.append("x", { topic, key: 17 }), /^key must be a string or bytes, got number/],
     [() => log.append("x", { topic, expect }), /^condition 65: .* at most 64 conditions/],
+    [() => log.consume("c", async function* () {}, { follow: false }), /^handler cannot be a generator/],
     [() => log.get({ topic }), /^at must be a number, "first", "end"/],
     [() => log.get("end", { topic, key: "k".repeat(6145) }), /^the key takes 6145 bytes.* raftctl/],
     [() => log.get("end", { topic, key: "\0".repeat(2049) }), /^the key takes 6147 bytes/]]) {

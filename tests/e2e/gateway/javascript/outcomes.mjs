@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Refused, Unknown } from "raftd";
 import { putCursor } from "../../../../client/javascript/consumer.js";
 import { Gateways } from "../../../../client/javascript/gateways.js";
@@ -115,6 +116,13 @@ test("a number is never rounded", async () => {
   item.setBigUint64(16, 2n ** 53n + 1n, true);
   globalThis.fetch = async () => new Response(item, { headers: { "Content-Type": "application/x-raftd-packed" } });
   await assert.rejects(collect(connect(GATEWAY).tail()), RangeError);
+});
+
+test("a timeout may exceed the range of a timer", async () => {
+  const headers = { "Content-Type": "application/json" };
+  globalThis.fetch = () => sleep(20, new Response('{"schema":1,"first_lsn":1}', { headers }));
+  const options = { id: "1", signal: AbortSignal.timeout(TIMEOUT_MS) };
+  await connect(GATEWAY, { timeoutMs: Number.MAX_SAFE_INTEGER }).append(new Uint8Array(70_000), options);
 });
 
 test("the URLs of two clusters are refused", async () => {

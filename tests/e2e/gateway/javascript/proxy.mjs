@@ -147,6 +147,22 @@ test("a read does not continue in a new topic with the same name", async (contex
   await refused(collect(tail), "no_topic");
 });
 
+test("a retry does not create a deleted topic again", async (context) => {
+  const proxy = await startProxy(context), log = connect(proxy.url), topic = "erased";
+  const both = [{ topic, data: "x" }, { topic: "kept", data: "x" }];
+  for (const [records, options, expected] of [["x", { topic }, 1], [both, {}, 2], ["x", { topic, id: "1" }, "Unknown"],
+    ["x", { topic, key: "k", expectKeyLsn: 0 }, 1]]) {
+    await log.append(both); // After the first round, the Log remembers the ID of a deleted topic.
+    proxy.choose = () => {
+      proxy.choose = () => admin("DELETE", `/v1/topics/${topic}`).then(() => null);
+      return "response";
+    };
+    assert.equal(await log.append(records, options).then(({ count }) => count, ({ name }) => name), expected);
+    proxy.choose = () => null;
+    await refused(read(topic), "no_topic");
+  }
+});
+
 test("an interrupted read of a compacted topic misses no key", async (context) => {
   await raftctl("retention", "set", "--topic", "table", "--compact", "--yes");
   const put = (...keys) => direct.append(keys.map((key) => ({ key, data: "x".repeat(100) })), { topic: "table" });
