@@ -82,8 +82,9 @@ def choose_topic(topic: TopicArgument) -> str | Topic | None:
 
 
 def select_key(topic: TopicArgument, key: object) -> AnyTopic:
-    """Returns what the arguments `topic` and `key` of a read select."""
-    if key is None:
+    """Returns what the arguments `topic` and `key` of a read select. A key of None is refused, because a caller whose
+    input lacks the key would otherwise get the records of other keys."""
+    if key is ...:
         return choose_topic(topic)
     if not isinstance(key, str | bytes | bytearray | memoryview):
         raise TypeError(f"key must be bytes or a string, got {type(key).__name__}")

@@ -194,7 +194,7 @@ class AsyncLog:
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
              topic: TopicArgument = ..., allow_gaps: bool = False,
-             key: bytes | str | None = None) -> AsyncGenerator[Record, None]:
+             key: bytes | str | EllipsisType = ...) -> AsyncGenerator[Record, None]:
         """Yields the records in order, for use with `async for`. Log.tail() describes the arguments and errors.
 
         This call does not block. A start such as `end` is determined in the background, at once, and before any later

@@ -75,7 +75,7 @@ class ReadMethods:
     _get_producer: Callable[..., Any]
 
     def get(self, at: int | str | None = None, *, topic: TopicArgument = ..., lsn: int | None = None,
-            key: bytes | str | None = None) -> Record:
+            key: bytes | str | EllipsisType = ...) -> Record:
         """Returns the record at the location `at`, or the last one for `end`. Without a topic, `lsn` can replace `at`.
 
         With `key`, only that key's records in `topic` count, and a number is an LSN. The record at `end` then is the
@@ -100,7 +100,7 @@ class ReadMethods:
     def tail(self, start: int | str | EllipsisType = ..., follow: bool = False, *, last: int | None = None,
              to: int | str | None = None, timeout: float | None = None,
              topic: TopicArgument = ..., allow_gaps: bool = False,
-             key: bytes | str | None = None) -> Generator[Record, None, None]:
+             key: bytes | str | EllipsisType = ...) -> Generator[Record, None, None]:
         """Returns an iterator over the records in order, without duplicates, and by default without gaps.
 
         If the start is `end`, a relative time or `last`, this call determines it, so the tail includes every later

@@ -53,6 +53,10 @@ class KeyReads(unittest.TestCase):
         self.assertEqual((record.data, record.lsn, record.topic, record.key), (b"3", 3, "users", b"ann"))
         self.assertEqual(self.log.get("end", topic="*", key=b"ann").topic, "other")
 
+        # A key that the caller's input lacks must not select the records of other keys.
+        self.assertRaisesRegex(TypeError, "key must be", self.log.get, "end", topic="users", key=None)
+        self.assertRaisesRegex(TypeError, "key must be", self.log.tail, topic="users", key=None)
+
         self.ctl("append --topic users --key ann --tombstone")
         for key, message in (("ann", "deleted from users at LSN 6"), ("carl", "no record in users")):
             self.assertIn(message, self.ctl(f"get end --topic users --key {key}", check=6).stderr)
