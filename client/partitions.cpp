@@ -10,6 +10,7 @@
 #include "client/decode.h"
 #include "client/operations.h"
 #include "proto/control.pb.h"
+#include "proto/requests.h"
 #include "proto/serialize.h"
 
 namespace raftd::client {
@@ -50,6 +51,38 @@ Result<std::map<std::string, std::vector<TopicInfo>>> find_many_partitions(Clien
     return found;
 }
 
+/// Returns those of the topics `names` that exist.
+Result<std::vector<TopicInfo>> find_existing(Leader& leader, const std::set<std::string>& names) {
+    if (names.empty()) return std::vector<TopicInfo>();
+    TRY(response, leader.call(proto::serialize(make_topic_lookup({names.begin(), names.end()})), Authority::program));
+    return decode_topics(response.message->topics());
+}
+
+/// Returns the partition that follows the `deleted` ones for each `NAME@*` in `texts`, if it exists and NAME does not.
+Result<std::vector<TopicInfo>> find_added_partitions(Leader& leader, const std::vector<std::string>& texts,
+                                                     const std::vector<TopicInfo>& deleted) {
+    std::set<std::string_view> deleted_names;
+    for (const TopicInfo& topic : deleted) deleted_names.insert(topic.name);
+
+    std::set<std::string> next_names;
+    for (const std::string& text : texts) {
+        const std::optional<std::string> name = name_of_all_partitions(text);
+        if (!name || !can_have_partitions(*name)) continue;
+        uint64_t next = 1;
+        while (deleted_names.contains(partition_name(*name, next))) ++next;
+        if (next < kTopicsPerCommandMax) next_names.insert(partition_name(*name, next));
+    }
+    TRY(added, find_existing(leader, next_names));
+
+    // This lookup comes second, so that a partition of a newer topic is never seen without its partition 0.
+    std::set<std::string> base_names;
+    for (const TopicInfo& topic : added) base_names.emplace(base_name_of(topic.name));
+    TRY(recreated, find_existing(leader, base_names));
+    for (const TopicInfo& base : recreated)
+        std::erase_if(added, [&](const TopicInfo& topic) { return base_name_of(topic.name) == base.name; });
+    return added;
+}
+
 }  // namespace
 
 Result<void> check_partitioned_name(std::string_view name) {
@@ -86,6 +119,18 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
     std::set<TopicId> seen;
     std::erase_if(topics, [&](const TopicInfo& topic) { return !seen.insert(topic.id).second; });
     return topics;
+}
+
+Result<std::vector<TopicInfo>> delete_selected_topics(Leader& leader, const std::vector<std::string>& names,
+                                                      std::vector<TopicInfo> topics) {
+    TRY(deleted, delete_topics(leader, std::move(topics)));
+    while (true) {
+        Result<std::vector<TopicInfo>> added = find_added_partitions(leader, names, deleted);
+        if (added) added = delete_topics(leader, std::move(*added));
+        if (!added) return proto::unknown_outcome(added.error());
+        if (added->empty()) return deleted;
+        deleted.insert(deleted.end(), added->begin(), added->end());
+    }
 }
 
 Result<void> check_keyed_topics(Client& client, const EncodedBatch& batch) {

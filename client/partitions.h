@@ -1,6 +1,6 @@
 // Partitioned topics, as Kafka clients and raftctl see them. The partitions of `t` are the topics t, t:1, t:2 and so
-// on, up to the first name that does not exist (docs/guides/topics.md). The functions that take a Client block for at
-// most its timeout per request. The others are pure.
+// on, up to the first name that does not exist (docs/guides/topics.md). The functions that take a Client or a Leader
+// block for at most its timeout per request. The others are pure.
 #pragma once
 
 #include <optional>
@@ -16,6 +16,7 @@ class Request;
 
 namespace raftd::client {
 
+class Leader;
 struct EncodedBatch;
 
 /// Returns NAME if `text` is `NAME@*`, and otherwise std::nullopt.
@@ -33,6 +34,12 @@ void add_partition_names(pb::Request& request, std::string_view topic, uint64_t 
 /// Returns each topic that `names` select once. `NAME@*` selects the partitions up to the first missing one. Fails
 /// with the errors of Client::topic(), also if partition 0 is missing, and for the bare name of a partitioned topic.
 Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names);
+
+/// Deletes `topics`, which an earlier lookup has found for `names`, with one command. Then deletes the partitions that
+/// each `NAME@*` has gained since, unless NAME exists again. Returns all of them as delete_topics() does. Any failure
+/// after the first command has the code `unknown`.
+Result<std::vector<TopicInfo>> delete_selected_topics(Leader& leader, const std::vector<std::string>& names,
+                                                      std::vector<TopicInfo> topics);
 
 /// Fails if `batch` has a key for the bare name of a partitioned topic. A session checks this by itself unless the
 /// batch already has the IDs of its topics.

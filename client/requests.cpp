@@ -177,7 +177,7 @@ Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::stri
 
 Result<void> Client::delete_topics(const std::vector<std::string>& names) {
     TRY(found, client::select_topics(*this, names));
-    TRY_VOID(client::delete_topics(*impl_, std::move(found)));
+    TRY_VOID(client::delete_selected_topics(*impl_, names, std::move(found)));
     return {};
 }
 

@@ -430,18 +430,19 @@ Error with_erasure_hint(Error failure) {
     return failure;
 }
 
-/// Deletes the `confirmed` topics, unless one of them has been deleted or replaced since, for example during a prompt.
-Result<std::vector<TopicInfo>> delete_confirmed(Client& client, const std::vector<TopicInfo>& confirmed) {
-    std::vector<std::string> names;
-    for (const TopicInfo& topic : confirmed) names.push_back(topic.name);
-    TRY(topics, client::find_topics(client::leader_of(client), names, false));
+/// Deletes the `confirmed` topics, unless `arguments` select other topics by now, for example after a prompt.
+Result<std::vector<TopicInfo>> delete_confirmed(Client& client, const std::vector<std::string>& arguments,
+                                                const std::vector<TopicInfo>& confirmed) {
+    TRY(topics, client::select_topics(client, arguments));
+    const auto [found, expected] = std::ranges::mismatch(topics, confirmed, {}, &TopicInfo::id, &TopicInfo::id);
+    if (found == topics.end() && expected == confirmed.end())
+        return client::delete_selected_topics(client::leader_of(client), arguments, std::move(topics));
 
-    for (size_t i = 0; i < topics.size(); ++i)
-        if (topics[i].id != confirmed[i].id)
-            return error(Errc::conflict,
-                         fmt::format("topic {} was deleted and created again; nothing was done", names[i]),
-                         "raftctl topic describe " + names[i]);
-    return client::delete_topics(client::leader_of(client), std::move(topics));
+    if (found != topics.end() && expected != confirmed.end() && found->name == expected->name)
+        return error(Errc::conflict,
+                     fmt::format("topic {} was deleted and created again; nothing was done", found->name),
+                     "raftctl topic describe " + shell_quote(found->name));
+    return error(Errc::conflict, "the number of partitions has changed; nothing was done", "repeat the command");
 }
 
 /// Warns if one of the deleted topics `names` exists again, which a single append can cause.
@@ -503,7 +504,7 @@ Result<Report> topic_delete(const Context& context, const TopicOptions& options)
     if (effect && options.erase) effect = predict_erasure(connection, *effect);
     if (auto end = confirm_trim(context, connection, options.confirm, effect)) return *end;
 
-    TRY(topics, delete_confirmed(connection.client, selected));
+    TRY(topics, delete_confirmed(connection.client, arguments, selected));
     warn_of_replacements(context, connection.client, given);
     const std::string deleted = "deleted " + format_topic_subject(topics);
 

@@ -133,13 +133,12 @@ Served serve_topic_creation(FiberHandler& handler) {
     return handler.respond(to_json(topic).add("created", topic.is_new()), topic.is_new() ? 201 : 200);
 }
 
-/// Deletes all partitions of `name` with one command, so that either all of them are deleted or none.
 Served delete_partitions(FiberHandler& handler, const std::string& name) {
     const auto partitions = client::find_partitions(handler, name);
     // The hint would name a similar topic, which the caller may not be allowed to see.
     if (!partitions) return partitions.error().reason == Reason::no_topic ? no_topic_error(name) : partitions.error();
 
-    const auto deleted = client::delete_topics(handler, *partitions);
+    const auto deleted = client::delete_selected_topics(handler, {handler.topic.name()}, *partitions);
     if (!deleted) return without_retry(deleted.error(), "GET /v1/topics?prefix=" + name);
     return handler.respond_no_content();
 }

@@ -3,7 +3,6 @@
 //
 // The handlers run as tasks (task.h). Read next: topic_config.h, which translates the settings.
 #include "base/format.h"
-#include "client/decode.h"
 #include "client/partitions.h"
 #include "gateway/kafka/brokers.h"
 #include "gateway/kafka/task.h"
@@ -292,19 +291,6 @@ Failure create_partitions(Task& task, const CreatePartitionsRequest::Topic& topi
     return execute(task, make_creation(topic.name, topic.partition_count, without_settings, only_validates));
 }
 
-/// Deletes `partitions` of the topic `name`, and then those that were added since their lookup. Stops at the first one
-/// that does not exist, or if the topic has been created again.
-Result<void> delete_all_partitions(Task& task, const std::string& name, std::vector<TopicInfo> partitions) {
-    for (uint64_t next = partitions.size();; ++next) {
-        TRY_VOID(client::delete_topics(task, std::move(partitions)));
-        if (next == kTopicsPerCommandMax) return {};
-
-        TRY(response, task.query(client::make_topic_lookup({name, partition_name(name, next)})));
-        partitions = client::decode_topics(response->topics());
-        if (partitions.empty() || partitions[0].name == name) return {};
-    }
-}
-
 Failure delete_topic(Task& task, const std::string& name) {
     if (name == kAllTopic) return {ErrorCode::topic_authorization_failed};
     TRY(listing, find_changeable(task, name));
@@ -312,7 +298,7 @@ Failure delete_topic(Task& task, const std::string& name) {
     std::vector<TopicInfo> partitions;
     for (const TopicListing::Partition& partition : listing.topics.at(name))
         partitions.push_back({.id = partition.id, .name = partition_name(name, partitions.size())});
-    return to_failure(delete_all_partitions(task, name, std::move(partitions)));
+    return to_failure(client::delete_selected_topics(task, {name + "@*"}, std::move(partitions)));
 }
 
 // Records

@@ -1,9 +1,16 @@
 """Tests that raftctl treats the partitions of a topic as one topic, and never includes a topic with a similar name."""
 
+import concurrent.futures
+import contextlib
+import http.client
 import json
+import time
 import unittest
 
-from tests.harness.cluster import Cluster, main
+from tests.harness.cluster import TIMEOUT, Cluster, main
+from tests.harness.kafka import KafkaCluster
+from tests.harness.kafka_wire import Client
+from tests.harness.terminal import run_on_tty
 
 SIMILAR = ("t-old", "t2", "t:0", "t:01", "t:1:2", "t:x")
 
@@ -119,6 +126,38 @@ class Partitions(unittest.TestCase):
         self.run_line("topic delete u:1 u:2 --yes")
         self.run_line("topic delete t --all-partitions --yes", check=6)
         self.assertEqual(self.names(), list(SIMILAR))
+
+    def test_delete_is_refused_if_a_partition_is_added_during_the_prompt(self):
+        """The new partition would remain, and its records would return with the name."""
+        self.run_line("topic create t --partitions 2")
+        self.run_line("topic create u")
+        for argument, added, exit_code in ("t@*", "t:2", 7), ("u", "u:1", 2):
+            def add_and_confirm(added=added):
+                self.run_line(f"append --topic {added} x")
+                return "y"
+
+            code, output = run_on_tty(self.cluster.dir, add_and_confirm, "topic", "delete", argument)
+            self.assertEqual(code, exit_code, output)
+        self.assertEqual(self.names(), ["t", "t:1", "t:2", "u", "u:1"])
+
+
+class ConcurrentDeletion(unittest.TestCase):
+    def test_adding_partitions_during_a_deletion_leaves_all_or_none(self):
+        """A deletion looks the partitions up first, and must not leave those that are added after the lookup."""
+        with KafkaCluster(1) as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            kafka, names = Client(cluster.brokers().values()), [f"t{number}" for number in range(40)]
+            cluster.run("topic", "create", *names, "--partitions", 2)
+            with contextlib.closing(http.client.HTTPConnection(cluster.url()[7:], timeout=TIMEOUT)) as connection:
+                for number, name in enumerate(names):
+                    adding = pool.submit(kafka.call, "CreatePartitions", [[name, 4, []]], 0, False, allowed=[3])
+                    time.sleep(number / 20_000)
+                    connection.request("DELETE", f"/v1/topics/{name}@*")
+                    with connection.getresponse() as response:
+                        self.assertEqual((response.status, response.read()), (204, b""))
+                    adding.result()
+
+            left = [topic["name"] for topic in json.loads(cluster.run("topic", "list", "-o", "json").stdout)["topics"]]
+            self.assertEqual([name for name in left if name.partition(":")[0] not in left], [])
 
 
 if __name__ == "__main__":
