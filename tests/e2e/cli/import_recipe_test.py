@@ -61,7 +61,7 @@ class Imports(unittest.TestCase):
                          '{"customer":7,"page":"/999007"}')
 
     def test_quotes_line_ends_and_missing_keys(self):
-        csv = '\ufeffid,name\r\n007,"a ""b""\r\nc"\r\n9007199254740993,é\\\r\n'
+        csv = '\ufeffid,name\r\n007,"a ""b""\r\nc"\r\n,\r\n9007199254740993,é\\\r\n\r\n'
         (self.cluster.dir / "customers.csv").write_bytes(csv.encode())
         self.run_command("> customers.records")
         self.run_command("--file customers.records")
@@ -69,8 +69,19 @@ class Imports(unittest.TestCase):
         self.assertEqual([(record["key"], json.loads(record["data"])["name"]) for record in map(json.loads, exported)],
                          [("007", 'a "b"\r\nc'), ("9007199254740993", "é\\")])
 
-        (self.cluster.dir / "visits.jsonl").write_text('{"page":"/"}\n{"customer":1}\n')
-        self.assertNotEqual(self.run_command("> visits.records", check=False), 0)
+        for key in "", '"customer":null', f'"customer":{2 ** 64 - 1}':
+            (self.cluster.dir / "visits.jsonl").write_text(f'{{{key}}}\n{{"customer":1}}\n')
+            self.assertNotEqual(self.run_command("> visits.records", check=False), 0)
+
+    def test_json_lines_are_stored_exactly(self):
+        # jq 1.6 rounds these keys, and with -R it corrupts a character that spans a multiple of 4 KiB in a line.
+        records = [(str(key), f'{{"customer":{key},\t"page":"{"€" * 5000}"}}') for key in (2 ** 60 + 1, 2 ** 60 + 2)]
+        text = "\ufeff" + "".join(line + "\r\n\r\n\n" for _, line in records)
+        (self.cluster.dir / "visits.jsonl").write_bytes(text.encode())
+        self.run_command("> visits.records")
+        self.run_command("--file visits.records")
+        exported = self.cluster.run("tail", "--topic", "visits", "-o", "jsonl").stdout.splitlines()
+        self.assertTrue([(record["key"], record["data"]) for record in map(json.loads, exported)] == records)
 
 
 if __name__ == "__main__":
