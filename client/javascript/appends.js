@@ -41,7 +41,7 @@ const aborted = (cause) =>
  * @param {unknown} error @param {EncodedAppend} append
  */
 function withoutLineNumber(error, { count }) {
-  if (!isRefused(error, "bad_input", "too_large")) return error;
+  if (!(error instanceof Refused)) return error;
   const message = error.message.replace(/^line (\d+):/, (_, line) =>
     (line > count ? `condition ${line - count}:` : `record ${line}:`));
   return message === error.message ? error : new Refused({ ...error.details, code: error.code, message });

@@ -20,6 +20,7 @@ import { onAbort, sleep, throwIfAborted, waitFor } from "./signals.js";
  * @property {number} attemptMs how long a gateway may be silent before the next one is tried
  * @property {number} pauseMs before the next attempt
  * @property {boolean} isLost whether an attempt may have taken effect without reporting it
+ * @property {Set<string | undefined>} foreign the gateways that have named another cluster since the last success
  * @property {string} [url] the gateway of the last attempt
  */
 
@@ -55,7 +56,6 @@ export class Gateways {
   /** @type {Promise<void> | null} */
   #comparison = null;
   #lifetime = new AbortController();
-  #foreign = new Set(); // the gateways that have named another cluster since the last success
 
   /** @param {string[]} urls @param {{[name: string]: string}} headers @param {number} timeoutMs */
   constructor(urls, headers, timeoutMs) {
@@ -75,7 +75,7 @@ export class Gateways {
   startCall(signals = [], deadline = performance.now() + this.timeoutMs) {
     // A gateway that hangs must leave time for others.
     const attemptMs = Math.min(this.timeoutMs / Math.min(this.#urls.length, 3), ATTEMPT_MS_MAX);
-    return { deadline, signals, attemptMs, pauseMs: PAUSE_MS_MIN, isLost: false };
+    return { deadline, signals, attemptMs, pauseMs: PAUSE_MS_MIN, isLost: false, foreign: new Set() };
   }
 
   /**
@@ -111,7 +111,7 @@ export class Gateways {
     call.isLost ||= error.isLost;
     throwIfAborted(call.signals);
 
-    const isForeign = error.refusal.code === "wrong_cluster" && this.#foreign.add(call.url).size < this.#urls.length;
+    const isForeign = error.refusal.code === "wrong_cluster" && call.foreign.add(call.url).size < this.#urls.length;
     if ((isForeign || error.status >= 500) && call.url === this.#urls[this.#current]) {
       this.#current = (this.#current + 1) % this.#urls.length;
     }
@@ -156,7 +156,7 @@ export class Gateways {
       if (response.status !== 204 && !response.headers.get("Content-Type")?.startsWith(type)) {
         throw new Failure(502, { code: "proxy", message: `${url} is not a raftd gateway` });
       }
-      this.#foreign.clear();
+      call.foreign.clear();
 
       while (reader) {
         const { value } = await this.#watch(reader.read(), call, query.follow ? STREAM_IDLE_MS : call.attemptMs);

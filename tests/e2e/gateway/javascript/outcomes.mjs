@@ -125,6 +125,14 @@ test("a timeout may exceed the range of a timer", async () => {
   await connect(GATEWAY, { timeoutMs: Number.MAX_SAFE_INTEGER }).append(new Uint8Array(70_000), options);
 });
 
+test("a Log finds its cluster again after all gateways have named another one", async () => {
+  const log = connect([GATEWAY, "http://second.invalid", "http://third.invalid"], { cluster: "11111111" });
+  const foreign = () => [409, { code: "wrong_cluster" }];
+  script([foreign, foreign, foreign, foreign, "not_found"]);
+  await refused(log.get(1), "wrong_cluster");
+  assert.equal(await log.get(1), null);
+});
+
 test("the URLs of two clusters are refused", async () => {
   globalThis.fetch = async (url) => new Response("ok", { headers: { "Raftd-Cluster": new URL(url).host.slice(0, 8) } });
   await refused(connect(["http://11111111.invalid", "http://22222222.invalid"]).append("x"), "wrong_cluster");
