@@ -197,10 +197,11 @@ class ReadMethods:
             (topic, query["from"], stop), may_warn = (yield from self._find_range(options)), False
             is_call_waiting = False
 
-        reader = self._create_range_reader(topic, options.follow, options.timeout)
+        reader, count = self._create_range_reader(topic, options.follow, options.timeout), 0
         with contextlib.closing(reader.read(query, stop, omits_deleted=topic is None and not options.query)) as items:
             for item in items:
                 if isinstance(item, list):
+                    count += len(item)
                     yield item
                 elif isinstance(item, dict):
                     if may_warn and "trimmed_before" in item:
@@ -208,8 +209,8 @@ class ReadMethods:
                     if is_call_waiting:
                         yield None
 
-        # The member that finds the last records of a key also takes account of compaction.
-        is_counted = options.last is not None and record_key_of(topic) is not None
+        # Compaction has removed none of the last records of a key if all of them have arrived.
+        is_counted = count == options.last and record_key_of(topic) is not None
         if not options.follow and options.to is None and topic is not None and not is_counted:
             yield from self._complete_table(reader, options)
 

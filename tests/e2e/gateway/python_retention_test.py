@@ -11,6 +11,7 @@ from client.python import raftd
 from tests.e2e.gateway.python_test import OneMember
 from tests.e2e.storage.erasure_test import search
 from tests.harness.cluster import TIMEOUT, main, until
+from tests.harness.tiers import long_tier
 
 
 class Retention(OneMember):
@@ -163,6 +164,14 @@ class Gaps(OneMember):
 
 
 class Compaction(OneMember):
+    def wait_for_released_buffers(self):
+        def get_buffered_bytes():
+            with urllib.request.urlopen(self.url + "/metrics", timeout=TIMEOUT) as response:
+                return float(re.search(rb'raftgate_buffered_bytes{.*"download".*} (.*)', response.read())[1])
+
+        # A stalled reader keeps only the chunk that it is sending, which is a small part of a record.
+        until(lambda: get_buffered_bytes() < 900_000, "the gateway releases the buffers of the stalled readers")
+
     def test_keys_headers_and_tombstones_are_read_back(self):
         log = self.log(producer="keys")
         records = [raftd.NewRecord(b"\xff", b"\xfe", (("h\udcff", b"\x00"), ("a", None), ("a", b""))),
@@ -187,10 +196,6 @@ class Compaction(OneMember):
         self.assertEqual([(record.key, record.is_tombstone) for record in log.tail(topic="null")], [(None, True)] * 2)
 
     def test_a_table_that_is_compacted_during_its_read_keeps_all_keys(self):
-        def get_buffered_bytes():
-            with urllib.request.urlopen(self.url + "/metrics", timeout=TIMEOUT) as response:
-                return float(re.search(rb'raftgate_buffered_bytes{.*"download".*} (.*)', response.read())[1])
-
         log, keys = self.log(), [str(n) for n in range(40)]
         for key in keys:  # more than the buffers between the members and the reader hold
             log.append(bytes(900_000), topic="busy", key=key)
@@ -203,10 +208,24 @@ class Compaction(OneMember):
         log.append([raftd.NewRecord("new", key) for key in keys], topic="busy")
         log.erase()
         until(lambda: next(log.tail(topic="busy")).data == b"new", "the compaction")
-        # A stalled reader keeps only the chunk that it is sending, which is a small part of a record.
-        until(lambda: get_buffered_bytes() < 900_000, "the gateway releases the buffers of the stalled readers")
+        self.wait_for_released_buffers()
         counts = {name: len(found[name] | {record.key for record in records}) for name, records in readers.items()}
         self.assertEqual(counts, dict.fromkeys(readers, len(keys)))
+
+    @long_tier
+    def test_the_last_records_of_a_key_end_with_its_value_despite_compaction(self):
+        log = self.log()
+        for _ in range(40):  # more than the buffers between the members and the reader hold
+            log.append(bytes(900_000), topic="states", key="k")
+        records = log.tail(topic="states", key="k", last=40)
+        next(records)
+
+        log.set_retention_rule("states", compact=True)
+        newest = log.append("new", topic="states", key="k").last_lsn
+        log.erase()
+        until(lambda: next(log.tail(topic="states")).lsn == newest, "the compaction")
+        self.wait_for_released_buffers()
+        self.assertEqual([record.lsn for record in records][-1:], [newest])
 
     def test_readers_reach_the_end_after_tombstones(self):
         def read():
