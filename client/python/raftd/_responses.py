@@ -64,7 +64,7 @@ def refusal_from(document: Document) -> Refused:
     about = dict(document["error"])
     if "gap_lsn" in about:  # The gateway's hint cannot name the argument.
         about["hint"] = "pass allow_gaps=True to tail() or consume() to skip deleted records"
-    elif about["code"] == "trimmed" and "from=first" in about.get("hint", ""):
+    elif about["code"] == "trimmed" and "from=first" in (about.get("hint") or ""):
         about["hint"] = 'to get the remaining records, start tail() at "first", or pass skip_trimmed=True to consume()'
     if _is_from_older_gateway(about["message"]):
         about["hint"] = "the gateway is older than this library; upgrade the gateways first"
