@@ -281,7 +281,8 @@ private:
 
         if (scope().is_pattern()) track_pattern(tail, records.empty(), now);
         if (scope().is_log() && next_ == Position{}) set_start_before_gap(tail, records, now);
-        if (next_ == Position{}) return false;
+        // An empty range is complete, whichever gaps follow it.
+        if (next_ == Position{} || query_.count == 0) return false;
 
         const Position next = records.empty() ? tail.next_position() : records.front().position_in(scope());
         const Position end = records.empty() ? next : records.back().position_in(scope()) + 1;

@@ -138,6 +138,9 @@ class Gaps(OneMember):
         self.cluster.run("topic", "delete", "gone", "--erase", "--yes", "--timeout", "30s")
         self.assertEqual((log.retention().first_lsn, log.retention().gapless_lsn), (1, 6))
         self.assertEqual([[record.lsn for record in log.tail(allow_gaps=True)], asyncio.run(read())], [[2, 4]] * 2)
+        self.assertEqual(list(log.tail("-2h", to="-1h", allow_gaps=True)), [])
+        with urllib.request.urlopen(self.url + "/v1/records?from=2&to=-1h", timeout=TIMEOUT) as empty:
+            self.assertEqual((empty.headers["Raftd-Count"], empty.read()), ("0", b""))
         assert_gap(1, list, log.tail())
         assert_gap(3, list, log.tail(2))
         assert_gap(3, list, log.tail(2, follow=True))
