@@ -2,12 +2,12 @@
 /** @import {ApiError} from "./api.js" */
 /** @import {LogRecord} from "./types.js" */
 import {Task, readBytes} from "./api.js";
-import {dump, fieldBytes, fieldText, formatJson, readable, utf8} from "./bytes.js";
+import {dump, fieldBytes, fieldText, formatJson, printable, readable, utf8} from "./bytes.js";
 import {cluster, commitIndex, kPollMs} from "./cluster.js";
 import {$, childrenOf, element, fieldNode, note, select, setText} from "./dom.js";
 import {kShown, number, plural, size} from "./format.js";
 import {isListed} from "./record_list.js";
-import {kEntireLog, navigate, onChange, topicName, urlFor, view} from "./route.js";
+import {kEntireLog, navigate, onChange, urlFor, view} from "./route.js";
 import {kPreviewBytes} from "./row.js";
 import {currentSource} from "./source.js";
 
@@ -157,7 +157,7 @@ export function reloadDialog() {
 
   checkedIndex = null;
   showMessage(commitIndex() === null ? describeWait() : "Loading…", "dim");
-  setText($("#title"), "Record " + record + (currentSource().hasPositions ? " in " + topicName() : ""));
+  setText($("#title"), "Record " + record + (currentSource().hasPositions ? " in " + printable(topic ?? "") : ""));
   select("#link", HTMLAnchorElement).href = urlFor({...kEntireLog, prefix: null, topic, key, at: record, record});
   if (!dialog.open) dialog.showModal();
   task.start(load, onFailure);

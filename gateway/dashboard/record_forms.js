@@ -4,7 +4,7 @@ import {$, fill, select} from "./dom.js";
 import {capitalize} from "./format.js";
 import {parseLocation} from "./location.js";
 import {reloadList, showNotice} from "./record_list.js";
-import {kEntireLog, kNewest, navigate, onChange, topicName, view} from "./route.js";
+import {kEntireLog, kNewest, navigate, onChange, view} from "./route.js";
 import {currentSource} from "./source.js";
 
 const [scope, key, filter, target] = ["#scope", "#key", "#filter", "#target"].map((id) => select(id, HTMLInputElement));
@@ -40,7 +40,7 @@ $("#all-records").onclick = () => navigate(kEntireLog);
 
 function showScope() {
   const {unit} = currentSource();
-  scope.value = topicName() ?? view.topic ?? "";
+  scope.value = view.topic ?? "";
   key.value = keyText();
   fill(target, {placeholder: capitalize(unit) + ", 14:30, -2h", "aria-label": `Jump to a time or to the ${unit}`});
   $("#all-records").hidden = view.topic === null;

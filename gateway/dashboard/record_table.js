@@ -1,10 +1,10 @@
 // Draws a page of records with its heading, its buttons and the progress of a search.
 /** @import {List} from "./record_list.js" */
-import {fieldText, percentDecode} from "./bytes.js";
+import {fieldText, percentDecode, printable} from "./bytes.js";
 import {cluster, commitIndex, hasEarlierRecords} from "./cluster.js";
 import {$, childrenOf, reconcile, select, setText, showText} from "./dom.js";
 import {capitalize, number, plural} from "./format.js";
-import {topicName, view} from "./route.js";
+import {view} from "./route.js";
 import {buildRow, kPreviewBytes} from "./row.js";
 
 /** The list that was last drawn after it had loaded, and the source of the rows. @type {object | null} */
@@ -24,7 +24,7 @@ function describeMatches({page, isLoaded}) {
 /** @param {List} list */
 function heading(list) {
   const {page: {rows, source}, marked} = list;
-  const scope = topicName() ?? view.topic, suffix = scope ? " in " + scope : "";
+  const suffix = view.topic ? " in " + printable(view.topic) : "";
   if (view.find !== null) return describeMatches(list) + suffix;
   if (source.key !== null) return `History of ${fieldText(percentDecode(source.key), kPreviewBytes) || '""'}${suffix}`;
   if (isLive()) return "Newest records" + suffix;
@@ -126,5 +126,5 @@ export function showTable(list) {
   showText($("#failure"), list.failure);
   showText($("#absence"), absence ?? "");
   $("#empty").hidden = absence !== null;
-  setText($("#empty code"), `raftctl append ${topicName() ? `--topic ${topicName()} ` : ""}hello`);
+  setText($("#empty code"), `raftctl append ${view.topic ? `--topic ${view.topic} ` : ""}hello`);
 }

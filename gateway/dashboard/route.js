@@ -114,3 +114,6 @@ export const topicLink = (topic) => viewLink({...kEntireLog, topic}, {class: "to
 
 /** Returns the name of the view's topic, or null if the view shows a pattern or the entire log. */
 export const topicName = () => (!view.topic || view.topic.endsWith("*") ? null : view.topic.replace(/@0$/, ""));
+
+/** Returns the name of the topic if the view shows all of its partitions, and otherwise null. */
+export const partitionedName = () => (view.topic?.endsWith("@*") ? view.topic.slice(0, -2) : null);

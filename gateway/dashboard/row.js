@@ -39,7 +39,7 @@ function place({lsn, topic, position}) {
 }
 
 /**
- * Returns the key as a link to its history, in the view's pattern or else in the record's partition.
+ * Returns the key as a link to its history, in the view's pattern or else in the record's topic.
  * @param {Row} row
  */
 function keyNode({topic, keyText, encodedKey}) {
@@ -47,8 +47,7 @@ function keyNode({topic, keyText, encodedKey}) {
   const content = fieldNode(keyText);
   if (!topic || encodedKey === null) return element("span", {class: "key", title: "Key: " + keyText}, content);
 
-  const partition = /[:/]/.test(topic) ? topic : topic + "@0";
-  const scope = view.topic?.endsWith("*") || view.key !== null ? view.topic : partition;
+  const scope = view.topic?.endsWith("*") || view.key !== null ? view.topic : topic;
   return viewLink({...kEntireLog, topic: scope, key: encodedKey}, {class: "key", title: "History of " + keyText},
     content);
 }

@@ -3,16 +3,24 @@
 /** @import {LogRecord} from "./types.js" */
 import {ApiError, readParts, request} from "./api.js";
 import {commitIndex, firstLsn, lastLsn} from "./cluster.js";
-import {onChange, topicName, view} from "./route.js";
+import {navigate, onChange, topicName, view} from "./route.js";
 
 /**
  * The parameters of a read. `from` is a number, `end`, or `@` and a time. `bytes` truncates each record.
  * @typedef {{from?: number | string, to?: number, last?: number, count?: number, bytes?: number}} Range
  */
 
+/**
+ * Replaces the bare name of a topic in the URL, because the cluster refuses that name once the topic has partitions.
+ * The view then covers all partitions, unless its numbers are positions, which belong to partition 0.
+ */
+function qualifyName() {
+  const hasNumbers = [view.from, view.to, view.at, view.record].some((field) => Number(field) > 0);
+  navigate({topic: view.topic + (hasNumbers && view.key === null ? "@0" : "@*")}, {replaces: true});
+}
+
 export class Source {
-  /** The topic or the pattern as the API takes it. A bare name with a key stands for all partitions. */
-  topic = view.key === null && topicName() ? topicName() + "@0" : view.topic;
+  topic = view.topic;
   key = view.key;
   isLog = view.topic === null;
   hasPositions = topicName() !== null && view.key === null;
@@ -62,10 +70,9 @@ export class Source {
       const first = first_position ?? first_lsn ?? 0;
       if (code === "beyond_end") return {count: 0, end: last_position ?? last_lsn ?? 0};
 
-      // The cluster refuses the bare name of a topic that has partitions.
-      if (code === "trimmed" && first > this.trimmedBefore) this.trimmedBefore = first;
-      else if (code === "bad_input" && /^[^:/@*]+$/.test(this.topic ?? "")) this.topic += "@*";
-      else throw error;
+      if (code === "bad_input" && /^[\w.-]+$/.test(this.topic ?? "")) qualifyName();
+      if (code !== "trimmed" || first <= this.trimmedBefore) throw error;
+      this.trimmedBefore = first;
       return this.read(range, signal, onRecord);
     }
   }

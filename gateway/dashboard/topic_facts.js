@@ -3,7 +3,7 @@
 import {requestJson} from "./api.js";
 import {$, element, reconcile, select, showFacts} from "./dom.js";
 import {clock, number, size} from "./format.js";
-import {kEntireLog, navigate, onChange, topicName, view} from "./route.js";
+import {kEntireLog, navigate, onChange, partitionedName, topicName, view} from "./route.js";
 import {currentSource} from "./source.js";
 import {describePolicy, foldPartitions, listTopics} from "./topics.js";
 
@@ -27,22 +27,15 @@ async function loadPartitions(topic, signal) {
   const first = base === topic.name ? topic : await requestJson("v1/topics/" + encodeURIComponent(base), signal);
   const [partitions] = foldPartitions([first, ...(await listTopics(base + ":", signal)).topics]);
 
-  reconcile(menu, partitions, (item) => item.name,
-    (item) => element("option", {value: item.name}, "Partition " + partitions.indexOf(item)));
-  if (menu.value !== topic.name) menu.value = topic.name;
+  const options = partitions.map((item, i) => [i ? item.name : base + "@0", "Partition " + i]);
+  reconcile(menu, [[base + "@*", "All partitions"], ...options], ([value]) => value,
+    ([value, label]) => element("option", {value}, label));
+  if (menu.value !== view.topic) menu.value = view.topic ?? "";
   menu.hidden = partitions.length === 1 || menu.selectedIndex < 0;
 }
 
-/** @param {AbortSignal} signal */
-export async function loadTopicFacts(signal) {
-  const name = topicName();
-  if (name === null || view.key !== null) return;
-  /** @type {Topic} */
-  const topic = await requestJson(`v1/topics/${encodeURIComponent(name)}?first=true`, signal).catch((error) => {
-    if (error.status === 404) hideFacts();
-    throw error;
-  });
-
+/** @param {Topic} topic */
+function showTopicFacts(topic) {
   const {first_position: first = 1, next_position: next} = topic, source = currentSource();
   if (source.topicId === String(topic.id)) Object.assign(source, {trimmedBefore: first, lastPosition: next - 1});
   showFacts($("#about-topic"), [
@@ -52,6 +45,19 @@ export async function loadTopicFacts(signal) {
     ["Last write", topic.last_write_ms ? clock(topic.last_write_ms) : "–"],
     ["Kept", describeRetention(topic)],
   ]);
+}
+
+/** @param {AbortSignal} signal */
+export async function loadTopicFacts(signal) {
+  const name = topicName() ?? partitionedName();
+  if (name === null || view.key !== null) return;
+  /** @type {Topic} */
+  const topic = await requestJson(`v1/topics/${encodeURIComponent(name)}?first=true`, signal).catch((error) => {
+    if (error.status === 404) hideFacts();
+    throw error;
+  });
+
+  if (topicName() !== null) showTopicFacts(topic);
   await loadPartitions(topic, signal);
 }
 

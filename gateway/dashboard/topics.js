@@ -3,7 +3,7 @@
 import {requestJson} from "./api.js";
 import {$, childrenOf, element, reconcile, select, setText, showText, tableRow} from "./dom.js";
 import {kShown, number, size, span} from "./format.js";
-import {navigate, onChange, topicLink, topicName, view} from "./route.js";
+import {navigate, onChange, partitionedName, topicLink, topicName, view} from "./route.js";
 
 const kPartitionsMax = 1024;
 const prefixInput = select("#prefix", HTMLInputElement);
@@ -65,7 +65,7 @@ function showTopic(row, partitions) {
   // The size of a topic does not fall when it is compacted.
   setText(bytes, (total && hasGaps ? "≤\u00a0" : "") + size(total));
   setText(kept, policy ? describePolicy(policy) : "default");
-  row.ariaCurrent = partitions.some((item) => item.name === topicName()) ? "true" : null;
+  row.ariaCurrent = partitions.some((item) => item.name === (topicName() ?? partitionedName())) ? "true" : null;
 }
 
 function showTopics() {

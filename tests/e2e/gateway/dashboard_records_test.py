@@ -84,6 +84,14 @@ class Keys(RecordsTest):
         self.submit(scope="a*b", key="k")
         self.wait_for_text("#records", "Cannot read the records")
 
+    def test_a_history_includes_a_partition_that_is_added_while_it_is_open(self):
+        self.append([{"topic": "t", "key": "k", "data": "before"}])
+        self.click("#records a.key")
+        self.wait_for_text("#heading", "History of k in t")
+        self.wait_for_records(["kbefore"])
+        self.append([{"topic": "t:1", "key": "k", "data": "after"}])
+        self.wait_for_records(["kafter", "kbefore"])
+
     def test_lists_the_cursors_of_the_patterns_that_cover_a_topic(self):
         self.append({"topic": topic, "data": "a"} for topic in ("audit/login", "audit", "audit:1"))
         for name, scope in (("archive", "audit/*"), ("partitions", "audit@*"), ("other", "mail/*")):
@@ -110,6 +118,15 @@ class Search(RecordsTest):
         for text, lsn in (("far", 2), ("müller", 3), ('  "n": 5 ', 3), ("BEEF", 4), ("binary", 5)):
             self.browser.run(f"location.hash = '#to=9&find=' + encodeURIComponent({json.dumps(text)})")
             self.wait_for_rows("records", [0], [[str(lsn)]])
+
+    def test_covers_all_partitions_unless_the_view_has_a_position(self):
+        self.cluster.run("topic", "create", "clicks", "--partitions", 2)
+        self.append([{"topic": "clicks:1", "data": "needle"}, {"topic": "clicks", "data": "hay"}])
+        self.go("#topic=clicks&find=needle")
+        self.wait_for_text("#heading", "1 matching record in clicks@*")
+        self.go("#topic=clicks&record=1")
+        self.wait_for_text("#record pre", "hay")
+        self.wait_for_text("#heading", "Newest records in clicks@0")
 
     def test_pages_through_the_matches_in_both_directions(self):
         self.append_numbered(12_000, "&topic=t")
