@@ -89,4 +89,10 @@ export async function loadCursors(signal) {
   showCursors();
 }
 
+export function clearCursors() {
+  listed = null;
+  $("#cursors tbody").replaceChildren();
+  $("#cursors").hidden = true;
+}
+
 onChange(["topic", "group"], showCursors);

@@ -47,3 +47,7 @@ export async function loadRetention(signal) {
   retention = {rules: [], ...await requestJson("v1/retention", signal), ...rules};
   showFooter();
 }
+
+export function clearRetention() {
+  retention = null;
+}

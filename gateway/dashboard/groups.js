@@ -47,4 +47,9 @@ export async function loadGroups(signal) {
   if (!listed.groups.some((group) => group.name === view.group)) navigate({group: null}, {replaces: true});
 }
 
+export function clearGroups() {
+  listed = {groups: [], more: false};
+  showGroups();
+}
+
 onChange(["group"], showGroups);

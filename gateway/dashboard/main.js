@@ -4,13 +4,13 @@
 import {Task, ignoreFailure} from "./api.js";
 import {addSample, clearSamples, loadSamples, showCharts} from "./charts.js";
 import {cluster, commitIndex, kPollMs} from "./cluster.js";
-import {loadCursors} from "./cursors.js";
+import {clearCursors, loadCursors} from "./cursors.js";
 import {showDiagram} from "./diagram.js";
 import {$} from "./dom.js";
 import {addEvents, clearEvents, learnNames, loadEvents} from "./events.js";
-import {loadRetention, showFooter} from "./footer.js";
+import {clearRetention, loadRetention, showFooter} from "./footer.js";
 import {showGateways} from "./gateways.js";
-import {loadGroups} from "./groups.js";
+import {clearGroups, loadGroups} from "./groups.js";
 import {setFindings, showHeadline} from "./headline.js";
 import {enableKeyboard} from "./keyboard.js";
 import {showMembers} from "./members.js";
@@ -21,8 +21,8 @@ import {kEntireLog, navigate, onChange} from "./route.js";
 import {isSignInShown, showSignIn} from "./sign_in.js";
 import {resetSource} from "./source.js";
 import {checkStream, connect, isStale, releaseWhileHidden} from "./stream.js";
-import {loadTopicFacts} from "./topic_facts.js";
-import {loadTopics} from "./topics.js";
+import {clearTopicFacts, loadTopicFacts} from "./topic_facts.js";
+import {clearTopics, loadTopics} from "./topics.js";
 
 const kTickMs = 1000;
 /** The retention policy changes least often, so only every third poll includes it. */
@@ -64,18 +64,20 @@ function restartPolls() {
   pollAt = 0;
 }
 
-function clearRecords() {
+/** Removes everything that was read from another cluster or with another token. The next read of a view may fail. */
+function clearViews() {
+  pastTask.stop();
+  restartPolls();
   resetSource();
-  clearList();
-  clearDialog();
+  for (const clear of [clearList, clearDialog, clearTopicFacts, clearTopics, clearGroups, clearCursors, clearRetention,
+    clearEvents, clearSamples]) clear();
+  setFindings({findings: []});
 }
 
 /** After a restore, the same numbers may refer to different records. */
 function onClusterReplaced() {
   navigate(kEntireLog, {replaces: true});
-  clearRecords();
-  clearEvents();
-  clearSamples();
+  clearViews();
   showNotice("This gateway now serves another cluster.");
 }
 
@@ -125,9 +127,8 @@ const listener = {
   },
   onDenied(error) {
     cluster.status = null;
-    listsTask.stop();
     $("#content").hidden = true;
-    clearRecords();
+    clearViews();
     showSignIn(error, () => connect(listener));
   },
 };

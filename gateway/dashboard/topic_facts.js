@@ -9,8 +9,9 @@ import {describePolicy, foldPartitions, listTopics} from "./topics.js";
 
 const menu = select("#partition", HTMLSelectElement);
 
-function hideFacts() {
-  $("#about-topic").hidden = true;
+export function clearTopicFacts() {
+  showFacts($("#about-topic"), []);
+  menu.replaceChildren();
   menu.hidden = true;
 }
 
@@ -53,7 +54,7 @@ export async function loadTopicFacts(signal) {
   if (name === null || view.key !== null) return;
   /** @type {Topic} */
   const topic = await requestJson(`v1/topics/${encodeURIComponent(name)}?first=true`, signal).catch((error) => {
-    if (error.status === 404) hideFacts();
+    if (error.status === 404) clearTopicFacts();
     throw error;
   });
 
@@ -65,6 +66,6 @@ menu.onchange = () => navigate({...kEntireLog, topic: menu.value});
 
 // The menu stays while the user moves through its partitions, so that it keeps the focus.
 onChange(["topic", "key"], () => {
-  if (view.key !== null || menu.value !== view.topic) hideFacts();
+  if (view.key !== null || menu.value !== view.topic) clearTopicFacts();
   $("#about-topic").hidden = true;
 });

@@ -96,6 +96,11 @@ export async function loadTopics(signal) {
   showTopics();
 }
 
+export function clearTopics() {
+  listed = {topics: [], more: false, total: 0};
+  showTopics();
+}
+
 function showPrefix() {
   if (prefixInput.value.trim() !== (view.prefix ?? "")) prefixInput.value = view.prefix ?? "";
 }

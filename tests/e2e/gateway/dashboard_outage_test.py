@@ -103,18 +103,22 @@ class Membership(PageTest):
 
 @long_tier
 class Revocation(PageTest):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(1, flags=["--tls"]))
+        self.url = self.cluster.url().replace("http:", "https:")
+        self.start_browser()
+        self.browser.call("Security.setIgnoreCertificateErrors", ignore=True)
+
+    def create_token(self, *arguments):
+        return self.cluster.run("token", "create", *arguments).stdout.strip()
+
     def sign_in(self, token):
         self.wait_for_text("#login", "Sign in")
         self.submit(token=token)
 
     def test_a_revoked_token_hides_the_open_record_until_the_next_sign_in(self):
-        self.cluster = self.enterContext(Cluster(1, flags=["--tls"]))
-        self.url = self.cluster.url().replace("http:", "https:")
         self.cluster.run("append", "secret")
-        first, second = (self.cluster.run("token", "create", name, "--permissions", "read").stdout.strip()
-                         for name in ("first", "second"))
-        self.start_browser()
-        self.browser.call("Security.setIgnoreCertificateErrors", ignore=True)
+        first, second = (self.create_token(name, "--permissions", "read") for name in ("first", "second"))
         self.open_link("#record=1")
         self.sign_in(first)
         self.wait_for_text("#record pre", "secret")
@@ -126,6 +130,23 @@ class Revocation(PageTest):
         self.sign_in(second)
         self.wait_for_text("#record pre", "secret")
         self.wait_for_records(["secret"])
+
+    def test_a_weaker_token_sees_nothing_that_the_previous_one_has_read(self):
+        self.cluster.run("append", "--topic", "payroll", "secret")
+        self.cluster.run("cursor", "set", "auditor", 1, "--topic", "payroll")
+        self.open_link("#topic=payroll")
+        self.sign_in(self.create_token("reader", "--permissions", "read"))
+        self.wait_for_text("#cursors", "auditor")
+        self.wait_for_text("#summary", "Retention")
+
+        self.cluster.run("token", "revoke", "reader")
+        self.sign_in(self.create_token("limited", "--allow", "read:payroll"))
+        self.wait_for_text("#login", "limited")
+        self.sign_in(self.create_token("monitor", "--permissions", "monitor"))
+        self.wait_for_text("#failure", "lacks the read permission")
+        self.assertNotRegex(self.browser.run("document.getElementById('page').textContent"),
+                            "secret|auditor|First position|Retention")
+        self.assertEqual(self.text("#topics"), "")
 
 
 if __name__ == "__main__":
