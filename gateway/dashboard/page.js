@@ -107,16 +107,17 @@ export class Page {
 
   /**
    * Reads some unchecked rows again, and returns the number of those that were removed. One request covers a plain
-   * page, but the results of a search may be far apart. Every other call prefers the oldest row of a topic, which any
-   * trim or deletion removes first.
-   * @param {AbortSignal} signal
+   * page, but the results of a search may be far apart. Every other call prefers the row with the number `opened`, or
+   * else the oldest row of a topic, which any trim or deletion removes first.
+   * @param {AbortSignal} signal @param {number} [opened]
    */
-  async check(signal) {
+  async check(signal, opened) {
     const index = commitIndex() ?? 0, unchecked = this.uncheckedRows().sort((a, b) => a.checkedIndex - b.checkedIndex);
     if (unchecked.length === 0) return 0;
     ++this.#checks;
-    const oldest = unchecked.find((row) => row === this.rows.find((other) => other.topic === row.topic));
-    const from = (oldest && this.#checks % 2 ? oldest : unchecked[0]).number, to = this.high;
+    const preferred = unchecked.find((row) => row.number === opened)
+      ?? unchecked.find((row) => row === this.rows.find((other) => other.topic === row.topic));
+    const from = (preferred && this.#checks % 2 ? preferred : unchecked[0]).number, to = this.high;
 
     const present = new Set();
     const {count, end} = await this.source.read({from, to, count: kShown, bytes: 1}, signal,

@@ -1,6 +1,7 @@
 // Loads the page of records that the view names, and keeps that page current. record_table.js draws it.
 /** @import {ApiError} from "./api.js" */
 import {Task} from "./api.js";
+import {printable} from "./bytes.js";
 import {commitIndex, kPollMs} from "./cluster.js";
 import {$, showText} from "./dom.js";
 import {kShown, number, plural} from "./format.js";
@@ -22,10 +23,12 @@ function createList() {
     index: commitIndex(),
     /** The number of the record to which the user has jumped. @type {number | null} */
     marked: null,
-    /** Why the last attempt to load the page has failed. */
+    /** Why the last attempt to load or update the page has failed. */
     failure: "",
-    /** The earliest time for the next attempt or check. */
+    /** The earliest time for the next attempt after a failure. */
     dueAt: 0,
+    /** Each check of the rows moves this time ahead by kPollMs. */
+    checkAt: 0,
   };
 }
 
@@ -69,7 +72,7 @@ async function load(signal) {
   else if (view.from !== null && view.to === null) await page.extendUp(signal, onProgress);
   else await page.extendDown(Number(view.from), kShown, signal, onProgress);
 
-  Object.assign(list, {isLoaded: true, failure: "", dueAt: performance.now() + kPollMs});
+  Object.assign(list, {isLoaded: true, failure: ""});
   show();
 }
 
@@ -81,6 +84,15 @@ function reportRemoved(count) {
   show();
 }
 
+/**
+ * Returns true if a check may start. Any append makes the rows unchecked, so a list averages one check in kPollMs. The
+ * results of a search can take one request each, so a search can save up a check for each row.
+ */
+function isCheckDue() {
+  const {page, checkAt, failure} = list, savedMs = page.matches ? page.rows.length * kPollMs : 0;
+  return page.uncheckedRows().length > 0 && (failure !== "" || performance.now() >= checkAt - savedMs);
+}
+
 /** @param {AbortSignal} signal */
 async function update(signal) {
   const {page} = list, index = commitIndex(), before = removedCount;
@@ -90,11 +102,11 @@ async function update(signal) {
     show();
   }
 
-  // The results of a search can take one request each, so they do not wait between their checks.
-  if (page.matches || performance.now() >= list.dueAt) {
-    list.dueAt = performance.now() + kPollMs;
-    reportRemoved(await page.check(signal));
+  if (isCheckDue()) {
+    list.checkAt = Math.max(list.checkAt, performance.now()) + kPollMs;
+    reportRemoved(await page.check(signal, Number(view.record)));
   }
+  list.failure = "";
   if (removedCount === before) return;
 
   // A loss rarely affects a single row, so the other rows are checked at once.
@@ -110,11 +122,10 @@ function onFailure(error) {
     return showNotice(`Topic ${name} was deleted.`);
   }
 
-  // The headline explains why a page that is already loaded cannot be updated.
   list.dueAt = performance.now() + kPollMs;
-  if (list.isLoaded) return;
+  const action = list.isLoaded ? "update" : "read";
   list.failure = isMissing ? `Waiting for topic ${name}, which does not exist yet.`
-    : `Cannot read the records: ${error.message}.`;
+    : `Cannot ${action} the records: ${printable(error.message)}.`;
   show();
 }
 
@@ -126,7 +137,7 @@ export function refreshList() {
     if (!task.isRunning && performance.now() >= list.dueAt) task.start(load, onFailure);
   } else if (commitIndex() !== null && task.canRefresh) {
     show();
-    task.start(update, onFailure);
+    if (performance.now() >= list.dueAt) task.start(update, onFailure);
   }
 }
 

@@ -3,12 +3,14 @@ that the page stops showing a record that is removed, and that an open page cost
 
 import base64
 import json
+import time
 
 from tests.harness.cluster import Cluster, main, until
 from tests.harness.dashboard import IS_OPEN, MARKUP, RECORD_TEXT, RECORDS, PageTest, node
 from tests.harness.tiers import long_tier
 
 MARKED = node("#records [aria-current] .lsn") + "?.textContent"
+POLL_SECONDS = 5
 
 
 def numbered(first, last):
@@ -198,12 +200,12 @@ class Navigation(RecordsTest):
             self.assertEqual(browser.run("location.hash"), "")
 
         year = browser.run("new Date().getFullYear()")
-        for text, time in (("2020-01-08", "2020-01-07T23:00:00.000Z"), ("01-01 01:30", f"{year}-01-01T00:30:00.000Z"),
+        for text, moment in (("2020-01-08", "2020-01-07T23:00:00.000Z"), ("01-01 01:30", f"{year}-01-01T00:30:00.000Z"),
                            ("2020-07-08 14:30", "2020-07-08T12:30:00.000Z"), ("@86400", "1970-01-02T00:00:00.000Z"),
                            ("2020-07-08 14:30:05.25Z", "2020-07-08T14:30:05.250Z"),
                            ("2020-07-08T14:30-0130", "2020-07-08T16:00:00.000Z")):
             self.submit(target=text)
-            self.assertEqual(browser.run("location.hash"), "#at=" + time)
+            self.assertEqual(browser.run("location.hash"), "#at=" + moment)
         for text, lsn in (("2020-01-08", 1), ("2", 2), (printed, 1), ("3", 3), ("-2h", 1)):
             self.submit(target=text)
             browser.wait(f"{MARKED} === '{lsn}'", f"the jump to {text}")
@@ -261,6 +263,17 @@ class Removal(RecordsTest):
         self.send("POST", "/v1/erase?ticket=new")
         self.wait_for_records(["annpaid"])
 
+    def test_a_list_that_cannot_be_updated_says_so(self):
+        self.append_numbered(1)
+        self.wait_for_records(["r1"])
+        self.browser.run("""window.real = fetch; void (fetch = async (path, options) => !path.includes('v1/records')
+            ? real(path, options) : Response.json({error: {code: 'damaged', message: 'corrupt'}}, {status: 502}))""")
+        self.append([{"data": "r2"}])
+        self.wait_for_text("#failure", "Cannot update the records: corrupt.")
+        self.browser.run("void (fetch = real)")
+        self.wait_for_records(["r2", "r1"])
+        self.browser.wait(node("#failure") + ".hidden", "the end of the failure")
+
     def test_the_newest_records_are_found_behind_a_deleted_topic(self):
         self.append_numbered(60)
         self.append([{"topic": "gone", "data": "secret"}] * 3000)
@@ -288,6 +301,17 @@ class Cost(RecordsTest):
             return len(self.reads()) == before
 
         until(is_quiet_for_a_poll, "a poll without a read")
+
+    def test_the_results_of_a_search_cost_one_read_for_each_poll_while_records_arrive(self):
+        self.append_numbered(300)
+        self.go("#find=00")
+        self.wait_for_records(["r300", "r200", "r100"])
+        reads, start = len(self.reads()), time.monotonic()
+        while time.monotonic() < start + 10:
+            self.append([{"data": "x"}])
+            time.sleep(0.3)
+        # A search starts with a saved check for each of its rows.
+        self.assertLessEqual(len(self.reads()) - reads, 3 + 1 + (time.monotonic() - start) / POLL_SECONDS)
 
 
 if __name__ == "__main__":
