@@ -127,7 +127,7 @@ function onFailure(error) {
   showMessage(commitIndex() === null ? describeWait() : `Cannot read this record: ${error.message}.`, "warn");
 }
 
-const describeWait = () => `Waiting for the cluster: ${cluster.status?.details}. The record will open by itself.`;
+const describeWait = () => `Waiting for the cluster: ${cluster.status?.details}. The record opens automatically.`;
 
 /** Repeats a read that has failed, or checks that the record still exists unless the list does that. */
 export function refreshDialog() {
@@ -170,5 +170,5 @@ for (const button of childrenOf($("#formats")))
   button.onclick = () => navigate({format: button.getAttribute("value")}, {replaces: true});
 $("#close").onclick = () => dialog.close();
 
-// The browser closes the dialog by itself on Escape.
+// Escape closes the dialog without a click on the button.
 dialog.onclose = () => { if (!dialog.open && !$("#content").hidden) navigate({record: null, format: null}); };

@@ -66,6 +66,8 @@ function describeAbsence({page, isLoaded, index}) {
   if (!isLive()) return "No records in this range.";
 
   const {source} = page;
+  if (source.key !== null && source.topic === "*")
+    return "No topic has a record with this key. To include records without a topic, search for the key as text.";
   if (source.key !== null) return "No record has this key.";
   if (!source.isLog && !source.hasPositions) return "No matching topic has records.";
   return page.high > 0 ? "All records were trimmed or deleted." : null;

@@ -2,7 +2,7 @@
 // view: a control changes the fragment, and the page then shows what the fragment says. Links, Back and a reload
 // therefore need no code of their own.
 import {percentDecode, percentEncode, utf8} from "./bytes.js";
-import {element} from "./dom.js";
+import {element, fieldNode} from "./dom.js";
 
 /**
  * A number is a position if the view shows one topic without a key, and otherwise an LSN.
@@ -25,9 +25,11 @@ export const kNewest = {from: null, to: null, at: null, record: null, format: nu
 export const kEntireLog = {topic: null, key: null, find: null, ...kNewest, group: null};
 
 const kNumber = /^\d{1,15}$/;
+/** A search becomes a regular expression, whose size browsers limit. The input field has the same maximum length. */
+const kText = /^(?=.*\S).{1,2000}$/s;
 /** @type {Record<keyof View, RegExp>} */
-const kValid = {topic: /./, key: /^/, find: /\S/, from: kNumber, to: kNumber, at: /^\d[\d:.TZ-]*$/, record: kNumber,
-  format: /^(json|text|hex)$/, group: /^/, prefix: /./};
+const kValid = {topic: /./, key: /^/, find: kText, from: kNumber, to: kNumber, at: /^[1-9][\d:.TZ-]*$/,
+  record: /^[1-9]\d{0,14}$/, format: /^(json|text|hex)$/, group: /^/, prefix: /./};
 const kFields = /** @type {(keyof View)[]} */ (Object.keys(kValid));
 
 /** Returns the view of the URL. Ignores fields that are unknown or invalid, or that contradict a jump. */
@@ -110,7 +112,7 @@ export function viewLink(changes, attributes, content) {
 }
 
 /** @param {string} topic a topic or a pattern */
-export const topicLink = (topic) => viewLink({...kEntireLog, topic}, {class: "topic", title: topic}, topic);
+export const topicLink = (topic) => viewLink({...kEntireLog, topic}, {class: "topic", title: topic}, fieldNode(topic));
 
 /** Returns the name of the view's topic, or null if the view shows a pattern or the entire log. */
 export const topicName = () => (!view.topic || view.topic.endsWith("*") ? null : view.topic.replace(/@0$/, ""));

@@ -4,6 +4,7 @@ that the page stops showing a record that is removed, and that an open page cost
 import base64
 import json
 import time
+import urllib.parse
 
 from tests.harness.cluster import Cluster, main, until
 from tests.harness.dashboard import IS_OPEN, MARKUP, RECORD_TEXT, RECORDS, PageTest, node
@@ -78,6 +79,9 @@ class Keys(RecordsTest):
 
         self.submit(scope="shop/*", key="")
         self.wait_for_records(["jshop/b", "kshop/b", "jshop/a", "kshop/a"])
+        self.append([{"key": "loose", "data": "without a topic"}])
+        self.submit(scope="", key="loose")
+        self.wait_for_text("#records", "No topic has a record with this key.")
         self.submit(scope="mail", key="absent")
         self.wait_for_text("#records", "No record has this key.")
         self.cluster.run("trim", "--topic", "mail", "--before", 2, "--yes")
@@ -187,6 +191,18 @@ class Navigation(RecordsTest):
         for _, *expected in reversed(steps[:-1]):
             browser.run("history.back()")
             check(*expected)
+
+    def test_a_hostile_link_stays_text_and_leaves_the_page_working(self):
+        self.append_numbered(1)
+        self.open_link("#topic=" + urllib.parse.quote("\u202e" + MARKUP))
+        self.wait_for_text("#failure", "\\u202e" + MARKUP)
+        self.assertEqual(self.text("#heading"), "Newest records in \\u202e" + MARKUP)
+        self.open_link("#find=" + "a," * 1000)
+        self.wait_for_text("#heading", "No matching records")
+        for fragment in ("#find=" + "a," * 20_000, "#at=0&record=0"):
+            self.open_link(fragment)
+            self.wait_for_records(["r1"])
+            self.assertEqual((self.text("#heading"), self.browser.run(IS_OPEN)), ("Newest records", False))
 
     def test_jumps_to_the_times_that_it_prints_and_refuses_invalid_ones(self):
         browser = self.browser

@@ -352,6 +352,10 @@ class Layout(PageTest):
         browser = self.browser
         heights = f"{node('#topics .scroll')}.clientHeight / {node('#topics tbody tr')}.offsetHeight"
         self.assertGreater(browser.run(heights), 10)
+        link = node("#records .topic")
+        browser.run(f"var range = new Range(); range.selectNodeContents({link})")
+        self.assertTrue(browser.run(f"{link}.scrollWidth > {link}.clientWidth"))
+        self.assertLess(browser.run(f"range.getBoundingClientRect().right - {link}.getBoundingClientRect().right"), 1)
 
         browser.set_viewport(360, 740, "dark")
         self.assertEqual(browser.run(node("#topics a") + ".getClientRects().length"), 1)
