@@ -68,6 +68,14 @@ bool has_dir_entry(io::Files& files, const std::string& dir, const std::string& 
     return file || (file.error() != ENOENT && file.error() != ENOTDIR);
 }
 
+/// Returns true if the state file of `manifest` in `dir` is valid, and `writer` has found all of its archives usable.
+bool is_intact(io::Files& files, const std::string& dir, const snapshot::SnapshotManifest& manifest,
+               const BackupDirWriter& writer) {
+    for (size_t i = 0; i < manifest.file_count(); ++i)
+        if (!writer.has_file(manifest.file(i).name())) return false;
+    return snapshot::StateFile::open(files, dir, manifest.state).has_value();
+}
+
 }  // namespace
 
 Error invalid_download_error(const std::string& name) {
@@ -366,7 +374,12 @@ Result<void> BackupDirWriter::accept_manifest() {
     for (size_t i = 0; i < manifest_->file_count(); ++i)
         if (!has_file(manifest_->file(i).name())) bytes += manifest_->file(i).file_bytes;
     TRY_VOID(generations_.remove_unfinished());
-    TRY_VOID(checks_.check_space(bytes));
+    if (!checks_.check_space(bytes)) {
+        // Generations normally expire after the switch, but then a disk that they have filled would stay full. They
+        // stay if the current backup is damaged, because this save may still fail.
+        if (previous_ && is_intact(files_, dir_, *previous_, *this)) TRY_VOID(expire_generations());
+        TRY_VOID(checks_.check_space(bytes));
+    }
     if (!previous_) TRY_VOID(keep_unreferenced());
 
     // The label must be durable before any snapshot file, or the next save would refuse the directory.
@@ -487,7 +500,7 @@ Result<void> BackupDirWriter::expire_generations() {
     const uint64_t now_ms = raw(std::min(history_.own_time, history_.member_time));
     const WallTime limit{now_ms - std::min(now_ms, static_cast<uint64_t>(history_.keep->ms()))};
     TRY(count, generations_.remove_before(history_.keep == Duration{} ? std::nullopt : std::optional(limit)));
-    deleted_generations_ = count;
+    deleted_generations_ += count;
     return {};
 }
 

@@ -2,9 +2,12 @@
 copy of the records."""
 
 import fcntl
+import os
+import subprocess
 import unittest
 
 from tests.e2e.storage.backup_test import Restored, restore, save_into, verified_lsn
+from tests.harness import small_disk
 from tests.harness.cluster import Cluster, main
 from tests.harness.tiers import long_tier
 
@@ -71,6 +74,29 @@ class Generations(unittest.TestCase):
             self.assertIn("--keep", self.cluster.run("snapshot", "save", *arguments, check=2).stderr)
 
     @long_tier
+    def test_keep_frees_a_disk_that_generations_have_filled(self):
+        if reason := small_disk.mount_skip_reason():
+            self.skipTest(f"NOT TESTED: a full backup disk ({reason})")
+        small_disk.mount("tmpfs", self.directory, 1, self.cluster.work)
+        self.addCleanup(subprocess.run, ["umount", "-l", self.directory], check=True)
+        for code in 0, 0, 1:  # The disk has room for two of these records.
+            self.cluster.run("trim", "--before", "end", "--yes")
+            self.cluster.run("append", stdin=os.urandom(400_000).hex())
+            self.cluster.run("snapshot", "save", "--into", self.directory, check=code)
+        generation, = self.generations()
+
+        # While the current backup is damaged, the generation is the only one that can be restored.
+        state, = self.directory.glob("state-*")
+        content = state.read_bytes()
+        state.write_bytes(content[:-1])
+        self.cluster.run("snapshot", "save", "--into", self.directory, "--keep", 0, check=1)
+        self.assertEqual(verified_lsn(self.cluster, generation), 1)
+
+        state.write_bytes(content)
+        self.assertEqual(self.save("--keep", 0)["deleted_backups"], 1)
+        self.assertEqual(verified_lsn(self.cluster, self.directory), 3)
+
+    @long_tier
     def test_generation_shares_only_files_that_never_change(self):
         self.save(record="a")
         self.save(record="b")
@@ -103,4 +129,5 @@ class Generations(unittest.TestCase):
 
 
 if __name__ == "__main__":
+    small_disk.enter_own_mounts()
     main()
