@@ -375,6 +375,23 @@ TEST_F(KeyChecksTest, IdWhoseRecordLeavesMemoryDuringTheLookupIsNotStoredAgain) 
     expect_repeat_of(first, harness.send_append(identified(a, "id")));
 }
 
+// A caller would take the LSN of the copy for the version of its own record.
+TEST_F(KeyChecksTest, CopyOfAnIdNeverReplacesTheFirstResult) {
+    AppendDraft copy = identified(a, "id");
+    copy.flags = proto::kAppendResume;
+    commit(keyed(a, "k"));
+    const uint32_t before_both = send_with_slow_lookup(identified(a, "id"));
+    const proto::AppendResponseItem first = harness.append_and_wait(copy);
+    commit(copy);
+    jobs.release();
+    EXPECT_EQ(response_to(before_both).code, AppendCode::retry);
+
+    const uint32_t before_copy = send_with_slow_lookup(identified(a, "id"));
+    commit(copy);
+    jobs.release();
+    expect_repeat_of(first, before_copy);
+}
+
 TEST_F(KeyChecksTest, RepeatedIdNeedsNoSpaceAndUsesNoSequenceNumber) {
     const pb::ProducerResponse producer = rpc("open_producer { name: 'p' }").producer();
     const auto numbered = [&](std::string_view id, uint64_t sequence) -> AppendDraft {
