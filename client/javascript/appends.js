@@ -191,11 +191,16 @@ export class Appender {
   async #send(waiters, lane, calledAt, topicIds = this.#topicIds) {
     const deadline = Math.max(calledAt, this.#progressAt) + this.#gateways.timeoutMs;
     const pins = pinTopics(waiters[0].append, topicIds);
+    const shared = waiters.every(({ signal }) => signal === waiters[0].signal) ? waiters[0].signal : undefined;
     try {
-      await this.#prepare(lane, !waiters[0].append.query.id, deadline);
+      await this.#prepare(lane, !waiters[0].append.query.id, deadline, shared).catch((error) => {
+        if (!shared?.aborted) throw error;
+      });
       for (const { signal, reject } of waiters) if (signal?.aborted) reject(aborted(signal.reason));
       waiters = waiters.filter(({ signal }) => !signal?.aborted);
-      if (waiters.length > 0) await this.#commit(waiters, lane, deadline, pins);
+      if (waiters.length === 0) return;
+
+      await this.#commit(waiters, lane, deadline, pins);
       this.#progressAt = performance.now();
     } catch (error) {
       if (isRefused(error, "expired", "fenced", "out_of_order")) {
@@ -216,9 +221,9 @@ export class Appender {
 
   /**
    * Ensures that no earlier batch can be committed after the next one, and opens the lane's producer if necessary.
-   * @param {Lane} lane @param {boolean} needsProducer @param {number} deadline
+   * @param {Lane} lane @param {boolean} needsProducer @param {number} deadline @param {AbortSignal} [signal]
    */
-  async #prepare(lane, needsProducer, deadline) {
+  async #prepare(lane, needsProducer, deadline, signal) {
     if (performance.now() >= deadline) {
       throw new Refused({ code: "unavailable", message: "timed out waiting for earlier appends" });
     }
@@ -228,11 +233,11 @@ export class Appender {
       const [doubt] = this.#doubts;
       this.#doubts.delete(doubt);
       this.#doubts.add(doubt);
-      await this.#fence(doubt, this.#gateways.startCall([], deadline));
+      await this.#fence(doubt, this.#gateways.startCall([signal], deadline));
     }
 
     if (!needsProducer || lane.producer) return;
-    const call = this.#gateways.startCall([], deadline);
+    const call = this.#gateways.startCall([signal], deadline);
     lane.producer = await this.#gateways.request(call, { method: "POST", path: "/v1/producers" });
   }
 

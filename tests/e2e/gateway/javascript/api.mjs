@@ -84,7 +84,7 @@ test("concurrent appends share requests, and keep their order and their own resu
 
 test("the timeout of an append starts when its caller yields", async () => {
   const now = performance.now.bind(performance), calls = range(2).map(() => log.append("x", { topic: "busy" }));
-  performance.now = () => now() + TIMEOUT_MS; // The clock must not go back afterward.
+  Object.defineProperty(performance, "now", { value: () => now() + TIMEOUT_MS }); // The clock must not go back later.
   await Promise.all(calls);
 });
 

@@ -77,6 +77,17 @@ test("a signal ends only its own append", async (context) => {
   assert.deepEqual(await read(topic), ["0", "1"]);
 });
 
+test("close() does not wait for an append that was aborted before it was sent", async (context) => {
+  const proxy = await startProxy(context), log = connect(proxy.url), stop = new AbortController();
+  proxy.choose = () => {
+    stop.abort();
+    return "hang";
+  };
+  await refused(log.append("x", { signal: stop.signal }), "aborted");
+  await log.close();
+  assert.equal(proxy.requests.length, 1);
+});
+
 test("a request that gets no response is repeated through another gateway", async (context) => {
   const proxies = [await startProxy(context), await startProxy(context)], faults = ["hang"];
   for (const proxy of proxies) proxy.choose = inject(faults);
