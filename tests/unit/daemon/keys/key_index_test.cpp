@@ -147,7 +147,7 @@ TEST_F(KeyIndexTest, CorruptRunIsAGapUntilItIsRebuilt) {
 struct KeyFiltersTest : KeyIndexTest {
     KeyFiltersTest() {
         harness.options.key_index.filter_misses = 1;
-        harness.options.key_index.filter_bytes = 3 * snapshot::KeyFilter::bytes_for(4);
+        harness.options.key_index.filter_bytes = snapshot::KeyFilter::bytes_for(64);
     }
     /// Searches every run in vain several times, and returns for each run whether it then has a filter.
     std::vector<bool> search_in_vain() {
@@ -194,9 +194,7 @@ TEST_F(KeyFiltersTest, SmallRunsTakeTheMemoryFromALargeOne) {
     harness.run_for(seconds(5));
     EXPECT_EQ(search_in_vain(), std::vector{true});
     put_many(16);
-    const std::vector<bool> filtered = search_in_vain();
-    EXPECT_FALSE(filtered.front());
-    EXPECT_EQ(std::ranges::count(filtered, true), 3);
+    EXPECT_EQ(search_in_vain(), (std::vector{false, true, true, true, true}));
     expect_complete();
 }
 
