@@ -23,6 +23,13 @@ constexpr Duration kUploadCheckInterval = seconds(1), kUnreadCheckInterval = mil
 /// The time for each kTransferStepBytes of a response, unless its memory is needed. A reader may pause for this long.
 constexpr Duration kUnreadTimeout = seconds(60);
 
+/// Returns true if the errors with `status` describe the caller or the cluster. Any other message can quote a key, a
+/// header or a part of the body, which would stay in the log file after the record has been erased (P14).
+bool can_log_message(int status) {
+    constexpr int kStatuses[] = {401, 403, 421, 429, 502, 503, 507};
+    return std::ranges::count(kStatuses, status) != 0;
+}
+
 /// Returns true if executing a request of `route` late could undo what its client has done since it gave up. A late
 /// append or checkpoint replaces nothing, and its client is better served by a response.
 bool can_overwrite(const Route& route) {
@@ -316,10 +323,10 @@ void Middleware::count_rejection(const RequestState& request, int status, std::s
     if (route != nullptr && route->operation == Operation::readyz && status == 503)
         return;  // a result, not a rejection
 
-    // The log line takes the error's message from the JSON body.
-    constexpr std::string_view kMessage = "\"message\":\"";
-    const size_t key = document.find(kMessage);
-    const std::string_view rest = key == document.npos ? "" : document.substr(key + kMessage.size());
+    // The log line takes the error's message or code from the JSON body.
+    const std::string_view field = can_log_message(status) ? R"("message":")" : R"("code":")";
+    const size_t key = document.find(field);
+    const std::string_view rest = key == document.npos ? "" : document.substr(key + field.size());
     // The query is not logged, because a misconfigured client may put a secret there.
     rejections_.add(clock_.now(), {std::to_string(status), request.peer, request.usage ? request.usage->caller() : "",
                                    route == nullptr ? "" : std::string(route->method) + " " + std::string(route->path),

@@ -9,7 +9,7 @@ import subprocess
 from client.python import raftd
 from tests.e2e.gateway import python_append_list_test as lists
 from tests.e2e.gateway.python_test import OneMember
-from tests.harness.cluster import TIMEOUT, main
+from tests.harness.cluster import TIMEOUT, main, until
 from tests.harness.helpers import last_hint
 from tests.harness.lossy_proxy import LossyProxy
 from tests.harness.tiers import fast_tier, long_tier
@@ -68,6 +68,18 @@ class CheckedAppends(OneMember):
         for name, record in zip("abc", records[::2], strict=True):
             self.assertEqual(log.append(name, name, topic="moved", id=name),
                              raftd.Committed(record.lsn, record.lsn + 1, 2, record.position, record.position + 1))
+
+    def test_the_gateway_logs_no_part_of_a_refused_record(self) -> None:
+        self.log().append("x", topic="private", key="SECRET")
+
+        def refuse() -> str | None:  # The gateway logs only a few refusals in each interval.
+            for query in "record_key=SECRET&expect_key_lsn=0", "header=SECRET:%20x":
+                refusal = self.curl(f"{self.url}/v1/records?topic=private&{query}", "1", "x")
+                self.assertIn("SECRET", refusal["error"]["message"])
+            logged = (self.cluster.dir / "n1" / "raftgate.log").read_text()
+            return logged if "reason=412" in logged and "reason=400" in logged else None
+
+        self.assertNotIn("SECRET", until(refuse, "the log lines"))
 
     @long_tier
     def test_raftctl_prints_the_version_for_the_next_condition(self) -> None:
