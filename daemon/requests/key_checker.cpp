@@ -16,7 +16,7 @@ std::optional<IdRecord> find_id_record(ByteView entry, Lsn lsn) {
     const std::optional<StoredId> id = metadata ? find_stored_id(*metadata) : std::nullopt;
     if (!id) return std::nullopt;
     const Position position = header.topic == kNoTopic ? Position{} : header.position + (lsn - Lsn{header.lsn_first});
-    return IdRecord{std::string(id->content), {position, header.term, header.timestamp_ms}};
+    return IdRecord{describe_content(*id, header, cursor.body(), lsn), {position, header.term, header.timestamp_ms}};
 }
 
 /// Returns true if `metadata`, from a batch of `topic`, is what the row of `check` describes.

@@ -2,9 +2,10 @@
 
 #include <algorithm>
 
-#include "base/append_id.h"
 #include "base/check.h"
+#include "base/checksum.h"
 #include "base/compacted_batch.h"
+#include "base/format.h"
 #include "proto/frame.h"
 #include "proto/key_conditions.h"
 
@@ -13,6 +14,13 @@ namespace {
 
 using proto::AppendCode;
 using snapshot::KeyKind;
+
+std::optional<BatchRecord> find_record(const EntryHeader& header, ByteView body, Lsn lsn) {
+    if (header.kind != EntryKind::batch) return std::nullopt;
+    for (BatchReader reader(header, body); const std::optional<BatchRecord> record = reader.next();)
+        if (Lsn{header.lsn_first + record->offset} == lsn) return record;
+    return std::nullopt;
+}
 
 std::optional<AppendRefusal> add_id(std::span<const Draft> drafts, const KeyIndex& index, KeyChecks& out) {
     const auto first = std::ranges::find_if(drafts, &Draft::has_records);
@@ -24,7 +32,7 @@ std::optional<AppendRefusal> add_id(std::span<const Draft> drafts, const KeyInde
 
     const TopicId topic = first->header.topic;
     out.checks.push_back({KeyKind::append_id, topic, index.hash(KeyKind::append_id, topic, id->id), part});
-    out.content = id->content;
+    out.content = describe_content(*id, first->header, first->body, Lsn{first->header.lsn_first});
     out.has_one_batch = std::ranges::count_if(drafts, &Draft::has_records) == 1;
     return std::nullopt;
 }
@@ -64,11 +72,17 @@ KeyChecks parse_key_checks(ByteView fixed, std::span<const Draft> drafts, const 
 }
 
 std::optional<RecordMetadata> find_metadata(const EntryHeader& header, ByteView body, Lsn lsn) {
-    if (header.kind != EntryKind::batch) return std::nullopt;
-    for (BatchReader reader(header, body); const std::optional<BatchRecord> record = reader.next();)
-        if (Lsn{header.lsn_first + record->offset} == lsn)
-            return RecordMetadata::decode(record->metadata).value_or(RecordMetadata{});
-    return std::nullopt;
+    const std::optional<BatchRecord> record = find_record(header, body, lsn);
+    if (!record) return std::nullopt;
+    return RecordMetadata::decode(record->metadata).value_or(RecordMetadata{});
+}
+
+// A writer can copy the header to a record with another key or value, which must not pass for the append's own.
+std::string describe_content(const StoredId& id, const EntryHeader& header, ByteView body, Lsn lsn) {
+    const BatchRecord record = find_record(header, body, lsn).value();
+    const RecordMetadata metadata = RecordMetadata::decode(record.metadata).value();
+    const std::string item = RecordMetadata{.is_null = metadata.is_null, .key = metadata.key}.encode_if_needed();
+    return fmt::format("{} {} {}", id.content, checksum(as_bytes(item)), checksum(record.data));
 }
 
 }  // namespace raftd::daemon

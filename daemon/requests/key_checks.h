@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "base/append_id.h"
 #include "daemon/requests/append_conditions.h"
 #include "daemon/requests/key_watcher.h"
 
@@ -18,7 +19,7 @@ constexpr bool has_key_checks(const proto::AppendRequest& append) {
 
 /// The record that has an ID.
 struct IdRecord {
-    std::string content;  // see StoredId
+    std::string content;  // see describe_content()
     OriginalAppend append;
 };
 
@@ -49,7 +50,7 @@ struct KeyCheck {
 struct KeyChecks {
     std::optional<AppendRefusal> malformed;  // if set, `checks` is empty
     std::vector<KeyCheck> checks;            // the ID is first
-    std::string content;                     // the StoredId::content of the append
+    std::string content;                     // see describe_content()
     bool has_one_batch = false;
     std::shared_ptr<const Principal> caller;
     size_t running_lookups = 0;
@@ -61,5 +62,8 @@ KeyChecks parse_key_checks(ByteView fixed, std::span<const Draft> drafts, const 
 /// Returns the metadata of the record `lsn` in a verified entry, which is empty if the record has none. Returns
 /// std::nullopt if the entry does not have the record.
 std::optional<RecordMetadata> find_metadata(const EntryHeader& header, ByteView body, Lsn lsn);
+/// Returns a value that is equal for the first records of two appends with the same ID and the same records. `id` is
+/// that of the record `lsn` in a verified entry.
+std::string describe_content(const StoredId& id, const EntryHeader& header, ByteView body, Lsn lsn);
 
 }  // namespace raftd::daemon

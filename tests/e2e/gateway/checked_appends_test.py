@@ -68,6 +68,8 @@ class CheckedAppends(OneMember):
         for name, record in zip("abc", records[::2], strict=True):
             self.assertEqual(log.append(name, name, topic="moved", id=name),
                              raftd.Committed(record.lsn, record.lsn + 1, 2, record.position, record.position + 1))
+        log.trim(7, topic="moved")
+        self.assertEqual(self.refusal(log, "b", "b", topic="moved", id="b").code, "id_reused")
 
     def test_the_gateway_logs_no_part_of_a_refused_record(self) -> None:
         self.log().append("x", topic="private", key="SECRET")
