@@ -247,7 +247,8 @@ const ObjectSchema kErasureMemberSchema{
      {"erased", kBoolean, "false", "True if the member has erased the records; null if that is unknown.", kNullable}}};
 
 const FieldSchema kErasureStateField{"state", kString, R"("running")",
-                                     "`running`, `blocked`, or `done` if no member has the records any longer."};
+                                     "`done` if no member has the records any longer, `blocked`, or else `running`, "
+                                     "which includes the wait for the next scheduled erasure."};
 const FieldSchema kObstaclesField{"obstacles", kObjects, "[]", "What blocks the erasure.", kAlways, &kObstacleSchema};
 const FieldSchema kErasureMembersField{"members", kObjects, "", "The members.", kAlways, &kErasureMemberSchema};
 
