@@ -42,6 +42,7 @@ export class Reader {
   #stop = Infinity; // the last number of the range, once it is known
   #extendedFrom = 0; // the previous value of #stop
   #hasGaps = false;
+  #count = 0; // the records that have been yielded
 
   /** @param {Gateways} gateways @param {Map<string, number>} topicIds @param {Source} source */
   constructor(gateways, topicIds, source) {
@@ -85,7 +86,9 @@ export class Reader {
           else isComplete = this.#acceptNotice(item, query);
           if (this.next === before) continue;
 
-          yield Array.isArray(item) ? item : [];
+          const records = Array.isArray(item) ? item : [];
+          this.#count += records.length;
+          yield records;
           Object.assign(call, startCall());
         }
         if (isComplete) return;
@@ -129,8 +132,10 @@ export class Reader {
    * @param {Range} range @param {Call} call
    */
   async #extend(range, call) {
-    const isWholeTopic = this.#source.topic && (range.to ?? range.last) === undefined;
-    if (!isWholeTopic || !this.#hasGaps || this.#stop === this.#extendedFrom) return false;
+    // The last records of a key end with its value, which compaction cannot have removed if all of them have arrived.
+    const mayLackKey = range.last === undefined || (this.#source.record_key && this.#count < range.last);
+    const isOpenEnded = this.#source.topic && range.to === undefined;
+    if (!isOpenEnded || !mayLackKey || !this.#hasGaps || this.#stop === this.#extendedFrom) return false;
     if (unitOf(this.#source) === "lsn") {
       const log = await this.#gateways.request(call, { path: "/v1/retention" });
       if (log.gapless_lsn <= this.#stop + 1) return false;

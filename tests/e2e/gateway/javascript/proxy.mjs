@@ -193,6 +193,21 @@ test("an interrupted read of a compacted topic misses no key", async (context) =
   assert.equal((await collect(direct.tail({ allowGaps: true }), ({ position }) => position)).at(-1), 5);
 });
 
+test("the last records of a key end with its value despite an interruption and compaction", async (context) => {
+  const proxy = await startProxy(context), source = { topic: "states", key: "k" };
+  const put = () => direct.append("x".repeat(1000), source);
+  for (let count = 0; count < 3; count++) await put();
+
+  proxy.choose = () => ({ bytes: 1600 });
+  const tail = connect(proxy.url).tail({ ...source, last: 3 });
+  await tail.next();
+  proxy.choose = () => null;
+  await raftctl("retention", "set", "--topic", "states", "--compact", "--yes");
+  const { lastLsn } = await put();
+  await raftctl("trim", "--erase", "--yes");
+  assert.deepEqual(await collect(tail, ({ lsn }) => lsn), [lastLsn]);
+});
+
 test("a consumer knows its own saves", async (context) => {
   const proxy = await startProxy(context), stop = new AbortController(), topic = "saves", seen = [];
   const isSave = ({ method, url }) => method === "PUT" && !url.includes("precondition=new");
