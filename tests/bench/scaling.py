@@ -48,19 +48,38 @@ def measure(options, programs, work):
     return {"facts": facts, "single": single, "many": many, "reads": reads, "delays": delays, "missed": []}
 
 
-def sections(found):
-    members = []
+def ratio(value, reference):
+    return f"{value / reference:.2f} x"
+
+
+def format_members(found):
+    columns = {"Latency": ("single", "p50_us"), "Append rate": ("many", "per_second"),
+               "Total CPU": ("many", "cpu_s_each"), "Leader CPU": ("many", "leader_cpu_s_each")}
+    rows = []
     for voters, learners in SIZES:
-        single, many = (found[load][f"{voters}+{learners}"] for load in ("single", "many"))
-        members.append([str(voters), str(learners), number(median(single, "p50_us") / 1000),
-                        number(median(many, "per_second")), number(median(many, "cpu_s_each") * 1e6),
-                        number(median(many, "leader_cpu_s_each") * 1e6)])
-    reads = [[role, number(read["megabytes_per_second"]), f"{read['leader_cpu_s'] * 1e12 / read['bytes']:,.0f}"]
-             for role, read in found["reads"].items()]
-    delays = [[" and ".join(map(str, each["round_trips_ms"])), number(each["single"]["p50_us"] / 1000),
-               number(each["many"]["per_second"])] for each in found["delays"]]
+        ratios = [ratio(median(found[load][f"{voters}+{learners}"], key), median(found[load]["3+0"], key))
+                  for load, key in columns.values()]
+        rows.append([str(voters), str(learners), *ratios])
+    return table(["Voters", "Learners", *columns], rows)
+
+
+def format_reads(reads):
+    rows = [[role, ratio(read["megabytes_per_second"], reads["leader"]["megabytes_per_second"]),
+             f"{read['leader_cpu_s'] * 1e12 / read['bytes']:,.0f}"] for role, read in reads.items()]
+    return table(["Member that serves the read", "Read rate", "Leader CPU per GB (ms)"], rows)
+
+
+def format_delays(delays):
+    undelayed, *others = delays
+    rows = [[" and ".join(map(str, each["round_trips_ms"])),
+             number((each["single"]["p50_us"] - undelayed["single"]["p50_us"]) / 1000),
+             ratio(each["many"]["per_second"], undelayed["many"]["per_second"])] for each in others]
+    return table(["Added round trip to each follower (ms)", "Added latency (ms)", "Append rate, against no delay"],
+                 rows)
+
+
+def sections(found):
+    """The tables are relative, because docs/reference/performance.md has the absolute figures for the same loads."""
     return {("docs/guides/scaling.md", name): lines for name, lines in {
-        "conditions": conditions(found),
-        "members": table(["Voters", "Learners", "p50 (ms)", "Appends/s", "Total CPU (µs)", "Leader CPU (µs)"], members),
-        "reads": table(["Member that serves the read", "MB/s", "Leader CPU per GB (ms)"], reads),
-        "delays": table(["Added round trip to each follower (ms)", "p50 (ms)", "Appends/s"], delays)}.items()}
+        "conditions": conditions(found), "members": format_members(found), "reads": format_reads(found["reads"]),
+        "delays": format_delays(found["delays"])}.items()}
