@@ -124,8 +124,12 @@ std::vector<KeyRow> KeyRows::find(const KeyQuery& query) const {
 
     const std::vector<PackedKeyRow>& bucket = buckets_[bucket_of(query.hash)];
     const auto lsn_of = [this](const PackedKeyRow& row) { return row.unpack(base_).lsn; };
-    const auto begin = std::ranges::lower_bound(bucket, query.from, {}, lsn_of);
-    const std::span rows(begin, std::ranges::lower_bound(begin, bucket.end(), query.before, {}, lsn_of));
+    // Most queries cover the entire bucket, and each step of a binary search would miss the cache.
+    const auto find_bound = [&](Lsn lsn) {
+        if (lsn <= base_) return bucket.begin();
+        return lsn >= lsn_next_ ? bucket.end() : std::ranges::lower_bound(bucket, lsn, {}, lsn_of);
+    };
+    const std::span rows(find_bound(query.from), find_bound(std::max(query.from, query.before)));
 
     for (size_t i = 0; i < rows.size() && found.size() < query.rows_max; ++i) {
         const PackedKeyRow& row = rows[query.is_newest_first ? rows.size() - 1 - i : i];

@@ -1,8 +1,10 @@
 #include "base/append_id.h"
 
 #include <algorithm>
+#include <array>
 
 #include "base/check.h"
+#include "base/text.h"
 
 namespace raftd {
 namespace {
@@ -25,7 +27,13 @@ std::string copy_headers(std::string_view headers, bool omits_id) {
 }  // namespace
 
 std::optional<StoredId> parse_stored_id(std::string_view value) {
-    const auto is_digit = [](char c) { return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f'); };
+    // A branch between the two ranges would be mispredicted for almost every digit of a hash.
+    static constexpr auto kIsDigit = [] {
+        std::array<bool, 256> table{};
+        for (size_t c = 0; c < table.size(); ++c) table[c] = hex_digit_value(static_cast<char>(c)) >= 0;
+        return table;
+    }();
+    const auto is_digit = [](unsigned char c) { return kIsDigit[c]; };
     if (value.size() != StoredId::kIdDigits + StoredId::kContentDigits || !std::ranges::all_of(value, is_digit))
         return std::nullopt;
     return StoredId{value.substr(0, StoredId::kIdDigits), value.substr(StoredId::kIdDigits)};

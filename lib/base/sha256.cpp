@@ -6,17 +6,27 @@
 #include "base/text.h"
 
 namespace raftd {
+namespace {
+
+/// With EVP_sha256(), OpenSSL would look up the algorithm for each hash, which takes longer than a short hash.
+const EVP_MD* sha256_algorithm() {
+    static const EVP_MD* const algorithm = EVP_MD_fetch(nullptr, "SHA256", nullptr);
+    return algorithm;
+}
+
+}  // namespace
 
 Sha256 sha256_of(ByteView bytes) {
     Sha256 hash;
     CHECK_EQ(EVP_Digest(bytes.data(), bytes.size(), reinterpret_cast<unsigned char*>(hash.data()), nullptr,
-                        EVP_sha256(), nullptr),
+                        sha256_algorithm(), nullptr),
              1);
     return hash;
 }
 
 std::string to_hex(const Sha256& hash) {
     std::string text;
+    text.reserve(2 * hash.size());
     for (const std::byte byte : hash) append_hex(text, "", static_cast<unsigned char>(byte));
     return text;
 }
@@ -25,7 +35,7 @@ struct Sha256Hasher::Context {
     EVP_MD_CTX* md = EVP_MD_CTX_new();
     Context() { reset(); }
     ~Context() { EVP_MD_CTX_free(md); }
-    void reset() const { CHECK_EQ(EVP_DigestInit_ex(md, EVP_sha256(), nullptr), 1); }
+    void reset() const { CHECK_EQ(EVP_DigestInit_ex(md, sha256_algorithm(), nullptr), 1); }
 };
 
 Sha256Hasher::Sha256Hasher() : context_(std::make_unique<Context>()) {}

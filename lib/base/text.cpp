@@ -79,7 +79,8 @@ std::string to_lower(std::string_view text) {
 
 void append_hex(std::string& text, const char* prefix, unsigned char byte) {
     static constexpr char kDigits[] = "0123456789abcdef";
-    text.append(prefix).push_back(kDigits[byte >> 4]);
+    if (*prefix != 0) text.append(prefix);
+    text.push_back(kDigits[byte >> 4]);
     text.push_back(kDigits[byte & 15]);
 }
 
