@@ -55,23 +55,12 @@ export function connect(listener) {
   open(listener);
 }
 
-/** @param {AbortSignal} signal */
-async function probeGateway(signal) {
-  const timer = setTimeout(() => {
-    probe.stop();
-    reportUnreachable("did not respond within 2 s");
-  }, kProbeTimeoutMs);
-  await request("healthz", signal).finally(() => clearTimeout(timer));
+async function probeGateway() {
+  await request("healthz", AbortSignal.timeout(kProbeTimeoutMs));
 
   if (stream.isRunning && hasBegun) updatedAt = performance.now();
   connection.isReachable = true;
   connection.problem = `The gateway is reachable, but sends no updates${refusal ? ": " + refusal : " yet"}.`;
-}
-
-/** @param {string} symptom */
-function reportUnreachable(symptom) {
-  connection.isReachable = false;
-  connection.problem = `The gateway at ${location.host} ${symptom}.`;
 }
 
 /**
@@ -82,7 +71,10 @@ function reportUnreachable(symptom) {
 export async function checkStream(listener) {
   if (idleMs() <= kProbeAfterMs || probe.isRunning) return;
   if (!stream.isRunning || performance.now() - heardAt > kStreamIdleMs) open(listener);
-  await probe.start(probeGateway, () => reportUnreachable("is not responding"));
+  await probe.start(probeGateway, () => {
+    connection.isReachable = false;
+    connection.problem = `The gateway at ${location.host} is not responding.`;
+  });
 }
 
 /**
