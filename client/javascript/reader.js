@@ -42,7 +42,7 @@ export class Reader {
   #stop = Infinity; // the last number of the range, once it is known
   #extendedFrom = 0; // the previous value of #stop
   #hasGaps = false;
-  #count = 0; // the records that have been yielded
+  #count = 0; // the records that have been yielded before the first extension
 
   /** @param {Gateways} gateways @param {Map<string, number>} topicIds @param {Source} source */
   constructor(gateways, topicIds, source) {
@@ -87,7 +87,7 @@ export class Reader {
           if (this.next === before) continue;
 
           const records = Array.isArray(item) ? item : [];
-          this.#count += records.length;
+          if (!this.#extendedFrom) this.#count += records.length;
           yield records;
           Object.assign(call, startCall());
         }

@@ -193,16 +193,22 @@ test("an interrupted read of a compacted topic misses no key", async (context) =
   assert.equal((await collect(direct.tail({ allowGaps: true }), ({ position }) => position)).at(-1), 5);
 });
 
-test("the last records of a key end with its value despite an interruption and compaction", async (context) => {
+test("the last records of a key end with its value despite interruptions and compaction", async (context) => {
   const proxy = await startProxy(context), source = { topic: "states", key: "k" };
   const put = () => direct.append("x".repeat(1000), source);
-  for (let count = 0; count < 3; count++) await put();
+  for (let count = 0; count < 2; count++) await put();
 
   proxy.choose = () => ({ bytes: 1600 });
-  const tail = connect(proxy.url).tail({ ...source, last: 3 });
+  const tail = connect(proxy.url).tail({ ...source, last: 2 });
   await tail.next();
-  proxy.choose = () => null;
   await raftctl("retention", "set", "--topic", "states", "--compact", "--yes");
+  const { lastLsn: second } = await put();
+  await raftctl("trim", "--erase", "--yes");
+
+  // The records after the first range do not count as the last ones.
+  await put();
+  assert.equal((await tail.next()).value.lsn, second);
+  proxy.choose = () => null;
   const { lastLsn } = await put();
   await raftctl("trim", "--erase", "--yes");
   assert.deepEqual(await collect(tail, ({ lsn }) => lsn), [lastLsn]);
