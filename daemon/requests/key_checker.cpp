@@ -256,8 +256,8 @@ KeyChecker::Found KeyChecker::find_row(const KeyCheck& check) {
     }
     if (check.lookup != KeyCheck::Lookup::complete && !is_superseded(check)) return unknown;
 
-    // The floor may have risen since the lookup.
-    if (check.is_id() && check.row && check.row->lsn >= live_range(check.topic).begin) return {check.row};
+    // The floor may have risen since the lookup. Only another lookup can find the next record with an ID.
+    if (check.is_id() && check.row) return check.row->lsn < live_range(check.topic).begin ? unknown : Found{check.row};
     const std::optional<snapshot::KeyRow>& row = has_later_row(check) ? check.watch->newest() : check.row;
     if (!row || row->lsn < live_range(check.topic).begin) return {};
     return {row};

@@ -392,6 +392,18 @@ TEST_F(KeyChecksTest, CopyOfAnIdNeverReplacesTheFirstResult) {
     expect_repeat_of(first, before_copy);
 }
 
+TEST_F(KeyChecksTest, TrimDuringTheLookupDoesNotHideTheNextRecordWithAnId) {
+    AppendDraft copy = identified(debug, "id");
+    copy.flags = proto::kAppendResume;
+    const uint64_t oldest = commit(copy);
+    const proto::AppendResponseItem next = harness.append_and_wait(copy);
+    const uint32_t stream = send_with_slow_lookup(identified(debug, "id"));
+    trim(oldest + 1);
+    jobs.release();
+    EXPECT_EQ(response_to(stream).code, AppendCode::retry);
+    expect_repeat_of(next, harness.send_append(identified(debug, "id")));
+}
+
 TEST_F(KeyChecksTest, RepeatedIdNeedsNoSpaceAndUsesNoSequenceNumber) {
     const pb::ProducerResponse producer = rpc("open_producer { name: 'p' }").producer();
     const auto numbered = [&](std::string_view id, uint64_t sequence) -> AppendDraft {
