@@ -47,9 +47,16 @@ def check_bundled_libraries(tree):
         assert not re.search(r" (SSL|EVP)_", symbols), f"{program.name} shares symbols with OpenSSL"
 
     licenses = " ".join(path.name for path in (tree / "licenses").iterdir())
-    libraries = [path.name.split(".")[0].removeprefix("lib") for path in (tree / "lib").iterdir()]
+    libraries = [path.name.split(".")[0].removeprefix("lib") for path in (tree / "lib").glob("*.so*")]
     for name in *libraries, "libssl", "boost", "cli11", "nlohmann", "Apache-2.0":
         assert name in licenses, f"no license for {name} in {licenses}"
+
+
+def check_archive_links(tree):
+    """Checks that the archive has every file that its pages link to."""
+    missing = [f"{page.relative_to(tree)}: {link}" for page in tree.rglob("*.md")
+               for link in re.findall(r"\]\(([\w./-]+)[#)]", page.read_text()) if not (page.parent / link).exists()]
+    assert not missing, f"broken links in the archive: {missing}"
 
 
 def check_archive(archive, wheel, work):
@@ -58,6 +65,7 @@ def check_archive(archive, wheel, work):
     subprocess.run(["tar", "-xf", archive, "-C", work], check=True)
     tree = work / archive.name.removesuffix(".tar.gz")
     check_bundled_libraries(tree)
+    check_archive_links(tree)
     with zipfile.ZipFile(wheel) as files:
         assert any(name.endswith("/LICENSE") for name in files.namelist()), files.namelist()
 
