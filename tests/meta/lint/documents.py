@@ -17,7 +17,7 @@ TEST_MAP = "docs/internals/test-map.md"
 FILE = re.compile(rf"(?<!\]\()(?<![\w/.*-])((?:{DIRECTORIES})/[\w/.-]*\w|\w+)\.(h|cpp|md|py|txt|proto|cmake)\b(?![*/])")
 
 # Code counts too, as with `wc -w`. Lower the limit for docs/ whenever the pages shrink.
-WORDS_MAX = {"docs/*.md": 91_000, "CHANGELOG.md": 2_000}
+WORDS_MAX = {"docs/*.md": 80_000, "CHANGELOG.md": 2_000}
 CITATION = re.compile(r"(?<![\w/.-])([\w/.-]+\.md)#([\w-]+)")
 
 PLACEHOLDER = re.compile("NAME|TARGET")  # as in tests/fuzz/TARGET_fuzz.cpp
@@ -124,17 +124,17 @@ def events(tree):
                 yield path, number, f"no event {name}"
 
 
-@rule("alarms", "`raftctl why` and docs/reference/operations.md explain each alarm: view/alarms.cpp has them all",
+@rule("alarms", "`raftctl why` and docs/guides/runbook.md explain each alarm: view/alarms.cpp has them all",
       {"view/alarms.cpp": '// A.\n{AlarmKind::known, "is bad"},\n',
-       "docs/reference/operations.md": "| `known` | it is |\n",
+       "docs/guides/runbook.md": "- `known`: It is.\n",
        "lib/base/alarm.h": '// A.\ncase AlarmKind::unknown: return "unknown";\n'})
 def alarms(tree):
     table = set(re.findall(r"^ *\{AlarmKind::(\w+),", tree.text.get("view/alarms.cpp", ""), re.M))
-    page = set(re.findall(r"`(\w+)[` ]", tree.text.get("docs/reference/operations.md", "")))
+    page = set(re.findall(r"`(\w+)[` ]", tree.text.get("docs/guides/runbook.md", "")))
     for number, line in enumerate(tree.text.get("lib/base/alarm.h", "").splitlines(), 1):
         found = re.search(r'case AlarmKind::(\w+): return "(\w+)"', line)
         if found and (found.group(1) not in table or found.group(2) not in page):
-            yield "lib/base/alarm.h", number, f"{found.group(2)} is missing from the table or from the reference"
+            yield "lib/base/alarm.h", number, f"{found.group(2)} is missing from the table or from the runbook"
     for path, text in tree.matching("daemon/*"):
         for found in re.finditer(r'\balarms\.\w+_back\(\s*"', text):
             yield path, text.count("\n", 0, found.start()) + 1, "use format_alarm()"
