@@ -76,7 +76,8 @@ constexpr std::string_view kUsageSections = R"(## Retrying with an ID
 
 The header `Idempotency-Key`, quoted or not, or the parameter `id` makes a request atomic and safe to repeat, as with
 `curl --retry`. A repetition appends nothing, and returns the first result with `"repeated":true`. An ID excludes
-`producer`. In `POST /v1/appends`, each item has its own `id`.
+`producer`, needs no topic, and [lasts as long as its record](guarantees.md#p17-keys-and-ids). In `POST /v1/appends`,
+each item has its own `id`.
 
 ## Appending exactly once
 
