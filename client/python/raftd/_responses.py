@@ -68,6 +68,12 @@ def refusal_from(document: Document) -> Refused:
         about["hint"] = 'to get the remaining records, start tail() at "first", or pass skip_trimmed=True to consume()'
     if _is_from_older_gateway(about["message"]):
         about["hint"] = "the gateway is older than this library; upgrade the gateways first"
+
+    # `not_found` would mean that a key has no value, or that a cursor or a checkpoint does not exist.
+    # lint: allow message-text, because no field tells a wrong path from those.
+    if about["code"] == "not_found" and about["message"].startswith("unknown path"):
+        about |= {"code": "bad_input", "hint": "check the path in the gateway's URL"}
+
     return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
 
 

@@ -57,6 +57,13 @@ class KeyReads(unittest.TestCase):
         self.assertRaisesRegex(TypeError, "key must be", self.log.get, "end", topic="users", key=None)
         self.assertRaisesRegex(TypeError, "key must be", self.log.tail, topic="users", key=None)
 
+        # With a wrong URL, `not_found` would pass for a key without a value, and for a missing cursor.
+        with raftd.Log(self.cluster.url() + "/v1") as misplaced:
+            for call in lambda: misplaced.get("end", topic="users", key="ann"), lambda: misplaced.cursor("c"):
+                with self.assertRaises(raftd.Refused) as caught:
+                    call()
+                self.assertEqual(caught.exception.code, "bad_input")
+
         self.ctl("append --topic users --key ann --tombstone")
         for key, message in (("ann", "deleted from users at LSN 6"), ("carl", "no record in users")):
             self.assertIn(message, self.ctl(f"get end --topic users --key {key}", check=6).stderr)
