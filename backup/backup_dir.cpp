@@ -499,7 +499,9 @@ Result<void> BackupDirWriter::expire_generations() {
 
     const uint64_t now_ms = raw(std::min(history_.own_time, history_.member_time));
     const WallTime limit{now_ms - std::min(now_ms, static_cast<uint64_t>(history_.keep->ms()))};
-    TRY(count, generations_.remove_before(history_.keep == Duration{} ? std::nullopt : std::optional(limit)));
+    overdue_generations_.clear();
+    TRY(count, generations_.remove_before(history_.keep == Duration{} ? std::nullopt : std::optional(limit),
+                                          overdue_generations_));
     deleted_generations_ += count;
     return {};
 }

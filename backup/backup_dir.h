@@ -123,6 +123,8 @@ public:
     /// Returns the name of the generation that this save has created, or an empty string.
     const std::string& new_generation() const { return new_generation_; }
     uint64_t deleted_generations() const { return deleted_generations_; }
+    /// Returns the names of the generations that have expired, but remain because they are unverified.
+    const std::vector<std::string>& overdue_generations() const { return overdue_generations_; }
     /// Returns the total size of the files that were written.
     uint64_t written_bytes() const { return written_bytes_; }
 
@@ -150,6 +152,7 @@ private:
     Generations generations_;
     std::string new_generation_;
     uint64_t deleted_generations_ = 0;
+    std::vector<std::string> overdue_generations_;
     bool is_unverified_ = false;  // The previous backup may belong to an earlier cluster with the same ID.
     std::optional<BackupLabel> label_;
     std::optional<snapshot::SnapshotManifest> previous_, manifest_;

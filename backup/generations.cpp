@@ -103,12 +103,15 @@ Result<void> Generations::repair(const std::string& name) {
     return {};
 }
 
-Result<uint64_t> Generations::remove_before(std::optional<WallTime> time) {
+Result<uint64_t> Generations::remove_before(std::optional<WallTime> time, std::vector<std::string>& spared) {
     TRY(generations, list());
     uint64_t count = 0;
     for (const std::string& name : generations) {
         if (time && *parse_generation_name(name) >= *time) break;
-        if (name.ends_with(kUnverifiedSuffix)) continue;
+        if (name.ends_with(kUnverifiedSuffix)) {
+            spared.push_back(name);
+            continue;
+        }
         TRY(was_backup, remove(path_in(dir_, name)));
         count += was_backup;
     }

@@ -41,8 +41,9 @@ public:
     /// Replaces the archive `name` with the directory's own in each generation that has it. Errors: io.
     Result<void> repair(const std::string& name);
     /// Deletes the generations that were replaced before `time`, or all of them without a time, and returns their
-    /// number. Leaves unverified generations and the files of other programs. Errors: io.
-    Result<uint64_t> remove_before(std::optional<WallTime> time);
+    /// number. Leaves the files of other programs, and the unverified generations, whose names it adds to `spared`.
+    /// Errors: io.
+    Result<uint64_t> remove_before(std::optional<WallTime> time, std::vector<std::string>& spared);
     /// Deletes what an interrupted add() has left behind. Errors: io.
     Result<void> remove_unfinished();
 

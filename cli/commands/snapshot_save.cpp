@@ -76,6 +76,19 @@ std::string format_check(uint64_t checked_bytes, uint64_t total_bytes) {
                        total);
 }
 
+/// Returns the error for the generations `names` of the directory `path`, which --keep should have deleted.
+Error overdue_error(const std::string& path, const std::vector<std::string>& names) {
+    std::vector<std::string> paths;
+    for (const std::string& name : names) paths.push_back((std::filesystem::path(path) / name).string());
+    return error(
+        Errc::conflict,
+        fmt::format("the backup was saved, but --keep did not delete {}, which may contain erased records: the cluster "
+                    "may have been created again since",
+                    fmt::join(paths, ", ")),
+        fmt::format("if the cluster was only restarted, delete each such directory; otherwise move it out of {}",
+                    path));
+}
+
 Report report_backup_dir(const std::string& path, const pb::BackupStarted& info, const backup::BackupDirWriter& writer,
                          bool has_limit) {
     Json json = backup_to_json(path, info, info.bytes());
@@ -98,7 +111,12 @@ Report report_backup_dir(const std::string& path, const pb::BackupStarted& info,
         text += "; --keep never deletes it, because the cluster may have been created again since";
     else if (!previous.empty() && !has_limit)
         text += "; only --keep deletes earlier backups";
-    return Report(json).summary(text + "\n");
+
+    Report report(json);
+    report.summary(text + "\n");
+    if (!writer.overdue_generations().empty())
+        report.fail(overdue_error(path, writer.overdue_generations()), Formats::all);
+    return report;
 }
 
 std::string format_digest(backup::BackupFile& file) {

@@ -408,26 +408,31 @@ class Commands(unittest.TestCase):
             cluster.run("append", "--topic", "kept", "newer than the backup")
             append(cluster, *"abcdefgh")
             erase_all(cluster)
-            kept = document(cluster, *into_directory)["previous"]
+            kept = json.loads(cluster.run(*into_directory, "-o", "json", check=7).stdout)["previous"]
             self.assertRegex(kept, r"/before-\w+-unverified$")
+            # That backup has erased records, so every save fails whose limit it exceeds.
+            self.assertIn(kept, cluster.run(*into_directory, "-q", check=7).stderr)
+            cluster.run(*into_directory[:-1], "1d")
 
             # A member that has kept running is evidence of the same history.
             cluster.run("topic", "delete", "kept", "--yes")
             append(cluster, "i")
             erase_all(cluster)
             cluster.run("append", "--topic", "kept", "as old as the backup")
-            cluster.run(*into_directory)
+            cluster.run(*into_directory, check=7)
             # So is an old record.
             cluster.run("stop")
             cluster.run("start")
             append(cluster, "j")
             erase_all(cluster)
-            cluster.run(*into_directory)
+            cluster.run(*into_directory, check=7)
 
             self.assertEqual([path.name for path in cluster.work.glob("backup/before-*")], [os.path.basename(kept)])
             self.assertEqual(document(cluster, "snapshot", "verify", kept)["files"][0]["lsn"], 1)
             cluster.run("snapshot", "restore", kept, "../old", "--nodes", 1)
             self.assertIn("is an earlier backup", cluster.run("snapshot", "save", "--into", kept, check=7).stderr)
+            (cluster.dir / kept).rename(cluster.work / "moved")
+            cluster.run(*into_directory)
 
     @long_tier
     def test_directory_gets_its_evidence_through_the_admin_socket(self):
