@@ -222,11 +222,17 @@ Result<std::vector<TopicInfo>> create_partitioned_topics(Leader& leader, std::sp
 }
 
 // Deleting by ID makes the request safe to repeat: a delayed attempt cannot delete a newer topic of the same name.
-Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::vector<TopicInfo> topics) {
+Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::span<const std::string> names,
+                                             std::vector<TopicInfo> topics) {
     if (topics.empty()) return topics;
 
     pb::Request request;
-    for (const TopicInfo& topic : topics) request.mutable_delete_topics()->add_topics()->set_id(raw(topic.id));
+    for (const TopicInfo& topic : topics) {
+        pb::TopicInfo& requested = *request.mutable_delete_topics()->add_topics();
+        requested.set_id(raw(topic.id));
+        if (std::ranges::find(names, topic.name) != names.end()) requested.set_name(topic.name);
+    }
+
     const Result<LeaderResponse> response = leader.call(proto::serialize(request), Authority::caller);
     for (const TopicInfo& topic : topics) leader.borrow_session().topics().forget(topic.name, topic.id);
     if (!response) return response.error();

@@ -61,8 +61,10 @@ Result<std::vector<TopicInfo>> find_partitions(Leader& leader, const std::string
 Result<std::vector<TopicInfo>> create_partitioned_topics(Leader& leader, std::span<const std::string> names,
                                                          int64_t count);
 /// Deletes `topics` by their IDs, and returns them with a TopicInfo::end_lsn that covers all records up to the
-/// deletion. That is the highest LSN if their end is unknown.
-Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::vector<TopicInfo> topics);
+/// deletion. That is the highest LSN if their end is unknown. `names` are the texts by which the user has selected the
+/// topics. Fails with bare_name_error() if one of them is the bare name of a topic that has gained partitions since.
+Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::span<const std::string> names,
+                                             std::vector<TopicInfo> topics);
 
 // Producers
 

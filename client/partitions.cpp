@@ -123,10 +123,10 @@ Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<s
 
 Result<std::vector<TopicInfo>> delete_selected_topics(Leader& leader, const std::vector<std::string>& names,
                                                       std::vector<TopicInfo> topics) {
-    TRY(deleted, delete_topics(leader, std::move(topics)));
+    TRY(deleted, delete_topics(leader, names, std::move(topics)));
     while (true) {
         Result<std::vector<TopicInfo>> added = find_added_partitions(leader, names, deleted);
-        if (added) added = delete_topics(leader, std::move(*added));
+        if (added) added = delete_topics(leader, {}, std::move(*added));
         if (!added) return proto::unknown_outcome(added.error());
         if (added->empty()) return deleted;
         deleted.insert(deleted.end(), added->begin(), added->end());

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/bare_name.h"
 #include "base/format.h"
 #include "conf/units.h"
 #include "daemon/clients/authorization.h"
@@ -145,6 +146,7 @@ bool TopicService::catch_up() {
     if (term_ != replica_.core().term()) {
         term_ = replica_.core().term();
         projected_.clear();
+        partitioning_.clear();
         creating_.clear();
         projected_upto_ = {};
     }
@@ -165,11 +167,14 @@ void TopicService::project(const EntryHeader& header) {
     const pb::Command command = state::decode_command(entry.front().view().subspan(kEntryHeaderBytes));
     for (const pb::TopicInfo& deleted : command.request().delete_topics().topics())
         projected_[TopicId{deleted.id()}] = {Position{}, index};
+    for (const std::string& name : command.request().create_topics().names())
+        if (name.ends_with(":1")) partitioning_.emplace_back(index, base_name_of(name));
 }
 
 void TopicService::on_applied(const EntryHeader& header, const state::ApplyResult& effects) {
     if (header.topic != kNoTopic) forget_if_applied(header.topic);
     for (TopicId topic : effects.deleted_topics) forget_if_applied(topic);
+    while (!partitioning_.empty() && partitioning_.front().first <= state_.applied()) partitioning_.pop_front();
 }
 
 void TopicService::forget_if_applied(TopicId topic) {
@@ -195,6 +200,15 @@ std::optional<TopicService::TopicEnd> TopicService::find_end(TopicId topic, cons
     if (const auto found = projected_.find(topic); found != projected_.end()) return found->second;
     const state::TopicRecord* applied = state_.topics().find(topic);
     return TopicEnd{applied != nullptr ? applied->next_position : Position{}, state_.applied()};
+}
+
+/// Fails if the topic `name` has partitions, or may have them at the end of the log. Requires catch_up().
+Result<void> TopicService::check_unpartitioned(std::string_view name) const {
+    if (state_.topics().has_partitions(name)) return bare_name_error(name);
+    // Only the application of a creation decides whether it takes effect.
+    if (std::ranges::any_of(partitioning_, [&](const auto& creation) { return creation.second == name; }))
+        return not_applied_error();
+    return {};
 }
 
 /// Returns how many more topics `permissions` allow the client to create.
@@ -332,10 +346,14 @@ void TopicService::handle_delete(const Requester& from, const pb::Request& reque
         // A topic whose creation is not applied has no name yet.
         if (!end || (end->next_position != Position{} && name.empty())) return refuse(from, not_applied_error());
         if (end->is_denied && !check_permission(clients_, from, Permission::admin, name)) return;
-        if (end->next_position == Position{})
+        if (end->next_position == Position{}) {
             depends_on = std::max(depends_on, end->depends_on);
-        else
-            extend_to(end->next_position, replica_.buffer().end().lsn_next, add_topic_info(response, state_, id));
+            continue;
+        }
+
+        if (!requested.name().empty())
+            if (auto allowed = check_unpartitioned(name); !allowed) return refuse(from, allowed.error());
+        extend_to(end->next_position, replica_.buffer().end().lsn_next, add_topic_info(response, state_, id));
     }
 
     // Another request's deletion must be committed before this request reports that the topic is gone.

@@ -1,11 +1,12 @@
 // The leader's side of topics: creating, deleting and listing them, and assigning positions to batches.
 //
 // A position depends on the leader's entire log, including entries that are not applied yet. The service therefore
-// projects the unapplied batches and deletions over the applied table. Creations need no projection, because a client
-// learns a topic's ID only after the creation is committed. Loop thread only. See also
-// state/topic_table.h.
+// projects the unapplied batches and deletions over the applied table. A client learns a topic's ID only after the
+// creation is committed, so a creation matters only if it adds partitions to a topic that is then deleted. Loop thread
+// only. See also state/topic_table.h.
 #pragma once
 
+#include <deque>
 #include <unordered_map>
 
 #include "daemon/requests/pending_requests.h"
@@ -45,7 +46,8 @@ public:
     /// Reason::policy_violation if its settings contradict a rule. Adding a partition to an existing topic requires the
     /// admin permission.
     void handle_create(const Requester& from, const pb::Request& request);
-    /// Deletes the requested topics and responds with those that existed.
+    /// Deletes the requested topics and responds with those that existed. A request has a topic's name, besides its ID,
+    /// if the user has given the bare name. It is then refused with bare_name_error() if the topic has partitions.
     void handle_delete(const Requester& from, const pb::Request& request);
     /// Responds with the requested topics, after a linearizable read. A lookup by name requires the read or the append
     /// permission, and a list requires the read permission. A limited client gets only the topics of its grants.
@@ -57,6 +59,7 @@ private:
     bool catch_up();
     void project(const EntryHeader& header);
     void forget_if_applied(TopicId topic);
+    Result<void> check_unpartitioned(std::string_view name) const;
     uint64_t count_creatable(const Permissions& permissions) const;
     Result<std::vector<std::string_view>> plan_creation(const Principal& caller, const pb::CreateTopics& params) const;
     void send_validated(const Requester& to, const pb::CreateTopics& params);
@@ -75,6 +78,8 @@ private:
     Term term_{};                                      // the term in which projected_ was built
     Index projected_upto_{};                           // the last entry that projected_ reflects
     std::unordered_map<TopicId, TopicEnd> projected_;  // the topics that unapplied entries change
+    /// The unapplied entries that may create partition 1 of a topic, in order, each with the name of that topic.
+    std::deque<std::pair<Index, std::string>> partitioning_;
     /// The number of topics that unapplied entries of `term_` may create, for each client with a limit on its topics.
     std::map<std::string, uint64_t> creating_;
     /// The number of topics within the `append` grants as of `counted_at_`, by the text of the permissions. A count can

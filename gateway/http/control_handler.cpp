@@ -147,7 +147,8 @@ Served serve_topic_deletion(FiberHandler& handler) {
     const TopicSelector& topic = handler.topic;
     if (const auto name = client::name_of_all_partitions(topic.name())) return delete_partitions(handler, *name);
 
-    const auto deleted = client::delete_topics(handler, {TopicInfo{.id = topic.id(), .name = topic.scope().name()}});
+    const auto deleted =
+        client::delete_topics(handler, {&topic.name(), 1}, {TopicInfo{.id = topic.id(), .name = topic.scope().name()}});
     if (deleted) return handler.respond_no_content();
     if (topic.required_id() != kNoTopic) return deleted.error();
 

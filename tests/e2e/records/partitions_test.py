@@ -145,15 +145,19 @@ class ConcurrentDeletion(unittest.TestCase):
     def test_adding_partitions_during_a_deletion_leaves_all_or_none(self):
         """A deletion looks the partitions up first, and must not leave those that are added after the lookup."""
         with KafkaCluster(1) as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
-            kafka, names = Client(cluster.brokers().values()), [f"t{number}" for number in range(40)]
-            cluster.run("topic", "create", *names, "--partitions", 2)
+            kafka, names = Client(cluster.brokers().values()), [f"t{number}" for number in range(120)]
+            cluster.run("topic", "create", *names[:40], "--partitions", 2)
+            cluster.run("topic", "create", *names[40:])
             with contextlib.closing(http.client.HTTPConnection(cluster.url()[7:], timeout=TIMEOUT)) as connection:
                 for number, name in enumerate(names):
                     adding = pool.submit(kafka.call, "CreatePartitions", [[name, 4, []]], 0, False, allowed=[3])
-                    time.sleep(number / 20_000)
-                    connection.request("DELETE", f"/v1/topics/{name}@*")
+                    time.sleep(number % 40 / 20_000)
+                    is_bare = number >= 40
+                    connection.request("DELETE", f"/v1/topics/{name}{'' if is_bare else '@*'}")
                     with connection.getresponse() as response:
-                        self.assertEqual((response.status, response.read()), (204, b""))
+                        body = response.read()
+                        if not (is_bare and response.status == 400 and b"has several partitions" in body):
+                            self.assertEqual((response.status, body), (204, b""))
                     adding.result()
 
             left = [topic["name"] for topic in json.loads(cluster.run("topic", "list", "-o", "json").stdout)["topics"]]
