@@ -37,6 +37,12 @@ const aborted = (cause) =>
   new Refused({ code: "aborted", message: "the append was not committed and never will be" }, cause);
 
 /**
+ * Returns true if the gateway rejects a producer's key, as it does once its signing secret has changed.
+ * @param {unknown} error @returns {error is Refused}
+ */
+const isKeyInvalid = (error) => isRefused(error, "denied") && error.details.parameter === "key";
+
+/**
  * Returns `error` with the record or the condition of `append` in place of a line of the body, which no caller sees.
  * @param {unknown} error @param {EncodedAppend} append
  */
@@ -192,6 +198,7 @@ export class Appender {
     const deadline = Math.max(calledAt, this.#progressAt) + this.#gateways.timeoutMs;
     const pins = pinTopics(waiters[0].append, topicIds);
     const shared = waiters.every(({ signal }) => signal === waiters[0].signal) ? waiters[0].signal : undefined;
+    const hasOldKey = Boolean(lane.producer); // Gateways with different secrets can reject every new key too.
     try {
       await this.#prepare(lane, !waiters[0].append.query.id, deadline, shared).catch((error) => {
         if (!shared?.aborted) throw error;
@@ -203,7 +210,7 @@ export class Appender {
       await this.#commit(waiters, lane, deadline, pins);
       this.#progressAt = performance.now();
     } catch (error) {
-      if (isRefused(error, "expired", "fenced", "out_of_order")) {
+      if (isRefused(error, "expired", "fenced", "out_of_order") || (hasOldKey && isKeyInvalid(error))) {
         lane.producer = undefined;
         await this.#send(waiters, lane, calledAt);
       } else if (isRefused(error, "no_topic") && (pins.topicId || pins.lines)) {
@@ -304,8 +311,9 @@ export class Appender {
       const request = { method: "POST", path: "/v1/producers", query: { id, key, epoch } };
       lastSequence = (await this.#gateways.request(call, request)).last_sequence;
     } catch (error) {
-      // Nobody else appends as an anonymous producer, so any newer epoch will do.
-      if (!isRefused(error, "fenced", "not_found")) throw error;
+      // Nobody else appends as an anonymous producer, so any newer epoch will do. Without a valid key, the outcome stays
+      // unknown, and waiting for it would stop all appends forever.
+      if (!isRefused(error, "fenced", "not_found") && !isKeyInvalid(error)) throw error;
       lastSequence = error.details.lastSequence;
     }
 

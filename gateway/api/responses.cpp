@@ -516,6 +516,7 @@ const ObjectSchema kErrorDetailsSchema{
      kEpochEndField,
      {"producer", kInteger, "", "The producer of the batch whose outcome is unknown.", kOptional},
      {"sequence", kInteger, "", "The sequence number of the batch whose outcome is unknown.", kOptional},
+     {"parameter", kString, "", "The parameter whose signature is invalid: `key` or `receipt`.", kOptional},
      {"record", kInteger, "", "The position of the invalid record in the body.", kOptional},
      {"committed", kInteger, "", "The number of records of the body that were committed.", kOptional},
      {"unknown", kInteger, "", "The number of further records that may have been committed.", kOptional},

@@ -58,7 +58,9 @@ std::optional<HttpError> Signer::verify(std::string_view parameter, const std::s
     for (size_t i = 0; i < expected.size() && i < signature.size(); ++i) differs |= expected[i] != signature[i];
 
     if (!differs) return std::nullopt;
-    return HttpError{403, error(Errc::denied, fmt::format("`{}` was not issued for this producer", parameter))};
+    HttpError denial{403, error(Errc::denied, fmt::format("`{}` was not issued for this producer", parameter))};
+    denial.string_fields.emplace_back("parameter", parameter);
+    return denial;
 }
 
 std::string Signer::make_key(uint64_t producer) const { return sign(key_subject(producer)); }

@@ -94,6 +94,11 @@ def _append_query(state, sequence, body, options):
             "sequence": sequence, **options}
 
 
+def _is_key_invalid(refusal):
+    """Returns True if the gateway rejects a producer's key, as it does once its signing secret has changed."""
+    return refusal.code == "denied" and refusal.details.get("parameter") == "key"
+
+
 def decide_outcome(epoch, sequence, producer):
     """Returns the outcome of the batch that was sent with `epoch` and `sequence`. `producer` is what the cluster states
     about the producer, or None if that no longer exists (docs/reference/protocol.md#outcomes)."""
@@ -215,6 +220,7 @@ class Producer:
         if batch.has_id:
             return self._append_with_id(batch, deadline)
 
+        may_replace_key = True  # Gateways with different secrets can reject every new key too.
         while True:
             if batch.response:  # Another number could store the batch twice.
                 status, document, lost = self._continue_item(batch, deadline)
@@ -242,6 +248,8 @@ class Producer:
             # Reopening ends a named producer in these cases, and lets an anonymous one continue.
             if refusal.code in ("fenced", "expired"):
                 self.is_open = False
+            elif may_replace_key and _is_key_invalid(refusal):
+                self.is_open = may_replace_key = False
             elif not batch.unpin(refusal):
                 raise refusal
 
@@ -379,6 +387,9 @@ class Producer:
             if refusal.code == "not_found":
                 return None, Refused("expired", f"producer {self._name or state['id']} was closed, or was evicted "
                                      "while idle", "call resume() or take_over() to continue")
+            if _is_key_invalid(refusal):
+                return None, Refused("expired", f"the key of producer {self._name or state['id']} was signed with "
+                                     "another secret than the gateway's", "call resume() or take_over() to continue")
             if refusal.code != "fenced":
                 raise refusal
             if self._name:

@@ -9,7 +9,9 @@ import signal
 import ssl
 import subprocess
 import unittest
+import unittest.mock
 
+from client.python import raftd
 from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, IMPATIENT, TIMEOUT, Cluster, main, raftctl,
                                    stop_processes_in, suspend, until)
 from tests.harness.tiers import long_tier
@@ -188,6 +190,51 @@ class Tokens(unittest.TestCase):
             self.assertNotEqual(open_key("n1"), open_key("n2"))
             secret.write_text((cluster.dir / "n1/tls/gate.key").read_text().splitlines()[-1])
             until(lambda: open_key("n1") == open_key("n2"), "the gateway loads the new secret")
+
+    @long_tier
+    def test_python_continues_after_the_signing_secret_has_changed(self):
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            (cluster.dir / "n1/gateway.toml").write_text('format = 1\nsigning_secret_file = "secret"\n')
+            secret = cluster.dir / "n1/secret"
+            secret.write_text("a" * 32 + "\n")
+            url = json.loads(cluster.run("start", "-o", "json").stdout)["http"][0]
+            token = create(cluster.dir, "alice", permissions="append+read")
+            options = {"token": token, "ca": cluster.dir / "tls/clients-ca.pem", "timeout": TIMEOUT}
+            log = self.enterContext(raftd.Log(url, **options))
+            named = self.enterContext(raftd.Log(url, producer="job", **options))
+
+            def open_key():
+                with send(cluster.dir, token, "/v1/producers?name=probe", method="POST") as response:
+                    return json.load(response)["key"]
+
+            def change_secret(letter):
+                old_key = open_key()
+                secret.write_text(letter * 32 + "\n")
+                until(lambda: open_key() != old_key, "the gateway loads the new secret")
+
+            log.append("1")
+            named.append("2")
+            change_secret("b")
+            log.append("3")
+            # Opening the name again could fence a newer owner, so the program must ask for that.
+            with self.assertRaisesRegex(raftd.Refused, "take_over"):
+                named.append("never")
+            named.take_over()
+            named.append("4")
+
+            send_batch = raftd._producer.Producer.send
+
+            def lose_first_attempt(*arguments):
+                send_batch(*arguments)
+                change_secret("c")
+                return *send_batch(*arguments)[:2], 1
+
+            with (unittest.mock.patch.object(raftd._producer.Producer, "send", lose_first_attempt),
+                  self.assertRaises(raftd.Unknown) as caught):
+                log.append("5")
+            log.append("6")
+            self.assertRaises(raftd.Unknown, log.resolve, caught.exception)
+            self.assertEqual(cluster.run("tail").stdout.split(), list("123456"))
 
 
 if __name__ == "__main__":

@@ -95,6 +95,21 @@ test("an append is refused only if no attempt can be committed", async () => {
   }
 });
 
+test("a producer whose key has become invalid is replaced", async () => {
+  const invalid = () => [403, { code: "denied", parameter: "key" }], log = connect(GATEWAY);
+  for (const [expected, ...answers] of [
+    ["success", opened(1, 0), "success"],
+    ["denied", "denied"],
+    ["success", invalid, opened(1, 0), "success"],
+    ["denied", invalid, opened(1, 0), invalid],
+    ["unknown", "lost", invalid, invalid],
+    ["success", opened(1, 0), "success"],
+  ]) {
+    script(answers);
+    assert.deepEqual([await outcomeOf(log.append("x")), answers], [expected, []]);
+  }
+});
+
 test("an invalid record fails only its own append", async () => {
   const log = connect(GATEWAY);
   script([opened(1, 0), "too_large", "success", "too_large", "too_large", "success"]);
