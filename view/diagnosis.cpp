@@ -186,7 +186,8 @@ private:
                         .message = "no member of the cluster is responding",
                         .hint = has_stopped ? "raftctl start" : "start the members on their machines: raftctl start",
                         .blocks_commits = true};
-        if (!has_stopped && is_local) {
+        const bool may_be_hung = first != nullptr && first->reason == Reason::response_timeout;
+        if (!has_stopped && (is_local || may_be_hung)) {
             Finding first_finding = diagnose_unreachable(*first);
             finding.hint = std::move(first_finding.hint);
             finding.members_to_restart = std::move(first_finding.members_to_restart);

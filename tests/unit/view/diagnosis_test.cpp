@@ -235,6 +235,11 @@ TEST(Diagnosis, ReportsUnresponsiveRemoteMember) {
     findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
                                    failure_from(3, "no response within 2 s", Reason::response_timeout)});
     EXPECT_EQ(findings.front().hint, "raftctl restart n3 on its machine");
+
+    const auto hung = [](uint64_t id) { return failure_from(id, "no response within 2 s", Reason::response_timeout); };
+    findings = diagnose_responses({status_from(1, "candidate"), failure_from(2), hung(3)});
+    EXPECT_TRUE(findings.front().hint.starts_with("run raftctl restart n2 n3 on")) << findings.front().hint;
+    EXPECT_EQ(diagnose_responses({hung(1), hung(2), hung(3)}).front().hint, "raftctl restart n1 on its machine");
 }
 
 TEST(Diagnosis, ReportsPausedMember) {
