@@ -83,6 +83,7 @@ struct EncodedBatch {
     /// Scope::text() of the topic, or empty for none. Appender looks up the ID and creates a missing topic, unless
     /// may_create_topic() is false. Without a name, `topic_id` alone selects the topic.
     std::string topic = {};
+    std::string topic_label = {};  // names the topic in messages if `topic` is empty
     TopicId topic_id = kNoTopic;
     TopicId expected_topic_id = kNoTopic;  // the ID that the name `topic` must have, or kNoTopic for any
     Position expected_position{};          // the position that the first record must get; 0 for any

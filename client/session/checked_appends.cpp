@@ -10,7 +10,8 @@ using proto::AppendCode;
 /// Returns the topic of the part that is at fault, or else a description that fits any topic of the append.
 std::string describe_refused_topic(const EncodedBatch& batch, const AppendReceipt& receipt) {
     if (receipt.refused_topic && batch.is_atomic) return batch.topics[*receipt.refused_topic].describe();
-    return batch.topic.empty() ? "the append's topic" : "topic " + batch.topic;
+    const std::string& name = batch.topic.empty() ? batch.topic_label : batch.topic;
+    return name.empty() ? "the append's topic" : "topic " + name;
 }
 
 std::string describe_version(Lsn version) {

@@ -130,7 +130,7 @@ UploadQueue::Append UploadQueue::pop(uint64_t bytes_max) {
     // A batch that has only an ID is never redirected to another topic by the session.
     if (count == 1) {
         append.request = append.parts.front().batch;
-        append.request.topic.clear();
+        append.request.topic_label = std::exchange(append.request.topic, {});
         append.request.topic_id = append.parts.front().topic->selector.id();
         return append;
     }

@@ -141,6 +141,7 @@ class CheckedAppends(OneMember):
                     return
                 except raftd.Refused as refusal:
                     self.assertEqual((refusal.code, refusal.details["key"]), ("key_changed", str(number % 2)))
+                    self.assertIn("in topic race is", str(refusal))
                     version = refusal.details["key_lsn"]
 
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
