@@ -92,7 +92,7 @@ std::string format_cursor_table(const ClusterView& view, bool color) {
             {cursor.name(),
              cursor.topic_name().empty() ? "-" : cursor.topic_name(),
              std::to_string(cursor.lsn()),
-             std::to_string(cursor.lag_records()),
+             format_lag_records(cursor.lag_records(), cursor.topic_name()),
              {format_lag_time(lag_ms, cursor.is_trimmed()), cursor.is_trimmed() ? Highlight::error : Highlight::none}});
     }
 
@@ -112,6 +112,10 @@ std::string format_cursor_table(const ClusterView& view, bool color) {
 std::string format_lag(const MemberView& member) {
     const std::string records = member.lag_records ? std::to_string(*member.lag_records) : "-";
     return member.lag_ms >= 1000u ? fmt::format("{} ({})", records, format_lag_time(member.lag_ms, false)) : records;
+}
+
+std::string format_lag_records(uint64_t lag_records, std::string_view topic) {
+    return fmt::format("{}{}", lag_records != 0 && topic.ends_with('*') ? "<=" : "", lag_records);
 }
 
 std::string format_lag_time(std::optional<uint64_t> lag_ms, bool is_trimmed) {

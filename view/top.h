@@ -4,6 +4,7 @@
 
 #include <deque>
 #include <string>
+#include <string_view>
 
 #include "raftd/instant.h"
 #include "view/cluster.h"
@@ -33,6 +34,9 @@ std::string format_sparkline(const std::deque<double>& values);
 std::string format_other_processes(const ClusterView& view, bool color);
 /// Formats a member's lag in records, followed by the time if that is at least a second, such as "6500 (12.3 s)".
 std::string format_lag(const MemberView& member);
+/// Formats the lag in records of a cursor in `topic`. The lag of a pattern counts the LSNs of other topics too, and is
+/// therefore marked as an upper bound, as in "<=120".
+std::string format_lag_records(uint64_t lag_records, std::string_view topic);
 /// Formats a cursor's lag in time, such as "1.5 s". Returns "trimmed" if the record at the cursor was trimmed,
 /// and "unknown" if `lag_ms` is empty for another reason.
 std::string format_lag_time(std::optional<uint64_t> lag_ms, bool is_trimmed);

@@ -84,8 +84,8 @@ std::string format_cursors(const std::vector<Cursor>& cursors) {
         {"NAME", "TOPIC", has_topics ? "NEXT" : "LSN", "LAG", "LAG TIME", "HOLD"}};
     for (const Cursor& cursor : cursors)
         rows.push_back({cursor.name, cursor.topic.empty() ? "-" : cursor.topic, std::to_string(raw(cursor.position)),
-                        std::to_string(cursor.lag_records), view::format_lag_time(cursor.lag_ms, cursor.is_trimmed),
-                        format_hold(cursor)});
+                        view::format_lag_records(cursor.lag_records, cursor.topic),
+                        view::format_lag_time(cursor.lag_ms, cursor.is_trimmed), format_hold(cursor)});
 
     if (!has_topics)
         for (auto& row : rows) row.erase(row.begin() + 1);
