@@ -14,6 +14,15 @@ let listed = null;
 const keyOf = (cursor) => (cursor.topic ?? "") + " " + cursor.name;
 
 /**
+ * Returns true if the cursor's lag is only an upper bound. The lag of a pattern counts the LSNs of other topics too.
+ * @param {Cursor} cursor
+ */
+const hasInexactLag = (cursor) => cursor.lag_records > 0 && Boolean(cursor.topic?.endsWith("*"));
+
+/** @param {Cursor} cursor */
+const leastLag = (cursor) => (hasInexactLag(cursor) ? 1 : cursor.lag_records);
+
+/**
  * Returns true if `scope` is a pattern that selects the topic `other`, or all topics of the pattern `other`.
  * @param {string} scope @param {string} other
  */
@@ -60,6 +69,9 @@ function showCursors() {
   if (!listed) return;
   const cursors = listed.cursors.filter(isSelected), isEmpty = cursors.length === 0;
   const shown = cursors.sort((a, b) => +b.trimmed - +a.trimmed || b.lag_records - a.lag_records).slice(0, kShown);
+  // An upper bound gets a cursor into the list, but does not put it above one that is known to be behind.
+  shown.sort((a, b) => +b.trimmed - +a.trimmed || leastLag(b) - leastLag(a));
+
   setText($("#cursors h2"), title() + describeLimit(cursors.length, Boolean(listed.next_page)));
   $("#cursors").hidden = isEmpty && hasGroups() && (view.group ?? view.topic) === null;
   $("#no-cursors").hidden = !isEmpty;
@@ -70,7 +82,7 @@ function showCursors() {
     const [name, next, lag, delay] = childrenOf(rows[i]);
     setText(name.children[0], printable(cursor.name) + (cursor.hold && !cursor.hold_expired ? " (hold)" : ""));
     setText(next, number(cursor.lsn ?? cursor.position ?? 0));
-    setText(lag, number(cursor.lag_records));
+    setText(lag, (hasInexactLag(cursor) ? "at most " : "") + number(cursor.lag_records));
     setText(delay, ...describeDelay(cursor));
   });
 }

@@ -3,9 +3,10 @@
 import {list, plural, span} from "./format.js";
 
 /**
- * One row of the list of events. `previous` is the leader before an election.
+ * One row of the list of events. `previous` is the leader before an election, and `hasSteppedDown` tells whether that
+ * leader gave up its role before the election.
  * @typedef {{at: number, event: string, events: MemberEvent[], subjects: string[], text: string, action?: string,
- *   previous?: string}} Incident
+ *   previous?: string, hasSteppedDown?: boolean}} Incident
  */
 
 /**
@@ -132,8 +133,13 @@ function isCauseOf(election, row) {
  */
 function absorbCauses(rows, election) {
   const {previous, events: [{member, fields}]} = election;
-  const causes = rows.filter((row) => isCauseOf(election, row));
-  const cause = [...kElectionCauses.keys()].find((event) => causes.some((row) => row.event === event));
+  let causes = rows.filter((row) => isCauseOf(election, row));
+  const findCause = () => [...kElectionCauses.keys()].find((event) => causes.some((row) => row.event === event));
+
+  // A leader that has stepped down was running, so a lost connection may be the fault of its other end.
+  if (election.hasSteppedDown && findCause() === "peer_lost")
+    causes = causes.filter((row) => row.event !== "peer_lost");
+  const cause = findCause();
   const prefix = cause ? `Leader ${previous} ${kElectionCauses.get(cause)}, and ` : "";
   election.text = prefix + `${member} was elected leader (term ${fields.term}).`;
   election.events.push(...causes.flatMap((row) => row.events));
@@ -153,15 +159,19 @@ export function summarize(events) {
     .map(({fields}) => [+fields.term, fields.leader]));
   /** @param {number} term */
   const leaderBefore = (term) => leaders.get(Math.max(...[...leaders.keys()].filter((other) => other < term)));
-  const leading = new Set();
+  const leading = new Set(), steppedDown = new Set();
 
   for (const item of events) {
     const {event, member, fields} = item;
     if (event === "recovered") leading.delete(member);
     if (event === "following" && !leading.delete(member)) continue;
+    if (event === "following") steppedDown.add(member);
+
     if (event === "became_leader") {
+      const previous = leaderBefore(+fields.term);
+      rows.push({...createRow(item), events: [item], previous, hasSteppedDown: steppedDown.has(previous)});
       leading.add(member);
-      rows.push({...createRow(item), events: [item], previous: leaderBefore(+fields.term)});
+      steppedDown.delete(member);
     } else if (event === "peer_lost" || event === "peer_connected") {
       const isConnecting = event === "peer_connected" || isRedialed(events, item);
       const isStarting = recentRows(rows, item).some((row) =>

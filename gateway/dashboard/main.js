@@ -6,7 +6,7 @@ import {addSample, clearSamples, loadSamples, showCharts} from "./charts.js";
 import {cluster, commitIndex, kPollMs} from "./cluster.js";
 import {clearCursors, loadCursors} from "./cursors.js";
 import {showDiagram} from "./diagram.js";
-import {$} from "./dom.js";
+import {$, setText} from "./dom.js";
 import {addEvents, clearEvents, learnNames, loadEvents} from "./events.js";
 import {clearRetention, loadRetention, showFooter} from "./footer.js";
 import {showGateways} from "./gateways.js";
@@ -147,6 +147,8 @@ setInterval(async () => {
   refresh();
 }, kTickMs);
 
+for (const label of document.querySelectorAll(".zone"))
+  setText(label, "Times in " + new Intl.DateTimeFormat().resolvedOptions().timeZone);
 enableKeyboard();
 releaseWhileHidden(listener);
 connect(listener);

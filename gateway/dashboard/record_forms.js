@@ -11,15 +11,24 @@ const [scope, key, filter, target] = ["#scope", "#key", "#filter", "#target"].ma
 
 const keyText = () => readable(percentDecode(view.key ?? ""));
 
+/** Returns the changes that lead to the newest records of the topic and the key that the fields name. */
+function typedScope() {
+  // The text of an unchanged field may have escapes or spaces that belong to the key.
+  const typed = key.value === keyText() ? view.key : percentEncode(utf8(key.value.trim())) || null;
+  const topic = scope.value.trim() || (typed === null ? null : "*");
+  return {...kEntireLog, topic, key: typed, group: topic === view.topic ? view.group : null};
+}
+
 /**
- * Handles a form. Submitting the current view again repeats its read.
+ * Handles a form, whose changes apply to the topic and the key in the fields. Submitting the current view again
+ * repeats its read.
  * @param {string} form @param {() => Partial<import("./route.js").View>} changes
  */
 function onSubmit(form, changes) {
   $(form).onsubmit = (event) => {
     event.preventDefault();
     try {
-      if (!navigate(changes())) reloadList();
+      if (!navigate({...typedScope(), ...changes()})) reloadList();
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
       showNotice(error.message);
@@ -27,13 +36,9 @@ function onSubmit(form, changes) {
   };
 }
 
-onSubmit("#lookup", () => {
-  // The text of an unchanged field may have escapes or spaces that belong to the key.
-  const typed = key.value === keyText() ? view.key : percentEncode(utf8(key.value.trim())) || null;
-  return {...kEntireLog, topic: scope.value.trim() || (typed === null ? null : "*"), key: typed};
-});
-onSubmit("#search", () => ({...kNewest, find: filter.value.trim() || null}));
-onSubmit("#jump", () => ({...kNewest, find: null, at: parseLocation(target.value.trim() || "end")}));
+onSubmit("#lookup", () => ({group: null}));
+onSubmit("#search", () => ({find: filter.value.trim() || null}));
+onSubmit("#jump", () => ({at: parseLocation(target.value.trim() || "end")}));
 
 filter.oninput = () => { if (!filter.value && view.find !== null) navigate({...kNewest, find: null}); };
 $("#all-records").onclick = () => navigate(kEntireLog);

@@ -6,7 +6,7 @@ import {commitIndex, kPollMs} from "./cluster.js";
 import {$, showText} from "./dom.js";
 import {kShown, number, plural} from "./format.js";
 import {Page} from "./page.js";
-import {isLive, showTable} from "./record_table.js";
+import {describeLoss, isLive, showTable} from "./record_table.js";
 import {kEntireLog, kNewest, navigate, onChange, topicName, view} from "./route.js";
 import {currentSource} from "./source.js";
 import {textMatcher} from "./text_search.js";
@@ -57,17 +57,21 @@ async function loadAround(at, signal) {
   const marked = record && source.numberOf(record);
   const page = new Page(source, (marked ?? Infinity) - 1);
   await page.extendDown(1, marked ? kShown / 2 : kShown, signal);
+  const isOldest = page.rows.length === 0, {lossEnd} = source;
   if (marked) await page.extendUp(signal);
   Object.assign(list, {page, marked});
 
   const target = isNumber ? `${source.unit} ${number(+at)}` : "that time";
   if (!marked) showNotice(`No records at or after ${target}.`);
   else if (isNumber && +at < source.first) showNotice(`The record at ${target} was trimmed.`);
+  else if (isNumber ? +at < Math.min(marked, lossEnd) : lossEnd > 1 && (isOldest || marked <= lossEnd))
+    showNotice(`Records at ${target} may have been ${describeLoss(source)}. The next remaining record is marked.`);
 }
 
 /** @param {AbortSignal} signal */
 async function load(signal) {
   const {page} = list, onProgress = page.matches ? show : undefined;
+  if ((view.find ?? view.at) !== null) await page.source.readLossEnd(signal);
   if (view.at !== null) await loadAround(view.at, signal);
   else if (view.from !== null && view.to === null) await page.extendUp(signal, onProgress);
   else await page.extendDown(Number(view.from), kShown, signal, onProgress);

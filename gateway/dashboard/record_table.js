@@ -13,6 +13,12 @@ let scrolledList = null, drawnSource = /** @type {object | null} */ (null);
 /** Returns true if the view follows the newest records. */
 export const isLive = () => [view.find, view.from, view.to, view.at].every((field) => field === null);
 
+/**
+ * Returns what may have happened to the records before `source.lossEnd`. A gap does not reveal its cause.
+ * @param {import("./source.js").Source} source
+ */
+export const describeLoss = (source) => (source.gapEnd > source.first ? "trimmed, deleted or compacted" : "trimmed");
+
 /** @param {List} list */
 function describeMatches({page, isLoaded}) {
   if (!isLoaded) return "Searching…";
@@ -34,7 +40,7 @@ function heading(list) {
 }
 
 /**
- * Returns what the list does not cover: the rest of a search, or the trimmed part of a history.
+ * Returns what the list does not cover: the rest of a search, and the trimmed part of a search or a history.
  * @param {List} list
  */
 function describeCoverage({page, isLoaded}) {
@@ -44,13 +50,12 @@ function describeCoverage({page, isLoaded}) {
     sentences.push(`Searched ${source.unit}s ${number(low)} to ${number(page.high)}.`);
   if (!isLoaded) return sentences.join(" ");
 
-  if (page.hasOlder) {
-    if (view.find !== null) sentences.push("Older continues the search.");
-  } else if (source.key !== null && source.trimmedBefore > 1) {
-    sentences.push(`Records before LSN ${number(source.trimmedBefore)} may have been trimmed.`);
-  } else if (source.isLog && hasEarlierRecords()) {
+  if (view.find !== null && page.hasOlder) sentences.push("Older continues the search.");
+  const reachesLoss = source.lossEnd > 1 && (!page.hasOlder || low < source.lossEnd);
+  if (reachesLoss && (view.find ?? source.key) !== null)
+    sentences.push(`Records before ${source.unit} ${number(source.lossEnd)} may have been ${describeLoss(source)}.`);
+  if (!page.hasOlder && source.isLog && hasEarlierRecords())
     sentences.push("Earlier records remain in topics with their own retention. Select a topic to see them.");
-  }
   return sentences.join(" ");
 }
 
@@ -113,20 +118,20 @@ function showRows(list) {
   nodes.forEach((node, i) => { node.ariaCurrent = newestFirst[i].number === marked ? "true" : null; });
 
   // A new page starts at its marked row or at its top. New rows keep the position if the user has scrolled down.
-  const current = nodes.find((node) => node.ariaCurrent);
-  if (list.isLoaded && scrolledList !== list) box.scrollTop = current ? current.offsetTop - box.clientHeight / 2 : 0;
-  else if (box.scrollTop < 30) box.scrollTop = 0;
+  const isNew = list.isLoaded && scrolledList !== list;
+  if (isNew || box.scrollTop < 30) box.scrollTop = 0;
+  if (isNew) nodes.find((node) => node.ariaCurrent)?.scrollIntoView({block: "center"});
   if (list.isLoaded) scrolledList = list;
 }
 
 /** @param {List} list */
 export function showTable(list) {
   showControls(list);
-  showRows(list);
 
   const absence = list.page.rows.length > 0 || list.failure ? "" : describeAbsence(list);
   showText($("#failure"), list.failure);
   showText($("#absence"), absence ?? "");
   $("#empty").hidden = absence !== null;
   setText($("#empty code"), `raftctl append ${view.topic ? `--topic ${view.topic} ` : ""}hello`);
+  showRows(list);
 }

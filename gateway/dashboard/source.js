@@ -6,7 +6,7 @@ import {commitIndex, firstLsn, lastLsn} from "./cluster.js";
 import {navigate, onChange, topicName, view} from "./route.js";
 
 /**
- * The parameters of a read. `from` is a number, `end`, or `@` and a time. `bytes` truncates each record.
+ * The parameters of a read. `from` is a number, `first`, `end`, or `@` and a time. `bytes` truncates each record.
  * @typedef {{from?: number | string, to?: number, last?: number, count?: number, bytes?: number}} Range
  */
 
@@ -33,11 +33,18 @@ export class Source {
   /** Records before this number were trimmed. In a pattern, other topics may still have earlier records. */
   trimmedBefore = 0;
   lastPosition = 0;
+  /** The LSN after the last gap that a read of the entire log has passed. */
+  gapEnd = 0;
 
   /** No record has a lower number than this. */
   get first() {
     if (this.isLog) return Math.max(this.trimmedBefore, firstLsn());
     return this.hasPositions ? Math.max(this.trimmedBefore, 1) : 1;
+  }
+
+  /** Records with a lower number than this may have been removed. */
+  get lossEnd() {
+    return Math.max(this.first, this.trimmedBefore, this.gapEnd);
   }
 
   /** The highest number that is known to be assigned. */
@@ -62,6 +69,8 @@ export class Source {
       if (range.to !== undefined && Number(range.from) > range.to) return {count: 0, end: range.to};
     }
 
+    // Other requests can raise trimmedBefore while this one is open.
+    const knownFirst = this.trimmedBefore;
     try {
       return await this.#receive(range, await request("v1/records?" + this.#query(range), signal), onRecord);
     } catch (error) {
@@ -71,8 +80,8 @@ export class Source {
       if (code === "beyond_end") return {count: 0, end: last_position ?? last_lsn ?? 0};
 
       if (code === "bad_input" && /^[\w.-]+$/.test(this.topic ?? "")) qualifyName();
-      if (code !== "trimmed" || first <= this.trimmedBefore) throw error;
-      this.trimmedBefore = first;
+      if (code !== "trimmed" || first <= knownFirst) throw error;
+      this.trimmedBefore = Math.max(this.trimmedBefore, first);
       return this.read(range, signal, onRecord);
     }
   }
@@ -94,6 +103,14 @@ export class Source {
   async readEnd(signal) {
     const range = this.isLog || this.hasPositions ? {last: 1} : {from: "end"};
     return (await this.read({...range, bytes: 1}, signal, () => {})).end;
+  }
+
+  /**
+   * Updates `lossEnd` for a pattern or a key, whose reads from an LSN skip trimmed records without reporting them.
+   * @param {AbortSignal} signal
+   */
+  async readLossEnd(signal) {
+    if (!this.isLog && !this.hasPositions) await this.readFirst({from: "first", to: 1, bytes: 1}, signal);
   }
 
   /**
@@ -128,6 +145,7 @@ export class Source {
     let count = 0, end = Math.max(typeof range.from === "number" ? range.from : trimmedBefore, 1) - 1;
     await readParts(response, "\n", (line) => {
       const record = JSON.parse(line);
+      if (record.gap && this.isLog) this.gapEnd = Math.max(this.gapEnd, record.gap.last_lsn + 1);
       if (record.gap) return;
       ++count;
       end = this.numberOf(record);

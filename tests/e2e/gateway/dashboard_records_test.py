@@ -98,6 +98,14 @@ class Keys(RecordsTest):
         self.append([{"topic": "t:1", "key": "k", "data": "after"}])
         self.wait_for_records(["kafter", "kbefore"])
 
+    def test_the_lag_of_a_pattern_is_shown_and_ranked_as_an_upper_bound(self):
+        self.append({"topic": topic, "data": "a"} for topic in ("shop/a", "mail", "mail", "mail", "shop/a"))
+        for name, start, scope in (("few", "first", "shop/*"), ("many", "first", "mail"), ("none", "end", "shop/*")):
+            self.cluster.run("cursor", "set", name, start, "--topic", scope)
+        self.wait_for_rows("cursors", [0, 2],
+                           [["many in mail", "3"], ["few in shop/*", "at most 5"], ["none in shop/*", "0"]])
+        self.assertRegex(self.cluster.run("cursor", "list").stdout, r"(?s)few .* 1 +<=5 .*none .* 6 +0 ")
+
     def test_lists_the_cursors_of_the_patterns_that_cover_a_topic(self):
         self.append({"topic": topic, "data": "a"} for topic in ("audit/login", "audit", "audit:1"))
         for name, scope in (("archive", "audit/*"), ("partitions", "audit@*"), ("other", "mail/*")):
@@ -121,9 +129,18 @@ class Search(RecordsTest):
         self.wait_for_text("#heading", "1 matching record")
         self.assertEqual(self.text("#scanned"), "Searched LSNs 1 to 50,005.")
 
-        for text, lsn in (("far", 2), ("müller", 3), ('  "n": 5 ', 3), ("BEEF", 4), ("binary", 5)):
-            self.browser.run(f"location.hash = '#to=9&find=' + encodeURIComponent({json.dumps(text)})")
+        for text, lsn in (("far", 2), ("müller", 3), ('  "n": 5 ', 3), ("BEEF", 4), ("binary", 5),
+                          ("trace: beef", 4), ("trace=beef", 4)):
+            self.go("#to=9&find=" + urllib.parse.quote(text))
+            self.browser.wait(f"{node('#filter')}.value === {json.dumps(text)}", "the next search")
             self.wait_for_rows("records", [0], [[str(lsn)]])
+
+    def test_find_and_jump_use_the_topic_and_the_key_that_were_typed(self):
+        self.append({"topic": topic, "key": key, "data": topic + " hit"} for topic in "ab" for key in "jk")
+        self.submit(scope="a", key="k", filter="hit")
+        self.wait_for_records(["ka hit"])
+        self.submit(scope="b", key="", target="1")
+        self.wait_for_records(["kb hit", "jb hit"])
 
     def test_covers_all_partitions_unless_the_view_has_a_position(self):
         self.cluster.run("topic", "create", "clicks", "--partitions", 2)
@@ -192,6 +209,18 @@ class Navigation(RecordsTest):
             browser.run("history.back()")
             check(*expected)
 
+    def test_a_jump_brings_its_record_onto_the_screen(self):
+        self.append_numbered(200, "&topic=t")
+        is_on_screen = """((row) => row?.cells[0].textContent === '100' && row.contains(document.elementFromPoint(
+            row.getBoundingClientRect().x + 5, row.getBoundingClientRect().bottom - 2)))"""
+        for width, height in ((1366, 700), (360, 640)):
+            self.browser.set_viewport(width, height, "light")
+            self.open_link("#topic=t")
+            self.wait_for_records(numbered(151, 200))
+            self.browser.run("scrollTo(0, 0)")
+            self.submit(target="100")
+            self.browser.wait(f"{is_on_screen}({node('#records tr[aria-current]')})", "the record on the screen")
+
     def test_a_hostile_link_stays_text_and_leaves_the_page_working(self):
         self.append_numbered(1)
         self.open_link("#topic=" + urllib.parse.quote("\u202e" + MARKUP))
@@ -208,7 +237,10 @@ class Navigation(RecordsTest):
         browser = self.browser
         browser.call("Emulation.setTimezoneOverride", timezoneId="Europe/Berlin")
         self.append_numbered(3)
+        self.reload()
         self.wait_for_records(numbered(1, 3))
+        for section in ("#records", "#events"):
+            self.assertIn("Times in Europe/Berlin", self.text(section))
         printed = self.text("#records td:nth-child(3)")
         for text in ("12:99", "24:00", "2027-02-30", "13-01 10:00", "2027-03-28 02:30", "2026-10-25 02:30", "0", "x"):
             self.submit(target=text)
@@ -245,6 +277,41 @@ class Removal(RecordsTest):
         self.wait_for_records(numbered(1010, 1024))
         self.wait_for_text("#record", "This record was trimmed")
         self.assertIn("35 records", self.text("#notice"))
+
+    def test_a_link_into_a_trimmed_topic_opens_without_a_failure(self):
+        self.append_numbered(20, "&topic=t")
+        self.cluster.run("trim", "--topic", "t", "--before", 18, "--yes")
+        # The page learns the first position from the topic's description, while a read is being refused.
+        self.browser.call("Page.addScriptToEvaluateOnNewDocument", source="""{
+            const real = fetch, refusal = Promise.withResolvers();
+            window.fetch = async (path, options) => {
+                if (path.includes('first=true')) await refusal.promise;
+                const response = await real(path, options);
+                if (response.status === 410) refusal.resolve();
+                while (response.status === 410 && document.getElementById('about-topic').hidden)
+                    await new Promise((done) => setTimeout(done, 10));
+                return response;
+            };
+        }""")
+        for view in ("find=r", "at=19"):
+            self.open_link("#topic=t&" + view)
+            self.browser.wait(f"{RECORDS}.length > 0 || {node('#failure')}?.textContent", "the end of the read")
+            self.assertEqual((self.text("#failure"), self.browser.run(RECORDS)), ("", numbered(18, 20)))
+
+    def test_a_search_and_a_jump_say_that_records_were_trimmed(self):
+        self.append({"topic": "t", "key": "k", "data": text} for text in ("old", "old", "new", "new"))
+        self.cluster.run("trim", "--topic", "t", "--before", 3, "--yes")
+        for scope in ("", "topic=t&", "topic=t*&", "topic=t&key=k&"):
+            with self.subTest(scope):
+                self.open_link(f"#{scope}find=old")
+                self.wait_for_text("#heading", "No matching records")
+                self.assertRegex(self.text("#scanned"), "Records before (LSN|position) 3 may have been trimmed")
+            for target, notice in (("2020-01-01T00:00:00Z", "that time may have been trimmed"), ("2", "trimmed"),
+                                   ("3", "^$")):
+                with self.subTest(scope + target):
+                    self.open_link(f"#{scope}at={target}")
+                    self.browser.wait(f"{MARKED} === '3'", "the first record that remains")
+                    self.assertRegex(self.text("#notice"), notice)
 
     def test_a_trim_of_a_topic_reaches_each_kind_of_list(self):
         for number, (view, shown) in enumerate((("to=1", 1), ("topic=t1&to=1", 1), ("topic=t*", 1), ("find=secret", 2),

@@ -80,6 +80,21 @@ class Dashboard(PageTest):
         self.assertIn("n2 was disconnected from n1.", rows(*lost))
         self.assertIn("n2 was disconnected from n1.", rows(*lost, (50, "n2", "recovered", None), linked))
 
+    def test_a_leader_that_lost_its_quorum_is_not_called_unreachable(self):
+        def last_election(*steps):
+            events = [{"time_ms": seconds * 1000, "member": member, "event": event, "fields": fields}
+                      for seconds, member, event, fields in sorted(steps, key=lambda step: step[0])]
+            return self.browser.run(f"modules.incidents.summarize({json.dumps(events)})"
+                                    ".findLast((row) => row.event === 'became_leader').text")
+
+        steps = [(0, "n1", "became_leader", {"term": "1", "leader": "n1"}),
+                 (60, "n1", "peer_lost", {"peer": "n2"}), (60, "n2", "peer_lost", {"peer": "n1"}),
+                 (62, "n1", "became_leader", {"term": "2", "leader": "n1"})]
+        for seconds, cause in ((30, ""), (61, "Leader n1 stepped down, and ")):
+            self.assertEqual(last_election(*steps, (seconds, "n1", "following", {"term": "1", "leader": "none"})),
+                             cause + "n1 was elected leader (term 2).")
+        self.assertIn("n1 became unreachable", last_election(*steps, (61, "n1", "recovered", {})))
+
     def test_pages_and_filters_records(self):
         browser = self.browser
         self.cluster.run("append", *(f"Job {number}" for number in range(1, 121)))
