@@ -311,8 +311,8 @@ export class Appender {
       const request = { method: "POST", path: "/v1/producers", query: { id, key, epoch } };
       lastSequence = (await this.#gateways.request(call, request)).last_sequence;
     } catch (error) {
-      // Nobody else appends as an anonymous producer, so any newer epoch will do. Without a valid key, the outcome stays
-      // unknown, and waiting for it would stop all appends forever.
+      // Nobody else appends as an anonymous producer, so any newer epoch will do. Without a valid key, the outcome
+      // stays unknown, and waiting for it would stop all appends forever.
       if (!isRefused(error, "fenced", "not_found") && !isKeyInvalid(error)) throw error;
       lastSequence = error.details.lastSequence;
     }
