@@ -1,6 +1,7 @@
 """Tests that the dashboard stays responsive and gives the right advice in a real browser: during a long outage, while
 members are added and removed, and after its token is revoked."""
 
+import signal
 import time
 
 from tests.harness.cluster import BASE_PORT, IMPATIENT, Cluster, main
@@ -74,6 +75,12 @@ class Outage(PageTest):
                          "raftctl start n2 n3")
         self.click("#findings summary")
         self.wait_for_text("#findings", "recover --force-new-cluster n1")
+
+    def test_the_advice_for_hung_members_is_a_restart(self):
+        for name in ("n2", "n3"):
+            self.cluster.signal(name, signal.SIGSTOP)
+            self.addCleanup(self.cluster.signal, name, signal.SIGCONT)
+        self.wait_for_text("#findings", "raftctl restart n2 n3")
 
 
 @long_tier
