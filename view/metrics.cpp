@@ -458,7 +458,8 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
     metrics.add_backups();
 
     using CursorRef = const pb::CursorInfo&;
-    metrics.add_per_cursor("raftd_cursor_lag_records", "Number of records at or after the cursor.",
+    metrics.add_per_cursor("raftd_cursor_lag_records",
+                           "Number of records at or after the cursor; an upper bound for a pattern.",
                            [](CursorRef c) -> Value { return to_double(c.lag_records()); });
     metrics.add_per_cursor(
         "raftd_cursor_lag_seconds", "Age of the record at the cursor, or 0 without lag. Absent if unknown.",

@@ -197,7 +197,7 @@ const ObjectSchema kCursorSchema{
      {"hold_max_bytes", kInteger, "null", "The size limit of the hold, if it has one.", kNullable},
      {"hold_expired", kBoolean, "false", "True if the hold exceeds its limit and no longer applies."},
      {"updated_ms", kInteger, kExampleTime, "When the cursor was last changed, in Unix milliseconds."},
-     {"lag_records", kInteger, "3", "The number of records at or after the cursor."},
+     {"lag_records", kInteger, "3", "The number of records at or after the cursor. For a pattern, an upper bound."},
      {"lag_seconds", kNumber, "1.5", "The age of the oldest unprocessed record; null if unknown.", kNullable},
      {"trimmed", kBoolean, "false", "True if the record at the cursor was trimmed."}}};
 

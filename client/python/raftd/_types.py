@@ -226,6 +226,7 @@ class Cursor:
         lsn: The LSN of the next record to process, or None if the cursor belongs to a topic.
         has_hold: Whether the cursor keeps its unprocessed records from being trimmed.
         lag_records: The number of records at or after the cursor, or None if the gateway is too old to report it.
+            For a pattern, this is an upper bound.
         lag_seconds: The age of the oldest unprocessed record, 0 if there is none, or None if the age is unknown.
         is_trimmed: Whether unread records were trimmed or deleted, or None if the gateway is too old to report it.
         topic: The name of the cursor's topic, or its pattern, or None if the cursor belongs to the entire log.
