@@ -87,8 +87,13 @@ std::optional<EntryHeader> PendingRequests::propose(
 
     const EntryHeader entry = replica_.propose(context_, command);
     count_command(from, command.request(), entry);
-    changes_.push_back({Index{entry.index}, std::move(bytes), from, std::move(callback), std::move(claim)});
+    changes_.push_back({Index{entry.index}, std::move(bytes), from, std::move(callback), std::move(claim),
+                        TopicId{command.request().change_settings().topic()}});
     return entry;
+}
+
+bool PendingRequests::is_changing_settings(TopicId topic) const {
+    return std::ranges::find(changes_, topic, &PendingChange::settings_of) != changes_.end();
 }
 
 /// Attributes the size of `entry`, which contains `request`, to the clients that have caused it.

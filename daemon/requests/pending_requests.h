@@ -58,6 +58,8 @@ public:
     void defer_other_queries() { queries_left_ = 0; }
     /// Returns the number of proposed changes that have not been applied yet.
     size_t change_count() const { return changes_.size(); }
+    /// Returns true if a proposed change that has not been applied yet is about the settings of `topic`.
+    bool is_changing_settings(TopicId topic) const;
     const TableShares& shares() const { return shares_; }
 
     void add_alarms(std::vector<std::string>& alarms) const override { shares_.add_alarms(alarms); }
@@ -77,6 +79,7 @@ private:
         Requester from;
         std::function<void(const Requester&, const state::ApplyResult&)> callback;
         std::unique_ptr<TableShares::Claim> claim;  // null unless the client is limited
+        TopicId settings_of = kNoTopic;             // the topic whose settings the entry changes
     };
     struct PendingQuery {
         Requester from;

@@ -17,6 +17,8 @@ constexpr uint64_t kSettingsResponseBytesMax = 22u << 20;
 static_assert(Codec::kElementsMax * kResultBytesMax + Codec::kStringBytesMax < kSettingsResponseBytesMax);
 /// Metadata lists every replica of every partition. A topic can have a higher factor only if there are as many voters.
 constexpr uint32_t kRequestedFactorMax = 9;
+/// Limits how long a change of settings competes with others. It repeats an attempt only if another change has won.
+constexpr int kAlterAttemptsMax = 100;
 constexpr const char* kNoPlacement = "replicas cannot be assigned, because every member stores every partition";
 
 template <class Value>
@@ -139,6 +141,10 @@ DescribedConfigs describe_resource(const Exchange& exchange, const DescribeConfi
     return item;
 }
 
+bool edits_list(const ConfigEdit& edit) {
+    return edit.operation == ConfigEdit::Operation::append || edit.operation == ConfigEdit::Operation::subtract;
+}
+
 Failure alter_resource(Task& task, const IncrementalAlterConfigsRequest::Item& resource, Unnamed unnamed,
                        bool only_validates, const Result<ClusterFacts>& cluster) {
     if (resource.type != ResourceType::topic && !task.exchange.may(Permission::admin))
@@ -146,19 +152,32 @@ Failure alter_resource(Task& task, const IncrementalAlterConfigsRequest::Item& r
     if (resource.type != ResourceType::topic)
         return {ErrorCode::invalid_request, "only the settings of topics can be changed; use raftctl for others"};
 
-    TRY(listing, find_changeable(task, resource.name));
-    const StoredConfig config = listing.config_of(resource.name);
-    if (!cluster) return admin_failure(cluster.error());
-
+    // The result of APPEND and SUBTRACT depends on the settings that were read, so the change needs a precondition that
+    // was issued before the read. The first attempt has the empty one, and only obtains a valid one.
+    const bool needs_precondition = !only_validates && std::ranges::any_of(resource.configs, edits_list);
     pb::Request request;
     pb::ChangeSettings& change = *request.mutable_change_settings();
-    change.set_topic(raw(listing.find(resource.name, 0)->id));
     change.set_only_validates(only_validates);
-    Failure failure = plan_edits(resource.configs, unnamed, config, *cluster, *change.mutable_settings());
 
-    // MirrorMaker periodically repeats the settings of every topic, which must not write to the log.
-    if (failure.code != ErrorCode::none || config.contains(change.settings())) return failure;
-    return execute(task, request);
+    for (int attempt = 0; attempt < kAlterAttemptsMax; ++attempt) {
+        TRY(listing, find_changeable(task, resource.name));
+        const StoredConfig config = listing.config_of(resource.name);
+        if (!cluster) return admin_failure(cluster.error());
+
+        const uint64_t topic = raw(listing.find(resource.name, 0)->id);
+        if (needs_precondition && topic != change.topic()) request.mutable_precondition()->Clear();
+        change.set_topic(topic);
+        change.clear_settings();
+        Failure failure = plan_edits(resource.configs, unnamed, config, *cluster, *change.mutable_settings());
+
+        // MirrorMaker periodically repeats the settings of every topic, which must not write to the log.
+        if (failure.code != ErrorCode::none || config.contains(change.settings())) return failure;
+
+        const QueryResult result = task.query(task.exchange.on_behalf(request));
+        if (!result || !(*result)->has_error()) return to_failure(result);
+        *request.mutable_precondition() = (*result)->error().precondition();
+    }
+    return {ErrorCode::request_timed_out, "nothing was changed, because other clients keep changing the settings"};
 }
 
 void alter_configs(Exchange& exchange, IncrementalAlterConfigsRequest request, Unnamed unnamed) {

@@ -46,11 +46,17 @@ public:
         if (request_) call_.start(*std::exchange(request_, std::nullopt));
     }
     /// Advances the request. Returns std::nullopt until the leader has responded or deadline() has passed. Do not call
-    /// this again after it has returned a result.
+    /// this again after it has returned a result. If the request has its own precondition, and has had no effect
+    /// because that is not valid, the result is the leader's refusal, which contains a new one.
     std::optional<QueryResult> poll(Instant now) {
         try_send();
-        if (const auto response = call_.take_response())
-            return response->error ? QueryResult(*response->error) : QueryResult(response->message);
+        if (const auto response = call_.take_response()) {
+            if (!response->error) return QueryResult(response->message);
+            const bool has_expired = response->error->code == Errc::conflict && response->message &&
+                                     response->message->error().has_precondition();
+            return has_expired ? QueryResult(response->message) : QueryResult(*response->error);
+        }
+
         const std::shared_ptr<const Error> cause = call_.last_error();
         // A full or failed disk lasts long, and retries would occupy the quota that the caller's consumers need.
         const bool is_hopeless = cause && is_disk_refusal(cause->reason);

@@ -1,10 +1,12 @@
 """Sends handwritten Kafka requests with names that are not UTF-8, and for topics whose cached IDs are stale. A real
 client would hide some of these errors by retrying."""
 
+import concurrent.futures
 import json
 import os
 import re
 import struct
+import time
 import unittest
 
 from tests.e2e.kafka.kafka_limits_test import FETCH, PRODUCE, GatewayCase, kafka_request, with_length
@@ -25,8 +27,8 @@ def string(data):
 def produce(topic, value, producer=-1, sequence=-1, times=(0,)):
     """Returns a Produce request for partition 0, with a record for each of `times`, which must be below 64."""
     covered = struct.pack(">hiqqqhii", 0, len(times) - 1, 0, max(times), producer, 0, sequence, len(times))
-    for index, time in enumerate(times):
-        record = bytes([0, 2 * time, 2 * index, 1, 2 * len(value)]) + value.encode() + b"\0"
+    for index, time_ms in enumerate(times):
+        record = bytes([0, 2 * time_ms, 2 * index, 1, 2 * len(value)]) + value.encode() + b"\0"
         covered += bytes([2 * len(record)]) + record
     batch = bytes(8) + with_length(">i", struct.pack(">ibI", -1, 2, crc32c(covered)) + covered)
     return kafka_request(PRODUCE, 7, struct.pack(">hhii", -1, -1, 30000, 1) + string(topic.encode())
@@ -190,6 +192,25 @@ class Requests(GatewayCase):
         self.assertEqual(commit(member), ILLEGAL_GENERATION)
         self.assertEqual(call("Heartbeat", *member, allowed=[REBALANCE_IN_PROGRESS]), [REBALANCE_IN_PROGRESS])
         self.assertEqual(commit(join(member[1])), 0)
+
+    def test_concurrent_edits_of_a_list_both_take_effect(self):
+        """Each edit reads the list and then replaces it. The delay lets one read while the other is uncommitted."""
+        append, subtract, names = 2, 3, [f"edited{number}" for number in range(40)]
+        self.cluster.run("topic", "create", *names)
+        first, second = (Client(self.cluster.brokers().values()) for _ in range(2))
+
+        def edit(client, name, operation, item):
+            client.call("IncrementalAlterConfigs", [(2, name, [("cleanup.policy", operation, item)])], False)
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            for number, name in enumerate(names):
+                appending = pool.submit(edit, first, name, append, "compact")
+                time.sleep(number / 10_000)
+                edit(second, name, subtract, "delete")
+                appending.result()
+
+        results = first.call("DescribeConfigs", [(2, name, ["cleanup.policy"]) for name in names], False, False)[0]
+        self.assertEqual([result[4][0][1] for result in results], ["compact"] * len(names))
 
     def test_listed_groups_are_utf8(self):
         self.cluster.run("cursor", "set", os.fsdecode(b"kafka/caf\xe9"), 1)
