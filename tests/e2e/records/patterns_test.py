@@ -39,6 +39,7 @@ class Patterns(unittest.TestCase):
             append(cluster, "order/3", 9)
             append(cluster, "other", 10)
             self.assertIn(cursor(cluster, "c")["lag_records"], (1, 2, 3))
+            self.assertRegex(cluster.run("cursor", "list").stdout, r" <=[123] ")
             cluster.run("topic", "delete", "order/3", "--yes")
             self.assertTrue(cursor(cluster, "c")["trimmed"])
 
