@@ -202,18 +202,19 @@ TEST_P(KeyTails, RemovedRecordsAreNotCounted) {
     EXPECT_EQ(read_key("table", "3", {Start::lsn, 1}), complete({15}));
 }
 
-// Without a purge, the index keeps the row of a record that compaction has removed.
+// Until the next purge, the index keeps the row of a record that compaction has removed.
 TEST_P(KeyTails, RowOfASupersededRecordIsNotCounted) {
-    harness.options.settings.snapshot.clean_delay = milliseconds(100);
+    harness.options.settings.snapshot.clean_delay = seconds(2);
     restart();
     const TopicId table = create_table();
     put(a, {"k"});
     write(table, {.key = "k"}, std::string(50'000, 'x'));
     put(table, {"k"}), put(table, {"other"});
     take_snapshot();
-    harness.run_for(seconds(10));
-    ASSERT_EQ(read_key("table", "k", {Start::lsn, 1}), complete({3}));
+    for (int i = 0; i < 100 && harness.node().snapshot()->kept.empty(); ++i) harness.run_for(milliseconds(100));
+
     EXPECT_EQ(read_key("*", "k", {Start::last_n, 2}), complete({1, 3}));
+    EXPECT_EQ(harness.node().key_index_report().counts.rebuilt_runs, 0u);
 }
 
 TEST_P(KeyTails, EndMovesWhenCompactionPassesIt) {
