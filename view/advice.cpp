@@ -117,23 +117,22 @@ std::string recovery_hint(const ClusterView& view, const std::map<std::string, L
             view, "start the containers of the missing members; recover only if their volumes are permanently lost");
 
     std::string remote_names;  // members on other machines, whose disks may be intact
-    std::string_view command = "start";
+    std::string_view command = "raftctl start";
     std::set<std::string> lost;
     for (const MemberView& member : view.members) {
         const auto process = processes.find(member.name);
         if (!member.status && process == processes.end()) {
             remote_names += " " + member.name;
-            if (member.reason == Reason::response_timeout) command = "restart";  // `start` leaves a hung process alone
+            if (member.reason == Reason::response_timeout) command = "raftctl restart";  // the process may hang
         }
         if (process != processes.end() && !process->second.has_data) lost.insert(member.name);
     }
 
-    const std::string hint = remote_names.empty()
-                                 ? "too many members have lost their data"
-                                 : fmt::format(
-                                       "run raftctl {}{} on the machines that host those members; recover "
-                                       "only if their disks are permanently lost",
-                                       command, remote_names);
+    const std::string hint = remote_names.empty() ? "too many members have lost their data"
+                                                  : fmt::format(
+                                                        "run {}{} on the machines that host those members; recover "
+                                                        "only if their disks are permanently lost",
+                                                        command, remote_names);
     const MemberView* survivor = choose_survivor(view);
     if (survivor == nullptr) return fmt::format("{}; {}", hint, kNoSurvivorHint);
 
