@@ -86,15 +86,24 @@ endfunction()
 # raftd_add_unit_tests(<name> <tier> [START_EARLY] <arguments of raftd_add_test_program>...)
 #
 # Defines the program test_<name> and the test unit.<name>. The cases that are listed in tests/unit/slow_cases.txt
-# become the separate test unit.<name>.slow in the CI tier.
+# become the separate tests unit.<name>.ci and unit.<name>.long.
 function(raftd_add_unit_tests name tier)
     cmake_parse_arguments(ARG "START_EARLY" "" "" ${ARGN})
     raftd_add_test_program(test_${name} ${ARG_UNPARSED_ARGUMENTS} LINK GTest::gtest_main)
 
     set(slow_cases_file ${PROJECT_SOURCE_DIR}/tests/unit/slow_cases.txt)
     set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${slow_cases_file})
-    file(STRINGS ${slow_cases_file} slow_cases REGEX "^${name} ")
-    list(TRANSFORM slow_cases REPLACE "^${name} +" "")
+    set(slow_cases "")
+    foreach(slow_tier ci long)
+        file(STRINGS ${slow_cases_file} cases REGEX "^${slow_tier} ${name} ")
+        list(TRANSFORM cases REPLACE "^${slow_tier} ${name} " "")
+        list(APPEND slow_cases ${cases})
+        list(JOIN cases : cases)
+        if(cases)
+            raftd_add_cpu_test(unit.${name}.${slow_tier} ${slow_tier} test_${name} --gtest_brief=1
+                               --gtest_filter=${cases})
+        endif()
+    endforeach()
     list(JOIN slow_cases : slow_cases)
 
     set(scheduling "")
@@ -102,7 +111,4 @@ function(raftd_add_unit_tests name tier)
         set(scheduling START_EARLY)
     endif()
     raftd_add_cpu_test(unit.${name} ${tier} test_${name} --gtest_brief=1 --gtest_filter=-${slow_cases} ${scheduling})
-    if(slow_cases)
-        raftd_add_cpu_test(unit.${name}.slow ci test_${name} --gtest_brief=1 --gtest_filter=${slow_cases})
-    endif()
 endfunction()
