@@ -22,7 +22,7 @@ struct KeyIndexLimits {
     size_t unwritten_max = 2;
     /// The gaps are *brief* while they have at most this weight and the builder is not blocked.
     uint64_t brief_gap_bytes = 512u << 20;
-    /// The memory for the filters of all runs, and the number of searches in vain before even a tiny run gets one.
+    /// The memory for the filters of all runs, and the number of unsuccessful searches before a tiny run gets one.
     uint64_t filter_bytes = 16u << 20, filter_misses = 64;
 };
 

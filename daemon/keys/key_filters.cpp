@@ -37,8 +37,8 @@ void KeyFilters::note_miss(const SharedKeyPart& part) {
     submit(std::make_unique<GroupJob>(GroupJob{part->run}));
 }
 
-/// Returns true if a filter for `row_count` rows fits, after removing those of larger runs if necessary. A miss costs
-/// the same in every run, so the smallest runs save the most reads for their memory.
+/// Returns true if a filter for `row_count` rows fits, after removing those of larger runs if necessary. A miss reads
+/// two blocks in any run, so the smallest runs save the most reads for their memory.
 bool KeyFilters::make_room(uint64_t row_count) {
     std::vector<SharedKeyPart> parts = ranges_.parts();
     std::erase_if(parts, [](const SharedKeyPart& part) { return !part->filter; });

@@ -1,4 +1,4 @@
-// Gives filters to the runs that are often searched in vain, which is every run while appends have new keys or IDs.
+// Gives filters to the runs in which searches often find nothing, as in every run if appends have new keys or IDs.
 // Such a search then ends in memory, without waiting for a worker. A member that is rarely searched builds no filter.
 // Loop thread only. daemon/keys/key_index.h is the only user.
 #pragma once

@@ -22,7 +22,7 @@ namespace raftd::daemon {
 class KeyWatcher {
     struct Slot {
         std::optional<snapshot::KeyRow> newest;
-        Lsn previous{};           // of the row that `newest` has replaced, or 0
+        Lsn previous{};           // the LSN of the row that `newest` has replaced, or 0
         uint32_t references = 0;  // from watches and from `unapplied_`
     };
     using Slots = std::map<snapshot::KeyHash, Slot>;

@@ -149,7 +149,7 @@ struct KeyFiltersTest : KeyIndexTest {
         harness.options.key_index.filter_misses = 1;
         harness.options.key_index.filter_bytes = snapshot::KeyFilter::bytes_for(64);
     }
-    /// Searches every run in vain several times, and returns for each run whether it then has a filter.
+    /// Searches every run for absent keys, and returns for each run whether it then has a filter.
     std::vector<bool> search_in_vain() {
         for (int i = 0; i < 8; ++i) {
             harness.run_for(milliseconds(200));
