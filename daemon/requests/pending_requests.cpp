@@ -92,10 +92,6 @@ std::optional<EntryHeader> PendingRequests::propose(
     return entry;
 }
 
-bool PendingRequests::is_changing_settings(TopicId topic) const {
-    return std::ranges::find(changes_, topic, &PendingChange::settings_of) != changes_.end();
-}
-
 /// Attributes the size of `entry`, which contains `request`, to the clients that have caused it.
 void PendingRequests::count_command(const Requester& from, const pb::Request& request, const EntryHeader& entry) {
     if (!request.has_store_groups()) return clients_.count_written(from.client(), encoded_bytes(entry));
@@ -154,8 +150,20 @@ bool PendingRequests::check_precondition(const Requester& from, const pb::Reques
     refusal.mutable_precondition()->set_term(raw(term));
     refusal.mutable_precondition()->set_serial(++last_serial_);
     refusal.set_superseded(is_retry && !is_latest && (was_changed || applied > presented));
-    send_response(clients_, from, response);
+    send_precondition(from, TopicId{request.change_settings().topic()}, std::move(response));
     return false;
+}
+
+/// A client may compute a change of settings from a read that follows the arrival of its precondition. An uncommitted
+/// change would neither be visible to that read nor invalidate the precondition, so the response waits for it.
+void PendingRequests::send_precondition(const Requester& to, TopicId settings_of, pb::Response response) {
+    const auto last = std::ranges::find(changes_.rbegin(), changes_.rend(), settings_of, &PendingChange::settings_of);
+    if (settings_of == kNoTopic || last == changes_.rend()) return send_response(clients_, to, response);
+
+    const auto send = [this, response](const Requester& requester, Index) {
+        send_response(clients_, requester, response);
+    };
+    confirmed_.emplace(last->index, PendingQuery{to, send, last->index});
 }
 
 /// Returns the record of `subject`, and makes it the newest one of `client`.
@@ -237,6 +245,12 @@ void PendingRequests::on_applied(const EntryHeader& header, const state::ApplyRe
 
 void PendingRequests::on_leadership_lost(Index index) {
     for (; !changes_.empty() && changes_.back().index > index; changes_.pop_back()) refuse_unknown(changes_.back());
+    refuse_confirmed_after(index);
+}
+
+void PendingRequests::refuse_confirmed_after(Index index) {
+    for (auto query = confirmed_.upper_bound(index); query != confirmed_.end(); query = confirmed_.erase(query))
+        send_error(clients_, query->second.from, error(Errc::unavailable, "a leader change is in progress"));
 }
 
 void PendingRequests::refuse_unknown(const PendingChange& change) {
@@ -247,8 +261,7 @@ void PendingRequests::refuse_unknown(const PendingChange& change) {
 /// Refuses the requests that wait for committed entries to be applied, so that their clients turn to the new leader.
 void PendingRequests::refuse_unapplied() {
     for (; !changes_.empty(); changes_.pop_front()) refuse_unknown(changes_.front());
-    for (const auto& [index, query] : std::exchange(confirmed_, {}))
-        send_error(clients_, query.from, error(Errc::unavailable, "a leader change is in progress"));
+    refuse_confirmed_after(Index{});
 }
 
 // A list of all cursors can exceed a megabyte, and any client with the read permission can request it. Limit

@@ -58,8 +58,6 @@ public:
     void defer_other_queries() { queries_left_ = 0; }
     /// Returns the number of proposed changes that have not been applied yet.
     size_t change_count() const { return changes_.size(); }
-    /// Returns true if a proposed change that has not been applied yet is about the settings of `topic`.
-    bool is_changing_settings(TopicId topic) const;
     const TableShares& shares() const { return shares_; }
 
     void add_alarms(std::vector<std::string>& alarms) const override { shares_.add_alarms(alarms); }
@@ -99,8 +97,10 @@ private:
 
     SubjectRecord& use_subject(const std::string& subject, const ClientId& client);
     void forget_subjects();
+    void send_precondition(const Requester& to, TopicId settings_of, pb::Response response);
     void add_ready(PendingQuery query);
     void refuse_unknown(const PendingChange& change);
+    void refuse_confirmed_after(Index index);
     void refuse_unapplied();
     std::optional<Error> check_capacity(const Requester& from, const pb::Command& command, Shares::Claim& claim) const;
 

@@ -254,10 +254,6 @@ void RetentionRequests::handle_change_settings(const Requester& from, const pb::
         });
 
     if (!check_caught_up(from)) return;
-    // A client may compute its change from a read that follows the issue of its precondition. An uncommitted change
-    // would neither be visible to that read nor invalidate the precondition.
-    if (request.has_precondition() && pending_.is_changing_settings(id))
-        return send_error(clients_, from, not_applied_error(), context_.dir.identity.id);
     if (!pending_.check_precondition(from, request, fmt::format("settings {}", id))) return;
     if (const Result<void> allowed = check_settings(state_, from.permissions(), request.change_settings()); !allowed)
         return send_error(clients_, from, allowed.error());

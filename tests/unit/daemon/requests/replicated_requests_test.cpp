@@ -126,6 +126,29 @@ TEST_F(ReplicatedRequestsTest, SettingsMustNotContradictARule) {
     EXPECT_TRUE(change("retention_ms: 0").has_retained());
 }
 
+// An earlier response would allow a read that misses the change, and a refusal would let other clients overtake.
+TEST_F(ReplicatedRequestsTest, PreconditionForSettingsWaitsForTheUncommittedChange) {
+    start_as_leader();
+    const std::string change = fmt::format("change_settings {{ topic: {} settings {{ retention_ms: 1000 }} }}",
+                                           rpc("create_topics { names: 't' }").topics().topics(0).id());
+    const auto compete = [&] {
+        hold_acks(true);
+        post(change);
+        const uint32_t stream = post(change + " precondition {}");
+        harness.run_for(milliseconds(100));
+        EXPECT_FALSE(has_response(stream));
+        return stream;
+    };
+    uint32_t waiting = compete();
+    hold_acks(false);
+    const std::string issued = wait_for_response(waiting).error().precondition().ShortDebugString();
+    EXPECT_TRUE(rpc(change + " precondition { " + issued + " }").has_retained());
+
+    waiting = compete();
+    for (uint64_t id : {2, 3}) harness.peer(id).intercept = [](auto&&...) { return true; };
+    EXPECT_TRUE(is_error(wait_for_response(waiting), Errc::unavailable, "leader change"));
+}
+
 TEST_F(ReplicatedRequestsTest, DeletionOfAnUploadSparesACompleteCheckpoint) {
     start_as_leader();
     append(5);
