@@ -64,8 +64,7 @@ pb::Command with_cursor_writer(pb::Command command, const state::State& state, c
                                const Principal& caller) {
     if (caller.permissions.is_limited()) return command;
 
-    // Only a gateway can vouch for a caller that has more permissions than the connection.
-    const bool is_admin = caller.permissions.admin && (may_act_as_gateway(conn) || conn.caller->permissions.admin);
+    const bool is_admin = caller.permissions.admin;
     // An admin has given a cursor with a hold to the client of the same name.
     const pb::CursorChange& change = command.request().change_cursor();
     const bool is_assigned = change.name() == caller.name && cursor_or_default(state, change).hold;

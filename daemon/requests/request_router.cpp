@@ -183,11 +183,13 @@ Result<std::shared_ptr<const Principal>> identify_caller(const ClientConn& conn,
 
     // The request names a caller or its permissions. Only a gateway may combine that with limited permissions, or
     // choose the name.
-    const std::optional<Permissions> permissions =
+    std::optional<Permissions> permissions =
         request.has_caller_permissions() ? parse_permissions(request.caller_permissions()) : conn.caller->permissions;
     if (!permissions) return error(Errc::bad_input, "the caller's permissions are invalid");
     if (!is_trusted && (permissions->is_limited() || conn.caller->permissions.is_limited()))
         return not_a_gateway_error(conn);
+    // A handler may grant more to a caller that is an admin, and only a gateway can vouch for that.
+    if (!is_trusted && !conn.caller->permissions.admin) permissions->admin = false;
 
     const bool has_name = is_trusted || request.caller() == conn.caller->name;
     return std::make_shared<const Principal>(

@@ -17,13 +17,13 @@ Result<void> check_against_rule(const NamedRule* rule, const Permissions& permis
     const state::TopicPolicy stated = rule->second.policy();
     if (state::override_policy(stated, settings) == state::override_policy(stated, {})) return {};
 
-    // Settings can override only a rule for a prefix, and a limited client needs the admin grant to do so.
+    // Settings can override only a rule for a prefix, and only for a client that may delete the topic's records.
     const bool is_prefix = rule->first.is_prefix();
-    if (is_prefix && (!permissions.is_limited() || has_permission(permissions, Permission::admin, name))) return {};
+    if (is_prefix && has_permission(permissions, Permission::admin, name)) return {};
     return error(
         Errc::conflict, Reason::policy_violation,
         fmt::format("the settings of topic {} differ from the retention rule for {}", name, rule->first.text()),
-        is_prefix ? "omit the settings, or use a credential with the admin grant for the topic"
+        is_prefix ? "omit the settings, or use a credential with the admin permission for the topic"
                   : "omit the settings, or change the rule with raftctl retention set --topic");
 }
 

@@ -18,7 +18,7 @@ void describe_rule(const state::NamedRule& rule, pb::RuleInfo& info);
 void describe_topic_policy(const state::State& state, const state::NamedTopic& topic, pb::TopicInfo& info);
 
 /// Fails with Reason::policy_violation if the settings of a new topic would give it another policy than a rule for its
-/// exact name. The same applies to a prefix rule if `permissions` are limited and have no `admin` grant for the topic.
+/// exact name. The same applies to a prefix rule unless `permissions` allow administering the topic.
 Result<void> check_settings(const state::State& state, const Permissions& permissions, const pb::CreateTopics& params);
 /// Applies the same check to a change of the settings of a topic and its partitions, and also fails as
 /// State::plan_texts() does. Accepts an unknown topic.

@@ -63,9 +63,9 @@ class Sharing(unittest.TestCase):
         return self.enterContext(raftd.Log(self.cluster.url().replace("http:", "https:"), token=token, ca=self.ca,
                                            timeout=TIMEOUT, **options))
 
-    def kafka_settings(self, team):
+    def kafka_settings(self, team, flags=None):
         return {"security.protocol": "sasl_ssl", "ssl.ca.location": str(self.ca), "sasl.mechanism": "PLAIN",
-                "sasl.username": team, "sasl.password": self.token(team, grants_of(team))}
+                "sasl.username": team, "sasl.password": self.token(team, flags or grants_of(team))}
 
     @fast_tier
     def test_raftctl_works_on_a_teams_own_topics(self):
@@ -225,6 +225,23 @@ class Sharing(unittest.TestCase):
             done = self.cluster.kcat(*flags, *words.split(), stdin="x\n", check=1)
             self.assertIn("Topic authorization failed", done.stderr, words)
         self.assertIn("cursor grant", self.cluster.kcat(*flags, "-G", "secret", "-e", "cat.a", check=1).stderr)
+
+    @long_tier
+    @unittest.skipUnless(confluent, "NOT TESTED: rules with python3-confluent-kafka (it is not installed)")
+    def test_only_an_admin_creates_a_topic_that_overrides_a_rule(self):
+        self.cluster.run("retention", "set", "--topic", "ledger.*", "--age", "7y")
+
+        def create(name, permissions, config):
+            settings = self.kafka_settings(name, ["--permissions", permissions])
+            admin = confluent.admin.AdminClient({"bootstrap.servers": self.cluster.bootstrap(), **settings})
+            topic = confluent.admin.NewTopic(f"ledger.{name}", 1, 1, config=config)
+            error = admin.create_topics([topic])[topic.topic].exception(TIMEOUT)
+            return error and error.args[0].name()
+
+        self.assertEqual(create("short", "append", {"retention.ms": "1"}), "POLICY_VIOLATION")
+        self.assertEqual(create("compacted", "append+read", {"cleanup.policy": "compact"}), "POLICY_VIOLATION")
+        self.assertIsNone(create("harmless", "append", {"cleanup.policy": "delete"}))
+        self.assertIsNone(create("operator", "admin", {"retention.ms": "1"}))
 
     @long_tier
     @unittest.skipUnless(confluent, "NOT TESTED: grants with python3-confluent-kafka (it is not installed)")

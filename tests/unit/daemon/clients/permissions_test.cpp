@@ -245,6 +245,28 @@ TEST_F(PermissionsTest, OnlyAGatewayMayNameItsCaller) {
     }
 }
 
+TEST_F(PermissionsTest, OnlyAnAdminOverridesAPrefixRule) {
+    start();
+    harness.reconnect_client(make_principal(Permissions::all()));
+    pb::Request rule;
+    rule.mutable_change_rule()->set_pattern("audit.*");
+    rule.mutable_change_rule()->set_age_ms(1'000'000);
+    ASSERT_TRUE(harness.rpc(rule).has_retained());
+
+    pb::Request creation;
+    creation.mutable_create_topics()->add_names("audit.logins");
+    creation.mutable_create_topics()->mutable_settings()->set_retention_ms(1);
+    Principal writer = make_principal(kReadAppend);
+    harness.reconnect_client(writer);
+    EXPECT_EQ(static_cast<Reason>(harness.rpc(creation).error().reason()), Reason::policy_violation);
+    creation.set_caller_permissions("admin");
+    EXPECT_EQ(static_cast<Reason>(harness.rpc(creation).error().reason()), Reason::policy_violation);
+
+    writer.is_gateway = true;
+    harness.reconnect_client(writer);
+    EXPECT_TRUE(harness.rpc(creation).has_topics());
+}
+
 // A hold is known only once its entry is applied. A request that arrives just before that must not bypass it.
 TEST_F(PermissionsTest, InFlightHoldCannotBeBypassed) {
     start();
