@@ -8,15 +8,20 @@ namespace {
 
 using proto::AppendCode;
 
+/// Returns the ID on `record`, which is the record `lsn` of the batch with `header`, or std::nullopt if there is none.
+std::optional<IdRecord> describe_id(const EntryHeader& header, const DecodedRecord& record, Lsn lsn) {
+    const std::optional<StoredId> id = find_stored_id(record.metadata);
+    if (!id) return std::nullopt;
+    const Position position = header.topic == kNoTopic ? Position{} : header.position + (lsn - Lsn{header.lsn_first});
+    return IdRecord{describe_content(*id, record), {position, header.term, header.timestamp_ms}};
+}
+
 /// Returns the ID on the record `lsn` of the encoded `entry`, or std::nullopt if there is none.
 std::optional<IdRecord> find_id_record(ByteView entry, Lsn lsn) {
     EntryCursor cursor(entry);
     const EntryHeader header = *cursor.next();
-    const std::optional<RecordMetadata> metadata = find_metadata(header, cursor.body(), lsn);
-    const std::optional<StoredId> id = metadata ? find_stored_id(*metadata) : std::nullopt;
-    if (!id) return std::nullopt;
-    const Position position = header.topic == kNoTopic ? Position{} : header.position + (lsn - Lsn{header.lsn_first});
-    return IdRecord{describe_content(*id, header, cursor.body(), lsn), {position, header.term, header.timestamp_ms}};
+    const std::optional<DecodedRecord> record = find_record(header, cursor.body(), lsn);
+    return record ? describe_id(header, *record, lsn) : std::nullopt;
 }
 
 /// Returns true if `metadata`, from a batch of `topic`, is what the row of `check` describes.
@@ -48,10 +53,12 @@ KeyChecker::KeyChecker(Context& context, const Replica& replica, const state::St
       index_(index),
       topics_(topics),
       watcher_(replica, state, index),
-      waiting_("key_lookups", context.delays()) {}
+      waiting_("key_lookups", context.delays()),
+      awaiting_records_("key_records", context.delays()) {}
 
 void KeyChecker::start(const ClientConn& conn, const std::shared_ptr<KeyChecks>& append) {
     append->caller = conn.caller;
+    append->client = conn.client;
     append->running_lookups = append->checks.size();
     for (size_t number = 0; number < append->checks.size(); ++number) {
         append->checks[number].watch = watcher_.watch(append->checks[number].hash);
@@ -65,18 +72,27 @@ void KeyChecker::end_turn() {
 }
 
 void KeyChecker::on_client_closed(const ClientConn& conn) {
-    if (conn.in_flight_bytes != 0) waiting_.erase_if([&](const Lookup& lookup) { return lookup.conn == conn.id; });
+    if (conn.in_flight_bytes == 0) return;
+    const auto is_own = [&](const Lookup& lookup) { return lookup.conn == conn.id; };
+    waiting_.erase_if(is_own);
+    awaiting_records_.erase_if(is_own);
 }
 
 void KeyChecker::start_lookups() {
     // Appends whose searches end in the same turn share one write and one message to each follower.
     std::vector<KeyIndex::Query> file_queries;
-    while (!waiting_.empty() && reads_ < kReadsMax) {
+    uint64_t searches = 0;
+    for (; !waiting_.empty() && reads_ < kReadsMax && searches < kTurnSearchesMax; ++searches) {
         const std::optional<Lookup> next = waiting_.take_if([this](const Lookup& lookup) { return is_ready(lookup); });
         if (!next) break;
         search(*next, file_queries);
     }
     if (!file_queries.empty()) index_.find_all(std::move(file_queries));
+
+    turn_bytes_ = 0;
+    while (!awaiting_records_.empty() && record_reads_ < kRecordReadsMax && turn_bytes_ < kTurnBytesMax)
+        read_record(*awaiting_records_.take());
+    has_more_work_ = searches == kTurnSearchesMax || turn_bytes_ >= kTurnBytesMax;
 }
 
 bool KeyChecker::is_ready(const Lookup& lookup) const {
@@ -130,16 +146,28 @@ void KeyChecker::on_searched(const Lookup& lookup, const KeyMatches& matches) {
     const state::PlanRow* planned = state_.has_plan() ? state_.cleaning().plan()->find(check.topic) : nullptr;
     const bool may_be_removed = planned != nullptr && lsn < planned->sweep_before;
     if (!check.is_id() && !may_be_removed) return end_with(KeyCheck::Lookup::complete);
+    awaiting_records_.push(append->client, lookup);
+}
+
+void KeyChecker::read_record(const Lookup& lookup) {
+    const std::shared_ptr<KeyChecks> append = lookup.append.lock();
+    if (!append) return;
+    KeyCheck& check = append->checks[lookup.number];
+    const auto end_with = [&](KeyCheck::Lookup outcome) { finish(*append, lookup.number, outcome); };
+
+    // The record may have died while the lookup has waited. find_row() needs the row to see that.
+    const Lsn lsn = check.row->lsn;
+    if (lsn < live_range(check.topic).begin) return end_with(KeyCheck::Lookup::complete);
 
     // The buffer may still have a record that compaction has removed from the kept files.
     const bool is_in_kept_files = state_.has_plan() && lsn < reader_.base().lsn_next;
-    if (const std::optional<Slice> entry = is_in_kept_files ? std::nullopt : find_buffered(lsn))
+    if (const std::optional<Slice> entry = is_in_kept_files ? std::nullopt : read_buffered(lsn))
         return end_with(accept_record(check, entry->view()));
 
-    ++reads_;
+    ++record_reads_;
     const wal::ReadRequest request{wal::ReadRequest::By::lsn, raw(lsn), 1, state_.applied(), raw(lsn), true};
     const auto on_done = [this, lookup, is_in_kept_files](const wal::ReadResult& result) {
-        --reads_;
+        --record_reads_;
         on_read(lookup, result, is_in_kept_files);
     };
     reader_.read_from_files(request, ReadFrom::any_file, on_done, Sharing::shared);
@@ -165,17 +193,17 @@ void KeyChecker::on_read(const Lookup& lookup, const wal::ReadResult& result, bo
 KeyCheck::Lookup KeyChecker::accept_record(KeyCheck& check, ByteView entry) {
     EntryCursor cursor(entry);
     const EntryHeader header = *cursor.next();
-    const std::optional<RecordMetadata> metadata = find_metadata(header, cursor.body(), check.row->lsn);
-    if (!metadata) {
+    const std::optional<DecodedRecord> record = find_record(header, cursor.body(), check.row->lsn);
+    if (!record) {
         check.row.reset();
         return KeyCheck::Lookup::complete;
     }
 
-    if (!matches_row(index_, check, header.topic, *metadata)) {
+    if (!matches_row(index_, check, header.topic, record->metadata)) {
         index_.report_wrong_row(check.row->lsn);
         return KeyCheck::Lookup::unfinished;
     }
-    if (check.is_id()) check.record = find_id_record(entry, check.row->lsn);
+    if (check.is_id()) check.record = describe_id(header, *record, check.row->lsn);
     return KeyCheck::Lookup::complete;
 }
 
@@ -215,11 +243,11 @@ std::optional<AppendRefusal> KeyChecker::find_original(const KeyChecks& append) 
     if (!found.row) return std::nullopt;
 
     // The lookup has not read a record that was appended since. The next attempt will, if the record has left the
-    // buffer or is not the only one.
+    // buffer, is not the only one, or does not fit into this turn.
     std::optional<IdRecord> record = check.record;
     if (found.row->lsn >= check.applied_end) {
         if (check.watch->previous() >= check.applied_end) return AppendRefusal{AppendCode::retry};
-        const std::optional<Slice> entry = find_buffered(found.row->lsn);
+        const std::optional<Slice> entry = turn_bytes_ < kTurnBytesMax ? read_buffered(found.row->lsn) : std::nullopt;
         record = entry ? find_id_record(entry->view(), found.row->lsn) : std::nullopt;
     }
     if (!record) return AppendRefusal{AppendCode::retry};
@@ -287,12 +315,14 @@ bool KeyChecker::is_compacted(TopicId topic) const {
     return found && found->details.has_gaps != 0;
 }
 
-/// Returns the entry with the record `lsn`, or std::nullopt if the buffer does not have it.
-std::optional<Slice> KeyChecker::find_buffered(Lsn lsn) const {
+/// Returns the entry with the record `lsn`, or std::nullopt if the buffer does not have it. Charges the turn for
+/// decoding the entry.
+std::optional<Slice> KeyChecker::read_buffered(Lsn lsn) {
     const std::optional<Index> index = replica_.buffer().index_of(lsn);
     if (!index) return std::nullopt;
     std::vector<Slice> entry;
     replica_.buffer().slices(*index, *index, entry);
+    turn_bytes_ += entry.front().size();
     return entry.front();
 }
 
@@ -303,10 +333,12 @@ AppendRefusal KeyChecker::refusal(AppendCode code, const KeyCheck& check, uint64
 
 bool KeyChecker::check_invariants() const {
     CHECK_LE(reads_, kReadsMax);
+    CHECK_LE(record_reads_, kRecordReadsMax);
     const auto can_start = [this](const ClientId&, const Lookup& next) {
         return !next.append.expired() && is_ready(next);
     };
-    CHECK_IMPLIES(reads_ < kReadsMax, !waiting_.any_of(can_start));
+    CHECK_IMPLIES(reads_ < kReadsMax && !has_more_work_, !waiting_.any_of(can_start));
+    CHECK_IMPLIES(record_reads_ < kRecordReadsMax && !has_more_work_, awaiting_records_.empty());
     return true;
 }
 

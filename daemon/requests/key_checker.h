@@ -17,11 +17,17 @@ namespace raftd::daemon {
 
 /// Runs the lookups of appends, for which the clients take turns, and decides their checks.
 ///
-/// Invariant, which check_invariants() verifies after each turn: a lookup waits only for its barrier or for a read.
+/// Invariant, which check_invariants() verifies after each turn: a lookup waits only for its barrier, for a read, or
+/// for a turn that is due.
 class KeyChecker final : public Component {
 public:
-    /// Limits the searches and reads of files in flight, which share a thread with the reads for replication.
+    /// Limits the searches of files in flight, which share a thread with the reads for replication.
     static constexpr size_t kReadsMax = 64;
+    /// Limits the reads of records in flight. Each returns an entire batch, and all of them can end in the same turn.
+    static constexpr size_t kRecordReadsMax = 8;
+    /// Limit the searches that start, and the bytes of buffered entries that are decoded, before other work gets a
+    /// turn. A tiny append can refer to the largest batch, so the size of the requests does not limit this work.
+    static constexpr uint64_t kTurnSearchesMax = 256, kTurnBytesMax = 1u << 20;
 
     KeyChecker(Context& context, const Replica& replica, const state::State& state, LogReader& reader, KeyIndex& index,
                TopicService& topics);
@@ -41,7 +47,7 @@ public:
 
     void begin_turn() override { start_lookups(); }
     void end_turn() override;
-    Instant deadline() const override { return has_progress_ ? context_.now : kNever; }
+    Instant deadline() const override { return has_progress_ || has_more_work_ ? context_.now : kNever; }
     void on_client_closed(const ClientConn& conn) override;
     bool check_invariants() const override;
 
@@ -63,6 +69,7 @@ private:
     bool is_ready(const Lookup& lookup) const;
     void search(const Lookup& lookup, std::vector<KeyIndex::Query>& file_queries);
     void on_searched(const Lookup& lookup, const KeyMatches& matches);
+    void read_record(const Lookup& lookup);
     void on_read(const Lookup& lookup, const wal::ReadResult& result, bool is_in_kept_files);
     KeyCheck::Lookup accept_record(KeyCheck& check, ByteView entry);
     void finish(KeyChecks& append, size_t number, KeyCheck::Lookup outcome);
@@ -70,7 +77,7 @@ private:
     std::optional<TopicService::TopicEnd> find_topic(const Permissions& permissions, const KeyCheck& check);
     state::LsnRange live_range(TopicId topic) const;
     bool is_compacted(TopicId topic) const;
-    std::optional<Slice> find_buffered(Lsn lsn) const;
+    std::optional<Slice> read_buffered(Lsn lsn);
     Found find_row(const KeyCheck& check);
     std::optional<AppendRefusal> find_original(const KeyChecks& append);
     AppendRefusal refusal(proto::AppendCode code, const KeyCheck& check, uint64_t value = 0) const;
@@ -82,7 +89,10 @@ private:
     TopicService& topics_;
     KeyWatcher watcher_;
     FairQueue<Lookup> waiting_;
-    size_t reads_ = 0;  // in flight
+    FairQueue<Lookup> awaiting_records_;   // These have found a row, and need its record.
+    size_t reads_ = 0, record_reads_ = 0;  // in flight
+    uint64_t turn_bytes_ = 0;              // see kTurnBytesMax
+    bool has_more_work_ = false;           // start_lookups() has stopped at a limit of the turn
     bool has_progress_ = false;
 };
 

@@ -15,24 +15,16 @@ namespace {
 using proto::AppendCode;
 using snapshot::KeyKind;
 
-std::optional<BatchRecord> find_record(const EntryHeader& header, ByteView body, Lsn lsn) {
-    if (header.kind != EntryKind::batch) return std::nullopt;
-    for (BatchReader reader(header, body); const std::optional<BatchRecord> record = reader.next();)
-        if (Lsn{header.lsn_first + record->offset} == lsn) return record;
-    return std::nullopt;
-}
-
 std::optional<AppendRefusal> add_id(std::span<const Draft> drafts, const KeyIndex& index, KeyChecks& out) {
     const auto first = std::ranges::find_if(drafts, &Draft::has_records);
     const auto part = static_cast<uint32_t>(first - drafts.begin() + 1);
-    const std::optional<RecordMetadata> metadata =
-        find_metadata(first->header, first->body, Lsn{first->header.lsn_first});
-    const std::optional<StoredId> id = metadata ? find_stored_id(*metadata) : std::nullopt;
+    const std::optional<DecodedRecord> record = find_record(first->header, first->body, Lsn{first->header.lsn_first});
+    const std::optional<StoredId> id = record ? find_stored_id(record->metadata) : std::nullopt;
     if (!id) return AppendRefusal{AppendCode::bad_batch, 0, part};
 
     const TopicId topic = first->header.topic;
     out.checks.push_back({KeyKind::append_id, topic, index.hash(KeyKind::append_id, topic, id->id), part});
-    out.content = describe_content(*id, first->header, first->body, Lsn{first->header.lsn_first});
+    out.content = describe_content(*id, *record);
     out.has_one_batch = std::ranges::count_if(drafts, &Draft::has_records) == 1;
     return std::nullopt;
 }
@@ -71,16 +63,17 @@ KeyChecks parse_key_checks(ByteView fixed, std::span<const Draft> drafts, const 
     return parsed;
 }
 
-std::optional<RecordMetadata> find_metadata(const EntryHeader& header, ByteView body, Lsn lsn) {
-    const std::optional<BatchRecord> record = find_record(header, body, lsn);
-    if (!record) return std::nullopt;
-    return RecordMetadata::decode(record->metadata).value_or(RecordMetadata{});
+std::optional<DecodedRecord> find_record(const EntryHeader& header, ByteView body, Lsn lsn) {
+    if (header.kind != EntryKind::batch) return std::nullopt;
+    for (BatchReader reader(header, body); const std::optional<BatchRecord> record = reader.next();)
+        if (Lsn{header.lsn_first + record->offset} == lsn)
+            return DecodedRecord{RecordMetadata::decode(record->metadata).value_or(RecordMetadata{}), record->data};
+    return std::nullopt;
 }
 
 // A writer can copy the header to a record with another key or value, which must not pass for the append's own.
-std::string describe_content(const StoredId& id, const EntryHeader& header, ByteView body, Lsn lsn) {
-    const BatchRecord record = find_record(header, body, lsn).value();
-    const RecordMetadata metadata = RecordMetadata::decode(record.metadata).value();
+std::string describe_content(const StoredId& id, const DecodedRecord& record) {
+    const RecordMetadata& metadata = record.metadata;
     const std::string item = RecordMetadata{.is_null = metadata.is_null, .key = metadata.key}.encode_if_needed();
     return fmt::format("{} {} {}", id.content, checksum(as_bytes(item)), checksum(record.data));
 }

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/append_id.h"
+#include "base/shares.h"
 #include "daemon/requests/append_conditions.h"
 #include "daemon/requests/key_watcher.h"
 
@@ -53,17 +54,24 @@ struct KeyChecks {
     std::string content;                     // see describe_content()
     bool has_one_batch = false;
     std::shared_ptr<const Principal> caller;
+    ClientId client;
     size_t running_lookups = 0;
 };
 
 /// Returns the checks that the frame with the fixed part `fixed` states. `drafts` are its verified drafts.
 KeyChecks parse_key_checks(ByteView fixed, std::span<const Draft> drafts, const KeyIndex& index);
 
-/// Returns the metadata of the record `lsn` in a verified entry, which is empty if the record has none. Returns
-/// std::nullopt if the entry does not have the record.
-std::optional<RecordMetadata> find_metadata(const EntryHeader& header, ByteView body, Lsn lsn);
+/// A record that points into its entry.
+struct DecodedRecord {
+    RecordMetadata metadata;  // empty if the record has none
+    ByteView data;
+};
+
+/// Returns the record `lsn` of a verified entry, or std::nullopt if the entry does not have it. The time depends on the
+/// size of the entire entry.
+std::optional<DecodedRecord> find_record(const EntryHeader& header, ByteView body, Lsn lsn);
 /// Returns a value that is equal for the first records of two appends with the same ID and the same records. `id` is
-/// that of the record `lsn` in a verified entry.
-std::string describe_content(const StoredId& id, const EntryHeader& header, ByteView body, Lsn lsn);
+/// that of `record`.
+std::string describe_content(const StoredId& id, const DecodedRecord& record);
 
 }  // namespace raftd::daemon

@@ -1,14 +1,18 @@
 """Tests that a weak certificate cannot stop a cluster with queries. If all queries waited in one line, its lists of
-cursors would delay the gateways' heartbeats until the leases expire, and the requests of other teams would time out."""
+cursors would delay the gateways' heartbeats until the leases expire, and the requests of other teams would time out.
+Nor may tiny appends whose IDs refer to a large batch keep the leader from sending heartbeats."""
 
+import json
 import re
 import socket
 import ssl
 import threading
 import unittest
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness import wire
-from tests.harness.cluster import TIMEOUT, main, until
+from tests.harness.cluster import TIMEOUT, Cluster, main, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.tiers import long_tier
 from tests.harness.wire import control_request, field
@@ -88,6 +92,23 @@ class GreedyQueries(unittest.TestCase):
             stop.wait(0.8)  # The flood must last longer than a lease.
             self.assertEqual(set(self.lease_states()), {"live"})
         self.assertGreater(len(lists), before, "the flood has stopped")
+
+
+@long_tier
+class GreedyLookups(unittest.TestCase):
+    def test_reused_id_of_a_large_batch_keeps_the_leader(self):
+        cluster = self.enterContext(Cluster(3, election_timeout="1s"))
+        url = cluster.url()
+
+        def post(path, body):
+            with urllib.request.urlopen(url + path, body, timeout=TIMEOUT) as response:
+                return json.load(response)
+
+        term = post("/v1/records?topic=t&id=a&format=lines", b"\n" * 800_000)["term"]
+        with ThreadPoolExecutor(6) as pool:
+            lists = list(pool.map(post, ["/v1/appends"] * 6, [b"1 topic=t&id=a\nx" * 64] * 6))
+        self.assertEqual(post("/v1/records", b"x")["term"], term)
+        self.assertEqual({item["status"] for each in lists for item in each["results"]}, {422})
 
 
 if __name__ == "__main__":
