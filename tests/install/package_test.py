@@ -1,9 +1,11 @@
-"""Tests the files of a release: the build is reproducible, the archive and the wheel work without installation, lintian
-accepts the Debian packages, and members run under their systemd units in a separate system.
+"""Tests the files of a release: the build is reproducible and ignores untracked files, the archive and the wheel work
+without installation, lintian accepts the Debian packages, and members run under their systemd units in a separate
+system.
 
 usage: python3 -m tests.install.package_test TREE PRESET
 """
 
+import contextlib
 import pathlib
 import re
 import shutil
@@ -33,6 +35,20 @@ def package(into):
     done = subprocess.run([TREE / "scripts" / "package", "--preset", PRESET, "--into", into], text=True,
                           stdout=subprocess.PIPE, check=True)
     return {pathlib.Path(path).name: pathlib.Path(path).read_bytes() for path in done.stdout.splitlines()}
+
+
+@contextlib.contextmanager
+def untracked_files():
+    """Adds a file to each directory that is packaged. Git ignores the files, so a concurrent lint does not see them."""
+    directories = "client/javascript", "client/python/raftd", "docs", "examples", "include/raftd"
+    files = [TREE / directory / "untracked.pyc" for directory in directories] if (TREE / ".git").exists() else []
+    try:
+        for file in files:
+            file.write_text("secret\n")
+        yield
+    finally:
+        for file in files:
+            file.unlink(missing_ok=True)
 
 
 def check_bundled_libraries(tree):
@@ -361,8 +377,10 @@ def main():
     check_units()
     check_unsupported_upgrade()
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
-        step("build the packages twice")
-        first, again = package(f"{directory}/first"), package(f"{directory}/again")
+        step("build the packages twice, the second time next to untracked files")
+        first = package(f"{directory}/first")
+        with untracked_files():
+            again = package(f"{directory}/again")
         assert first == again, f"different bytes: {[name for name in first if first[name] != again.get(name)]}"
         step("the archive and the wheel")
         [archive], [wheel] = (pathlib.Path(directory, "first").glob(name) for name in ("*.tar.gz", "*.whl"))
