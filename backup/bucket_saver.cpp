@@ -31,6 +31,12 @@ Error other_history_error(const Bucket& bucket, const std::string& reason) {
                  kOtherBackupHint);
 }
 
+Result<void> fail_at_obstacle(const Result<BucketExpiry::Obstacle>& round) {
+    if (!round) return round.error();
+    if (round->message.empty()) return {};
+    return error(Errc::unavailable, round->message, round->hint);
+}
+
 }  // namespace
 
 pb::Request make_entries_request(Index after) {
@@ -198,9 +204,9 @@ Result<BucketSaver::Summary> BucketSaver::save() {
         const uint64_t losses = checker_.losses();
         const Result<pb::BackupStarted> info = save_and_check(contents, index);
         if (info) {
-            TRY_VOID(delete_expired());
+            TRY(obstacle, delete_expired());
             TRY(content, finish_check());
-            return Summary{*info, checker_.evidence().value(), content};
+            return Summary{*info, checker_.evidence().value(), content, std::move(obstacle)};
         }
 
         // Only the loss of an object can be repaired by saving again.
@@ -571,7 +577,7 @@ void BucketSaver::report(const std::optional<PointEvidence>& evidence) {
 void BucketSaver::maintain() {
     record(Task::snapshot, update_snapshot());
     // Only a log that continues the backup shows that the backup belongs to this cluster.
-    if (position_ && !is_overtaken_) record(Task::expiry, delete_expired());
+    if (position_ && !is_overtaken_) record(Task::expiry, fail_at_obstacle(delete_expired()));
 
     if (problems_.contains(Task::snapshot) || problems_.contains(Task::expiry)) {
         back_off();
@@ -680,16 +686,11 @@ Result<void> BucketSaver::prepare_log(const LogPoint& at, Index complete_at) {
     return save_log_until(complete_at);
 }
 
-/// A single save has succeeded even if expired objects remain.
-Result<void> BucketSaver::delete_expired() {
-    if (!options_.keep) return {};
+Result<BucketExpiry::Obstacle> BucketSaver::delete_expired() {
+    if (!options_.keep) return BucketExpiry::Obstacle();
 
     // The member's response is copied, because keep_up() replaces it.
-    TRY(obstacle, expiry_.run_round(*options_.keep, pb::LogEntries(member_), clock_.wall()));
-    if (obstacle.message.empty()) return {};
-    if (is_following_) return error(Errc::unavailable, obstacle.message, obstacle.hint);
-    origin_.warn(obstacle.message + "; " + obstacle.hint);
-    return {};
+    return expiry_.run_round(*options_.keep, pb::LogEntries(member_), clock_.wall());
 }
 
 Result<void> BucketSaver::put(std::span<const Bucket::Upload> objects) {

@@ -94,6 +94,7 @@ public:
         pb::BackupStarted info;
         PointEvidence evidence;
         ContentEvidence content;
+        BucketExpiry::Obstacle obstacle;  // This has kept objects that SaverOptions::keep should have deleted.
     };
     /// Saves a snapshot of all committed entries, checks the next share of that snapshot's objects, replaces those that
     /// are lost, deletes expired objects, and checks the next share of the older points. Damage to those points is not
@@ -154,7 +155,7 @@ private:
     Result<pb::BackupStarted> save_snapshot(const Contents& contents, Index index_min, uint64_t finished_min = 0);
     Result<void> mark_gap_unless_verified();
     Result<void> prepare_log(const LogPoint& at, Index complete_at);
-    Result<void> delete_expired();
+    Result<BucketExpiry::Obstacle> delete_expired();
     Result<void> put(std::span<const Bucket::Upload> objects);
 
     Bucket& bucket_;

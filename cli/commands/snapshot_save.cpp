@@ -248,11 +248,17 @@ Result<Report> save_into_bucket(const Context& context, const LocatedCluster& cl
     json.add("checked_bytes", saved.content.checked_bytes()).add("total_bytes", saved.content.total_bytes());
     json.add("damage", Json::string_array(saved.content.damage()));
     warn_of_older_damage(saved.content.damage(), bucket->location());
-    return Report(json).summary(fmt::format(
+
+    Report report(json);
+    report.summary(fmt::format(
         "{}\nfetched {}, wrote {}, deleted {}\n{}\n", format_backup(bucket->location(), saved.info, saved.info.bytes()),
         format_count(saver.totals().fetched_archives, "archive"), format_bytes(saver.totals().written_bytes),
         format_count(saver.totals().deleted_objects, "object"),
         format_check(saved.content.checked_bytes(), saved.content.total_bytes())));
+    if (saved.obstacle.message.empty()) return report;
+    return report.fail(
+        error(Errc::conflict, "the backup was saved, but " + saved.obstacle.message, saved.obstacle.hint),
+        Formats::all);
 }
 
 /// Downloads the snapshot of `session` into the open `file`, completes the file and tells the member.

@@ -133,7 +133,7 @@ class Commands(unittest.TestCase):
     @long_tier
     def test_ignored_deletions_are_not_counted(self):
         def save_until_deletion():
-            done = save(cluster, "--keep", "1s", "-o", "json")
+            done = save(cluster, "--keep", "1s", "-o", "json", check=False)
             return any(method == "DELETE" for method, _ in self.server.requests) and done
 
         with Cluster(1, gateways=0) as cluster:
@@ -144,6 +144,7 @@ class Commands(unittest.TestCase):
             self.server.requests.clear()
             done = until(save_until_deletion, "a deletion")
             self.assertEqual(json.loads(done.stdout)["deleted_objects"], 0)
+            self.assertEqual(done.returncode, 7)
             self.assertIn("still has expired objects", done.stderr)
 
     @long_tier
@@ -369,8 +370,9 @@ class Commands(unittest.TestCase):
                 self.assertIn(MARKER, saver.errors())
                 wait_for_problem(cluster, MARKER)
                 cluster.run("status", "--check", check=10)
-            # These saves see no gap, so they warn only once there is something to delete.
-            until(lambda: MARKER in save(cluster, "--keep", "1s").stderr, "the expiry is due")
+            # These saves see no gap, so they fail only once there is something to delete.
+            until(lambda: MARKER in save(cluster, "--keep", "1s", check=False).stderr, "the expiry is due")
+            self.assertIn("the backup was saved, but", save(cluster, "--keep", "1s", check=7).stderr)
             self.assertLessEqual(old, self.server.objects.keys())
             for command in ("inspect", LOCATION), ("restore", LOCATION, "../new", "--dry-run"):
                 self.assertIn(MARKER, cluster.run("snapshot", *command).stderr)
