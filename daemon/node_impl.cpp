@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "daemon/peers/handshake.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -108,6 +109,15 @@ bool Node::Impl::reject_unauthenticated(const io::Opened& opened) {
 
 void Node::Impl::on(io::Opened& opened) {
     if (reject_unauthenticated(opened)) return drain_link_changes();
+
+    // A stopping leader serves its clients until it has transferred its leadership. Its admin socket refuses at once,
+    // because `raftctl start` asks there whether the process will keep running.
+    if (opened.kind == io::ConnClass::admin && shutdown.has_begun()) {
+        Slice reject = encode_hello_reject(context, {HandshakeError::Code::busy, "is stopping", "try another member"});
+        context.world.network.send(opened.conn, {&reject, 1});
+        return context.world.network.close(opened.conn);
+    }
+
     bool peer = opened.kind == io::ConnClass::peer_control || opened.kind == io::ConnClass::peer_bulk;
     if (!peer) return revocations.admit(opened);
     if (opened.accepted || peers.owns(opened.conn)) peers.on_opened(opened);

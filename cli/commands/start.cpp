@@ -1,7 +1,9 @@
 // `raftctl start`: starts the daemons and gateways of the local members.
 #include <algorithm>
+#include <filesystem>
 
 #include "base/format.h"
+#include "base/layout.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
@@ -372,10 +374,37 @@ void warn_of_lost_members(const Context& context, const LocatedCluster& cluster,
     });
 }
 
+/// Returns true if the member has a process that turns requests away, as it does while it starts or stops.
+bool is_starting_or_stopping(const LocatedCluster& cluster, const LocalMember& member) {
+    if (!visible_pid(find_process(daemon_of(member)))) return false;
+    const MemberResponse reply = query_status(member.admin_endpoint(), kStartQueryTimeout);
+    if (reply.response || reply.is_denied || reply.reason == Reason::response_timeout) return false;
+
+    // A member does not create its socket again if that is deleted.
+    std::error_code ec;
+    return std::filesystem::exists(layout::admin_socket(member.data_dir), ec) ||
+           !query_status(member.spec.client, kStartQueryTimeout, cluster.spec->id).response;
+}
+
+/// Waits until each selected member serves or has no process, because one that is stopping would count as running, and
+/// then exit. A timeout is not a failure, because opening a large log can take a long time.
+Result<void> wait_for_stopping_members(const Context& context, const LocatedCluster& cluster,
+                                       const std::vector<std::string>& names) {
+    const Deadline deadline(context.timeout);
+    const auto members = local_members(cluster, names);
+    if (!members) return {};  // prepare_start() explains the problem
+
+    for (const LocalMember& member : *members)
+        while (is_starting_or_stopping(cluster, member))
+            if (!deadline.wait_to_poll(kStartPollInterval)) break;
+    return is_interrupted() ? interrupted_error() : Result<void>();
+}
+
 /// Locks the cluster directory, runs the checks, and launches the stopped members into `launched`.
 Result<PreparedStart> launch_stopped_members(const Context& context, const std::vector<std::string>& names,
                                              std::vector<LaunchedProcess>& launched) {
     TRY(cluster, find_local_cluster(context));
+    TRY_VOID(wait_for_stopping_members(context, cluster, names));
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));  // or two commands could start a member twice
     TRY(start, prepare_start(context, cluster, names));
 

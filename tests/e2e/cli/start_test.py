@@ -1,6 +1,7 @@
 """Tests `raftctl start`: its preflight checks, its error messages and running in the foreground."""
 
 import os
+import signal
 import subprocess
 import unittest
 
@@ -97,6 +98,9 @@ class Start(unittest.TestCase):
         with Cluster(3) as cluster:
             again = cluster.run("start")
             self.assertEqual(again.stderr.count("is already running"), 3)
+            leader = cluster.leader()
+            cluster.signal(leader, signal.SIGTERM)  # a leader keeps running until it has transferred its leadership
+            self.assertIn(f"{leader} started", cluster.run("start").stderr)
             self.assertEqual(cluster.run("stop").stdout, "")
             self.assertIn("found no running members", cluster.run("stop").stderr)
             for name in cluster.names:
