@@ -99,6 +99,13 @@ class RollingUpgrade(unittest.TestCase):
             version("topic", "delete", "customer", "--erase", "--yes", "--timeout", f"{TIMEOUT}s")
             self.assertFalse(any(search(cluster, name, "SECRET") for name in cluster.names))
 
+    def test_a_bare_name_deletes_no_partition_under_an_old_leader(self):
+        with using(OLD):
+            self.cluster = self.enterContext(Cluster(1, gateways=0))
+        self.old("topic", "create", "t", "--partitions", 2)
+        self.assertIn("t@*", self.new("topic", "delete", "t", "--yes", check=2).stderr)
+        self.assertIn("deleted 2 topics", self.new("topic", "delete", "t@*", "--yes").stdout)
+
     def test_a_read_by_key_finds_an_upgraded_member(self):
         with using(OLD):
             self.cluster = self.enterContext(Cluster(3, gateways=0))
