@@ -15,6 +15,10 @@ using client::AppendReceipt;
 using client::SequenceStatus;
 using client::unless_zero;
 
+/// A timeout takes at least this many long pauses, which exceeds the round trips of a client's first append.
+constexpr int64_t kPausesPerTimeoutMin = 10;
+constexpr Duration kShortPauseMax = milliseconds(100);  // as Client::wait_fd() asks for
+
 Reason reason_of_refusal(client::Refusal refusal) {
     switch (refusal) {
         case client::Refusal::busy: return Reason::busy;
@@ -240,16 +244,22 @@ Client::Impl::~Impl() {
         }
         return session.appender().empty();
     };
-    pump_until_stalled(
-        timeout(), [] { return Instant{}; }, is_flushed);
+    // The appender ends all batches once it has made no progress for the timeout.
+    while (!is_flushed() && !is_canceled()) pump_until(client::kCancelPollInterval, is_flushed);
 
     session.close_producer();
     runner->turn(session, Instant{});
 }
 
 void Client::Impl::pump() {
+    // Nothing is sent between calls, so a long pause says nothing about the cluster. A part of each pause counts,
+    // because a caller that never blocks must also see an outage time out.
+    const Duration pause = now() - pumped_at;
+    const Duration counted_max = std::max(timeout() / kPausesPerTimeoutMin, kShortPauseMax);
+    if (pause > counted_max) session.discount_pause(pause - counted_max);
+
     // After a pause, responses may be waiting in the sockets. They must be read before end_turn() checks the timeouts.
-    if (now() > pumped_at + seconds(1)) runner->turn(session, Instant{});
+    if (pause > seconds(1)) runner->turn(session, Instant{});
 
     pumped_at = now();
     session.end_turn(pumped_at);

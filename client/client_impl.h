@@ -81,6 +81,7 @@ struct Client::Impl final : client::Leader {
         pump();
         Instant deadline = now() + wait;
         while (!done() && now() < deadline) runner->turn(session, deadline);
+        pumped_at = now();
     }
     /// Runs the event loop until `done` or is_canceled() returns true, or until there has been no progress for `wait`.
     /// `progress_at` returns the time of the latest progress.
@@ -130,7 +131,7 @@ struct Client::Impl final : client::Leader {
     client::UseCheck use_check;
     std::unique_ptr<client::Runner> runner;  // declared first because the session uses its network
     client::Session session;
-    Instant pumped_at{};
+    Instant pumped_at{};                                  // when the event loop last ran
     std::vector<client::AppendReceipt> finished_appends;  // collected by append() and kept for poll()
     std::vector<client::AppendReceipt> reported_appends;  // the outcomes that the latest call to poll() reported
     bool with_topic_names = true;                         // new tails of the entire log request topic names

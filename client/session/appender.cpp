@@ -839,7 +839,8 @@ void Appender::follow_leader(Instant now) {
         pool_.fail(*link, now, Errc::unavailable, "stopped responding, and another leader was elected");
 }
 
-void Appender::run(Instant now) {
+void Appender::run(Instant now, Duration pause) {
+    progress_at_ = std::min(progress_at_ + pause, now);
     follow_leader(now);
 
     if (connection_.id != io::kNoConn && pool_.find_ready(connection_.id) == nullptr) {

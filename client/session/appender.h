@@ -84,8 +84,9 @@ public:
     void on_append_done(io::ConnId conn, ByteView payload, Instant now);
     /// Handles a control response. Returns false if `frame` does not belong to a request of this appender.
     bool on_response(const io::Frame& frame, Instant now);
-    /// Handles lost connections and timeouts, and sends queued batches. Call once per turn.
-    void run(Instant now);
+    /// Handles lost connections and timeouts, and sends queued batches. Call once per turn. `pause` is the time since
+    /// the previous turn that does not count toward the timeout.
+    void run(Instant now, Duration pause);
     /// Adds the connections that the appender currently needs to `demand`.
     void add_demand(ConnectionDemand& demand) const;
     /// Returns the time at which run() must be called even if no event arrives.

@@ -1,6 +1,7 @@
 #include "client/session/session.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "proto/frame.h"
 
@@ -51,11 +52,13 @@ void Session::handle(io::Event& event) {
 }
 
 void Session::end_turn(Instant now) {
+    const Duration pause = std::exchange(pause_, {});
+
     // The resolver and the clock run last, so that the queries that appends and tails start are sent in the same turn.
     pool_.expire(now);
-    appender_.run(now);
+    appender_.run(now, pause);
     for (LeaderCall& leader_call : leader_calls_) leader_call.run(now);
-    for (auto& [id, tail] : tails_) tail->run(now);
+    for (auto& [id, tail] : tails_) tail->run(now, pause);
     topics_.run(now);
     log_clock_.run(now);
 

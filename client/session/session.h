@@ -24,6 +24,9 @@ public:
 
     void handle(io::Event& event) override;
     void end_turn(Instant now) override;
+    /// Keeps `pause`, a time in which the session was not run, from counting toward the timeouts of appends and tails.
+    /// Call before the next turn.
+    void discount_pause(Duration pause) { pause_ = pause; }
 
     /// Queues `batch` and returns its ticket. Returns 0 if the window is full; call take_result() and try
     /// again.
@@ -97,6 +100,7 @@ private:
     uint64_t last_tail_id_ = 0;
     uint32_t last_tail_stream_ = 0x80000000u;  // stream IDs of appends have the top bit clear
     bool needs_member_ = false, needs_leader_ = false;
+    Duration pause_{};  // from discount_pause(), until the end of the next turn
 };
 
 }  // namespace raftd::client

@@ -583,7 +583,7 @@ void TailStream::monitor(ConnectionPool::Link& link, Instant now) {
               (is_stale ? " is not receiving entries from the leader or cannot read them" : " is behind the leader"));
 }
 
-void TailStream::run(Instant now) {
+void TailStream::run(Instant now, Duration pause) {
     if (is_finished()) return;
 
     // The timeout measures how long the tail waits for a member, so it does not run while records are buffered or are
@@ -593,6 +593,8 @@ void TailStream::run(Instant now) {
     } else if (progress_.has_delivered) {
         progress_.has_delivered = false;
         progress_.at = now;
+    } else {
+        progress_.at = std::min(progress_.at + pause, now);
     }
 
     if (is_streaming() && pool_.find_ready(stream_.conn) == nullptr) on_link_lost(now);

@@ -118,8 +118,9 @@ public:
 
     bool owns_stream(uint32_t stream) const { return is_streaming() && stream == stream_.id; }
     void on_frame(io::ConnId conn, io::Frame& frame, Instant now);
-    /// Handles timeouts, opens or reopens the stream and grants flow control credit. Call once per turn.
-    void run(Instant now);
+    /// Handles timeouts, opens or reopens the stream and grants flow control credit. Call once per turn. `pause` is
+    /// the time since the previous turn that does not count toward the timeout.
+    void run(Instant now, Duration pause);
     /// Closes the open stream, if any, and tells its member to stop sending. Does not finish the tail, so run() would
     /// open another stream.
     void close();

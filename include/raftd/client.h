@@ -45,7 +45,8 @@ struct ClientOptions {
     /// The expected cluster ID. Endpoints of other clusters are skipped. If not set, the client first compares its
     /// endpoints, which takes up to a second if one is silent, and fails with `conflict` if their clusters differ.
     std::optional<ClusterId> cluster = {};
-    /// How long an operation may make no progress before it fails. Must be positive.
+    /// How long an operation may make no progress before it fails. Must be positive. A pause between two calls counts
+    /// as at most a tenth of this time, or 100 ms if that is longer.
     std::chrono::milliseconds timeout = std::chrono::seconds(10);
     /// The producer name. A later client with the same name continues after the last committed batch and fences this
     /// client, whose appends are then refused with Reason::fenced. If not set, the producer is anonymous.
@@ -520,8 +521,8 @@ public:
     Client(Client&&) noexcept = default;
     /// Closes this client and replaces it. The source may then only be destroyed or assigned to.
     Client& operator=(Client&&) noexcept = default;
-    /// Closes the connections as soon as no tail uses them. First waits up to ClientOptions::timeout for the batches
-    /// from submit() that have no outcome yet. Only poll() tells whether they were committed.
+    /// Closes the connections as soon as no tail uses them. First waits for the outcomes of all batches from submit(),
+    /// unless they make no progress for ClientOptions::timeout. Only poll() tells whether they were committed.
     ~Client() = default;
 
     /// Appends `records` atomically and blocks until the outcome is committed, refused or unknown. If a response is

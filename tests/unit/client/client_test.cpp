@@ -69,6 +69,20 @@ TEST_F(ClientApi, SendsQueuedBatchesBeforeItIsDestroyed) {
     ASSERT_TRUE(client.submit("d"));
 }
 
+// A destructor with a fixed deadline would drop the end of a queue that the cluster is still working through.
+TEST_F(ClientApi, DestructorWaitsAsLongAsBatchesMakeProgress) {
+    cluster.latency = milliseconds(10);
+    const Instant before = cluster.now();
+    {
+        // Each failed condition costs a round trip.
+        Client client = open({.timeout = 1s});
+        for (int i = 0; i < 100; ++i) ASSERT_TRUE(client.submit("never", {.expected = Lsn{1000}}));
+        ASSERT_TRUE(client.submit("last"));
+    }
+    EXPECT_GT(cluster.now() - before, seconds(1));
+    EXPECT_EQ(cluster.log().records(), Strings{"last"});
+}
+
 TEST_F(ClientApi, AppendsStringsBytesAndRanges) {
     cluster.set_leader(2);
     Client client = open();
@@ -358,6 +372,38 @@ TEST_F(ClientApi, LongPauseBetweenCallsDoesNotTimeOut) {
     ASSERT_TRUE(Admin(client).poll_receipts(microseconds(150)).empty());  // the response is in flight
     cluster.advance_clock(seconds(30));
     EXPECT_TRUE(client.poll(0ms).at(0));
+}
+
+// A batch that timed out before its first attempt would be lost without an error if the client is then destroyed.
+TEST_F(ClientApi, LongPauseBeforeTheFirstAttemptDoesNotTimeOut) {
+    {
+        Client client = open();
+        Tail tail = client.tail();
+        ASSERT_TRUE(client.submit("one"));
+        ASSERT_FALSE(tail.next(0ms).value());
+        cluster.advance_clock(seconds(30));
+        EXPECT_TRUE(tail.next(10s));
+
+        ASSERT_TRUE(client.submit("two"));
+        cluster.advance_clock(seconds(30));
+        EXPECT_TRUE(client.append("three"));
+
+        ASSERT_TRUE(client.submit("four"));
+        cluster.advance_clock(seconds(30));
+    }
+    EXPECT_EQ(cluster.log().records(), (Strings{"one", "two", "three", "four"}));
+}
+
+TEST_F(ClientApi, CallerThatNeverBlocksSeesAnOutageTimeOut) {
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).mute = true;
+    Client client = open();
+    ASSERT_TRUE(client.submit("x"));
+    std::vector<AppendResult> results;
+    for (int i = 0; i < 12 && results.empty(); ++i) {
+        cluster.advance_clock(seconds(30));
+        results = client.poll(0ms);
+    }
+    EXPECT_EQ(results.at(0).outcome, Outcome::refused);
 }
 
 // A consumer's handler may take longer than the time after which a silent member is abandoned.
