@@ -30,6 +30,10 @@ const STREAM_IDLE_MS = 40_000; // A stream has a heartbeat every 15 s.
 const CHECK_MS_MIN = 1000, CHECK_MS_MAX = 4000; // the silence before each health check
 const PAUSE_MS_MIN = 50, PAUSE_MS_MAX = 1000;
 const SMALL_BODY_BYTES_MAX = 64 << 10;
+const BYTES_PER_MS_MIN = 8.192; // A slower transfer counts as stopped.
+// The progress of a commit may be another client's, so it must not keep a lost request waiting forever. The limit is
+// two copies of a full batch.
+const COMMIT_BYTES_MAX = 8 << 20;
 const CLUSTER_HEADER = "Raftd-Cluster";
 
 /** @param {Query} query */
@@ -140,11 +144,12 @@ export class Gateways {
     try {
       throwIfAborted(call.signals);
 
-      // fetch() hides the progress of an upload, so a large one gets all of the remaining time.
-      const attemptMs = body && body.length > SMALL_BODY_BYTES_MAX ? Infinity : call.attemptMs;
+      // A large upload gets all of the remaining time, because another attempt would start it again.
+      const uploadBytes = body && body.length > SMALL_BODY_BYTES_MAX ? body.length : 0;
+      const attemptMs = uploadBytes > 0 ? Infinity : call.attemptMs;
       const limitMs = Math.max(Math.min(attemptMs, call.deadline - performance.now()), ATTEMPT_MS_MIN);
       const sent = this.#fetch(`${url}${path}?${encodeQuery(query)}`, link.signal, method, body);
-      const response = await this.#watch(sent, call, limitMs);
+      const response = await this.#watch(sent, call, limitMs, method === "GET" ? undefined : { uploadBytes });
       leave(response.status < 500);
 
       // An error also tells the caller something about this cluster, such as a key's version.
@@ -197,22 +202,34 @@ export class Gateways {
   /**
    * Returns the result of `promise`, or throws if the gateway hangs. Only a second request can tell that from a slow
    * request or an idle stream, because the kernel keeps the connections of a paused process open.
+   *
+   * For a `change`, the limit starts again whenever the gateway is healthy and a slow commit advances. fetch() hides
+   * the progress of an upload, so that counts as advancing for as long as it would take at the minimum rate.
    * @template T @param {Promise<T>} promise @param {Call} call @param {number} limitMs
+   * @param {{uploadBytes: number}} [change]
    */
-  async #watch(promise, call, limitMs) {
-    const end = performance.now() + limitMs;
+  async #watch(promise, call, limitMs, change) {
+    const start = performance.now(), canFailOver = this.#urls.length > 1;
     const result = promise.then((value) => ({ value }));
-    let checkMs = this.#urls.length > 1 ? CHECK_MS_MIN : Infinity;
+    let end = start + limitMs, checkMs = canFailOver || change ? CHECK_MS_MIN : Infinity;
 
-    for (; ; checkMs = Math.min(2 * checkMs, CHECK_MS_MAX)) {
+    for (;;) {
       let found = await waitFor(result, Math.min(checkMs, end - performance.now()), call.signals);
       if (found) return found.value;
       if (checkMs === Infinity || end - performance.now() < ATTEMPT_MS_MIN) break;
 
+      checkMs = Math.min(2 * checkMs, CHECK_MS_MAX);
       const check = new AbortController();
       const health = this.#checkHealth(String(call.url), check.signal).then((headers) => {
-        if (!headers) throw new Error("the gateway has stopped responding");
-        if (headers.has("Raftd-Isolated")) throw new Error("the gateway is cut off from the cluster");
+        if (canFailOver && !headers) throw new Error("the gateway has stopped responding");
+        if (canFailOver && headers?.has("Raftd-Isolated")) throw new Error("the gateway is cut off from the cluster");
+        if (!change || !headers) return undefined;
+
+        const bytes = change.uploadBytes + (headers.has("Raftd-Advancing") ? COMMIT_BYTES_MAX : 0);
+        if (performance.now() - start < bytes / BYTES_PER_MS_MIN) {
+          end = performance.now() + limitMs;
+          checkMs = CHECK_MS_MIN;
+        }
         return undefined;
       });
       const first = Promise.race([result, health]);

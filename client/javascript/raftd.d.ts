@@ -67,7 +67,10 @@ export interface LogOptions {
   token?: string;
   /** The expected cluster ID. Without it, a Log first compares its URLs, and fails if their clusters differ. */
   cluster?: string;
-  /** How long a call may spend without progress, including retries. An upload is not progress. The default is 10,000. */
+  /**
+   * How long a call may spend without progress, including retries. The default is 10,000. While its gateway responds to
+   * health checks, an upload of over 64 KiB counts as progress for one second per 8 KiB.
+   */
   timeoutMs?: number;
   /** Extra headers for every request. */
   headers?: { [name: string]: string };

@@ -61,6 +61,10 @@ class Node(unittest.TestCase):
             self.run_script("api.mjs", start(cluster), cluster.dir)
 
     @long_tier
+    def test_slow_links(self):
+        self.run_script("slow.mjs")
+
+    @long_tier
     def test_faulty_proxy(self):
         with Cluster(1, start=False) as cluster:
             self.run_script("proxy.mjs", start(cluster), cluster.dir)
