@@ -12,6 +12,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         evicted_producers.cpp
         gateway_registry.cpp
         later_entries.cpp
+        partition_names.cpp
         position_marks.cpp
         producer_registry.cpp
         retention.cpp

@@ -5,8 +5,8 @@
 #include "base/check.h"
 #include "base/features.h"
 #include "base/format.h"
-#include "base/kafka_numbers.h"
 #include "proto/control.pb.h"
+#include "state/partition_names.h"
 #include "state/state_format.h"
 
 namespace raftd::state {
@@ -23,16 +23,6 @@ constexpr uint64_t kCursorsPerStep = 2000;  // of State::encode_step()
 /// names make a command larger than 16 KiB, and those bytes are merely copied.
 uint64_t command_work(uint64_t body_bytes) {
     return kCommandWork + std::min<uint64_t>(body_bytes, 16u << 10) + body_bytes / 128;
-}
-
-/// Fails if the partition after `name` exists. It would join a new topic with its old records and settings.
-Result<void> check_no_next_partition(const TopicTable& topics, std::string_view name) {
-    const auto [base, index] = partition_of(name);
-    const std::string next = partition_name(base, static_cast<uint64_t>(index) + 1);
-    if (topics.find(next) == nullptr) return {};
-    return error(
-        Errc::conflict, Reason::topic_exists, fmt::format("topic {} already exists", next),
-        fmt::format("choose another name, or delete the old partitions that raftctl topic list {}: shows", base));
 }
 
 }  // namespace
@@ -293,6 +283,7 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
             return added_partition_error(name);
         if (params.is_exclusive()) TRY_VOID(check_no_next_partition(topics_, name));
     }
+    if (feature_level_ >= kFalsePartitionsLevel) TRY_VOID(check_no_false_partitions(topics_, topic_retention_, names));
 
     if (params.replication_factor() > kReplicationFactorMax)
         return error(Errc::bad_input, fmt::format("the replication factor can be at most {}", kReplicationFactorMax));

@@ -179,8 +179,9 @@ public:
     /// Returns the owners that have come close to a share.
     const std::map<uint64_t, OwnerInfo>& owner_infos() const { return owner_infos_; }
     /// Returns the distinct names in `params` that do not exist yet, in order of name. Fails with `bad_input` if the
-    /// request is invalid, with `denied` if it would add a partition that it must not, and with `conflict` if a limit
-    /// would be exceeded or the request is exclusive and a name or the next partition exists.
+    /// request is invalid (see state/partition_names.h), with `denied` if it would add a partition that it must not,
+    /// and with `conflict` if a limit would be exceeded or the request is exclusive and a name or the next partition
+    /// exists.
     Result<std::vector<std::string_view>> plan_creation(const pb::CreateTopics& params) const;
     const SettingTexts& setting_texts() const { return texts_; }
     /// Returns the set of texts that the topic has after `change`. Fails if the topic does not exist, if it is a

@@ -192,6 +192,13 @@ class Cluster:
     def run(self, *arguments, **options):
         return raftctl(*arguments, cwd=self.dir, **options)
 
+    def create_behind_gap(self, base, index):
+        """Creates a topic that only looks like a partition of `base`, by deleting the partition before it."""
+        listed = {topic["name"] for topic in json.loads(self.run("topic", "list", base, "-o", "json").stdout)["topics"]}
+        missing = [name for number in range(1, index) if (name := f"{base}:{number}") not in listed]
+        self.run("topic", "create", *missing, f"{base}:{index}")
+        self.run("topic", "delete", *missing, "--yes")
+
     def append_refused(self, record):
         """Checks that the cluster keeps refusing `record`, and returns the completed raftctl. If the timeout expires
         while a retry is in flight, raftctl rightly reports an unknown outcome, and the record is offered again."""

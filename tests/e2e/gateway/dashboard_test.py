@@ -138,7 +138,8 @@ class Dashboard(PageTest):
     def test_shows_a_partitioned_topic_as_one(self):
         browser = self.browser
         self.cluster.run("topic", "create", "clicks", "--partitions", 1024)  # more than one page of the list
-        self.cluster.run("topic", "create", "clicks-old", "gap", "gap:2")
+        self.cluster.run("topic", "create", "clicks-old", "gap")
+        self.cluster.create_behind_gap("gap", 2)
         self.cluster.run("append", "--topic", "clicks", "a")
         self.cluster.run("append", "--topic", "clicks:999", "b", "c")
         self.cluster.run("retention", "set", "--topic", "clicks", "--compact", "--yes")

@@ -79,7 +79,8 @@ class Interfaces(unittest.TestCase):
 
     def test_partitions_are_topics_and_offsets_start_at_zero(self):
         self.cluster.run("topic", "create", "split", "--partitions", 3)
-        self.cluster.run("topic", "create", "split:4", "other/name")
+        self.cluster.run("topic", "create", "other/name")
+        self.cluster.create_behind_gap("split", 4)
         topics = json.loads(self.cluster.kcat("-L", "-J").stdout)["topics"]
         self.assertEqual({topic["topic"]: len(topic["partitions"]) for topic in topics
                           if topic["topic"].startswith(("split", "other"))}, {"split": 3})

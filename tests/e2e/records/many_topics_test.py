@@ -98,7 +98,9 @@ class ManyTopics(unittest.TestCase):
         self.assertEqual(rows, [["a", "2"], ["t", "2"], *([name, "1"] for name in between), ["z", "2"]])
         self.assertEqual(self.names(), ["a", "a:1", "t", *between, "t:1", "z", "z:1"])
 
-        self.cluster.run("topic", "create", "b", "b:7", "u", "u:9")
+        self.cluster.run("topic", "create", "b", "u")
+        self.cluster.create_behind_gap("b", 7)
+        self.cluster.create_behind_gap("u", 9)
         refused = self.cluster.run("topic", "delete", "--erase", "--yes", "b", "u", check=False)
         self.assertIn("without its partitions b:7, u:9;", refused.stderr)
 

@@ -47,13 +47,13 @@ class Partitions(unittest.TestCase):
                       self.run_line("topic create a b t c --partitions 2", check=7).stderr)
 
     def test_list_and_describe_show_one_topic(self):
-        self.run_line("topic create a/b a/b:1 t-old")
+        self.run_line("topic create a/b c/d:1 t-old")
         self.assertNotIn("partitions", self.run_line("topic list").stdout.lower() + str(self.document("topic list")))
         self.run_line("topic create t --partitions 12")
-        self.run_line("topic create t:13")
+        self.cluster.create_behind_gap("t", 13)
         self.run_line("append --topic t:10 a b")
         self.assertEqual([line.split() for line in self.run_line("topic list").stdout.splitlines()[1:]],
-                         [["a/b", "1", "1"], ["a/b:1", "1", "1"], ["t", "12", "1", "to", "3"], ["t-old", "1", "1"],
+                         [["a/b", "1", "1"], ["c/d:1", "1", "1"], ["t", "12", "1", "to", "3"], ["t-old", "1", "1"],
                           ["t:13", "1", "1"]])
         partitions = ["t"] + [f"t:{index}" for index in range(1, 12)]
         listed = {topic["name"]: topic for topic in self.document("topic list")["topics"]}

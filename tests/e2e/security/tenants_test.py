@@ -138,7 +138,9 @@ class Tenants(unittest.TestCase):
 
     def test_an_exact_grant_lists_its_partitions_and_no_name_between_them(self):
         covered = ["part", "part:1", "part:10", "part:2", "part:3"]
-        self.cluster.run("topic", "create", *covered, "part.x", "part:0", "part:1a", "part:x")
+        self.cluster.run("topic", "create", "part", "--partitions", 4)
+        self.cluster.run("topic", "create", "part.x", "part:0", "part:1a", "part:x")
+        self.cluster.create_behind_gap("part", 10)
         self.assertEqual(list(self.topics("exact")), covered)
 
     def test_credentials_are_not_bypassed_after_an_unapplied_edit_of_the_addresses(self):

@@ -215,7 +215,7 @@ TEST_F(SimKafka, PartitionsAreCreatedAndDeletedByOneCommand) {
     administer(creation);
     EXPECT_EQ(client.create({"gap", 3}), topic_already_exists);
     EXPECT_EQ(client.describe("gap").error, unknown_topic_or_partition);
-    EXPECT_EQ(client.describe("gap", true).partitions.size(), 1u);
+    EXPECT_EQ(client.describe("gap", true).error, invalid_request);
 }
 
 TEST_F(SimKafka, GroupRebalancesWhenMembersJoinExpireAndLeave) {

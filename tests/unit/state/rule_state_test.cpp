@@ -189,6 +189,25 @@ TEST_F(RuleState, MostSpecificRuleAppliesInAnyOrderOfChanges) {
     }
 }
 
+TEST_F(RuleState, NameThatOnlyLooksLikeAPartitionCannotJoinATopicOrItsRule) {
+    const auto creates = [&](const std::string& name, const std::string& others = "") {
+        apply(fmt::format("create_topics {{ names: ['{}'{}] }}", name, others));
+        return state.topics().find(name) != nullptr;
+    };
+    ASSERT_TRUE(creates("old:42", ", 'old'"));
+    while (state.feature_level() < 6) apply(log.raise_feature(state.feature_level() + 1));
+
+    ASSERT_TRUE(creates("user", ", 'a/b'") && set("job") && set("order*"));
+    for (const char* name : {"user:2", "user:1024", "user:99999999999999999999", "a/b:1", "job:2027", "old:7"})
+        EXPECT_FALSE(creates(name)) << name;
+    for (const char* name : {"user:1", "user:2", "user:x7", "user:07", "job:1", "order:7", "item:42", "item:x"})
+        EXPECT_TRUE(creates(name)) << name;
+    EXPECT_TRUE(creates("user:4", ", 'user:3', 'old:42'"));
+    EXPECT_FALSE(creates("new", ", 'new:2'"));
+    EXPECT_FALSE(creates("item"));
+    EXPECT_TRUE(creates("job"));
+}
+
 TEST_F(RuleState, NewRuleRevivesNothing) {
     for (int i = 0; i < 4; ++i) append("t");
     trim(11);

@@ -102,7 +102,7 @@ INSTANTIATE_TEST_SUITE_P(Sources, KeyTails, testing::Values(Source::segments, So
 
 // The records of a key are far apart, share batches with other keys, and are in files and in memory.
 TEST_P(KeyTails, EveryRangeAndCountMatchesTheAppendedRecords) {
-    const TopicId similar = create("audit/a:5");
+    const TopicId similar = create("audit/a5");
     const std::vector<TopicId> topics{a, b, similar, debug};
     const std::vector<std::string> keys{"", "k", "kk", "rare"};
     Random random(7);
