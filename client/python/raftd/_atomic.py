@@ -24,7 +24,7 @@ class TopicUse:
 
 
 def has_own_topic(record):
-    return isinstance(record, NewRecord) and record.topic is not None
+    return isinstance(record, NewRecord) and record.topic is not ...
 
 
 def _add_use(uses, topic):

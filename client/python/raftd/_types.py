@@ -3,6 +3,7 @@
 import copyreg
 import dataclasses
 from collections.abc import Mapping, Sequence
+from types import EllipsisType
 from typing import Any
 
 Data = bytes | bytearray | memoryview | str
@@ -18,14 +19,19 @@ class NewRecord:
         key: The key by which a topic is compacted, or None.
         headers: A mapping, or pairs of name and value if names repeat. A value may be None.
         is_tombstone: Whether the record marks its key as deleted.
-        topic: The record's topic, or None for the topic of the append, if that has one.
+        topic: The record's topic, or `...` for the topic of the append, if that has one. None raises TypeError, because
+            Log.topic() returns it for a missing topic.
     """
 
     data: Data = b""
     key: Data | None = None
     headers: Headers = ()
     is_tombstone: bool = False
-    topic: "str | Topic | None" = None
+    topic: "str | Topic | EllipsisType" = ...
+
+    def __post_init__(self) -> None:
+        if self.topic is None:
+            raise TypeError("topic is None, so it may not exist; for the append's topic, omit `topic` or pass `...`")
 
 
 @dataclasses.dataclass(frozen=True)

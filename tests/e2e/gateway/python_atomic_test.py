@@ -30,7 +30,7 @@ class Atomic(OneMember):
 
     def test_all_records_are_committed_or_none(self):
         log = self.log()
-        first = log.append(*records("s/a", "s/b", None, "s/a"), NewRecord("x", key="k", topic="s/b"), expect={"s/a": 1})
+        first = log.append(*records("s/a", "s/b", ..., "s/a"), NewRecord("x", key="k", topic="s/b"), expect={"s/a": 1})
         lsn = first.first_lsn
         self.assertEqual(first, raftd.Committed(lsn, lsn + 4, 5))
         self.assertEqual([(record.topic, record.position, record.key) for record in log.tail(lsn)],
@@ -41,6 +41,7 @@ class Atomic(OneMember):
                              ("condition_failed", "s/b", 3))
         self.assertEqual(self.refuse(log.append, records("s/a"), expect={"s/c": 1}), ("no_topic", "s/c", None))
         self.assertEqual(self.refuse(log.append, records("s/a", "s/b"), expect_lsn=lsn)[0], "condition_failed")
+        self.assertRaisesRegex(TypeError, "may not exist", records, "s/a", log.topic("s/c"))
         self.assertRaisesRegex(raftd.Refused, "line 65: ", log.append, records(*["s/a", "s/b"] * 33))
         self.assertRaisesRegex(raftd.Refused, "line 2: ", log.append, records("s/a", "no spaces"), expect={"s/a": 3})
 
