@@ -82,6 +82,8 @@ export class Appender {
   #doubts = new Set();
   /** @type {WeakMap<Unknown, (signal?: AbortSignal) => Promise<api.Committed>>} */
   #resolvers = new WeakMap();
+  /** @type {Set<Promise<unknown>>} the tails that are determining their start */
+  #starts = new Set();
   #progressAt = 0; // when the cluster last decided on a batch
 
   /** @param {Gateways} gateways @param {Map<string, number>} topicIds */
@@ -114,6 +116,14 @@ export class Appender {
       });
       outcome.then(resolve, reject).finally(release);
     });
+  }
+
+  /** Holds back appends until a tail has found its start, or has failed to. @param {Promise<void>} started */
+  sendAfter(started) {
+    const remove = () => this.#starts.delete(settled);
+    /** @type {Promise<unknown>} */
+    const settled = started.then(remove, remove);
+    this.#starts.add(settled);
   }
 
   /** @param {Unknown} unknown @param {AbortSignal} [signal] */
@@ -233,6 +243,10 @@ export class Appender {
   async #prepare(lane, needsProducer, deadline, signal) {
     if (performance.now() >= deadline) {
       throw new Refused({ code: "unavailable", message: "timed out waiting for earlier appends" });
+    }
+
+    if (this.#starts.size > 0 && !(await waitFor(Promise.all(this.#starts), deadline - performance.now(), [signal]))) {
+      throw new Refused({ code: "unavailable", message: "timed out waiting for a tail to find its start" });
     }
 
     // Moving a batch to the end of the set makes concurrent lanes fence different ones.

@@ -11,7 +11,7 @@ import { Consumer } from "./consumer.js";
 import { checkFields, checkNumber, checkOptions, checkText, encodeAppend, toBytes, typeOf } from "./encode.js";
 import { Unknown, isRefused } from "./errors.js";
 import { Gateways, encodeQuery } from "./gateways.js";
-import { Reader } from "./reader.js";
+import { Reader, needsStart } from "./reader.js";
 import { throwIfAborted } from "./signals.js";
 
 export { RaftdError, Refused, Unknown } from "./errors.js";
@@ -157,12 +157,21 @@ export class Log {
       ? { from: checkLocation("start", start ?? (source.topic ? 1 : "first")), to, follow }
       : { last: checkNumber("last", last), follow };
     const signals = [signal, this.#lifetime.signal];
-    return this.#flatten(new Reader(this.#gateways, this.#topicIds, source).read(range, signals), follow, signals);
+    const reader = new Reader(this.#gateways, this.#topicIds, source);
+
+    // A generator runs only once it is iterated, so a start that it determined would omit the appends until then.
+    const started = needsStart(range) ? reader.findStart(range, signals) : null;
+    if (started) this.#appender.sendAfter(started);
+    return this.#flatten(started, reader.read(range, signals), follow, signals);
   }
 
-  /** @param {AsyncIterable<api.LogRecord[]>} batches @param {boolean} follow @param {Signals} signals */
-  async *#flatten(batches, follow, signals) {
+  /**
+   * @param {Promise<void>?} started @param {AsyncIterable<api.LogRecord[]>} batches @param {boolean} follow
+   * @param {Signals} signals
+   */
+  async *#flatten(started, batches, follow, signals) {
     try {
+      await started;
       for await (const records of batches) {
         for (const record of records) {
           throwIfAborted(signals);

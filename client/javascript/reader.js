@@ -33,6 +33,10 @@ export const isName = (topic) => topic !== undefined && !topic.endsWith("*");
 /** @param {Source} source */
 export const unitOf = (source) => (isName(source.topic) && !source.record_key ? "position" : "lsn");
 
+/** Returns true if `range` follows from a start that depends on the time of the call. @param {Range} range */
+export const needsStart = ({ from, follow }) =>
+  follow && typeof from !== "number" && from !== "first" && !from?.startsWith("@");
+
 export class Reader {
   /** The first number that has not been yielded or skipped, or 0 until it is known. */
   next = 0;
@@ -68,7 +72,29 @@ export class Reader {
   }
 
   /**
-   * Yields the records that arrive together, or an empty array if only `next` has advanced.
+   * Sets `next` to the start of `range`. A stream that follows cannot do this, because it does not ask the leader.
+   * @param {Range} range @param {Signals} signals
+   */
+  async findStart({ from, last, to }, signals) {
+    for (const call = this.#gateways.startCall(signals, Infinity); !this.next; ) {
+      try {
+        for await (const item of this.#request(call, "/v1/records", { from, last, to, count: 1 })) {
+          if (Array.isArray(item) || item.last === undefined) continue;
+          this.next = item.next ?? item.last + 1; // Without `next`, no record has reached the start.
+          return;
+        }
+        throw lostResponse(`the response from ${call.url} has no range`);
+      } catch (error) {
+        // All records of a topic that does not exist yet will be newer than this read.
+        if (error instanceof Failure && error.status === 404 && error.refusal.code === "no_topic") this.next = 1;
+        else await this.#gateways.prepareRetry(call, error);
+      }
+    }
+  }
+
+  /**
+   * Yields the records that arrive together, or an empty array if only `next` has advanced. If needsStart() is
+   * true, findStart() must have finished.
    * @param {Range} range @param {Signals} signals @returns {AsyncGenerator<LogRecord[], void>}
    */
   async *read(range, signals) {
@@ -93,10 +119,7 @@ export class Reader {
         }
         if (isComplete) return;
       } catch (error) {
-        // All records of a topic that does not exist yet will be newer than this read.
-        const isMissing = error instanceof Failure && error.status === 404 && error.refusal.code === "no_topic";
-        if (isMissing && query.count) this.next = 1;
-        else if (this.next <= this.#stop) await this.#gateways.prepareRetry(call, error);
+        if (this.next <= this.#stop) await this.#gateways.prepareRetry(call, error);
       }
     }
   }
@@ -105,10 +128,6 @@ export class Reader {
   #makeQuery({ from, last, follow }) {
     const to = this.#stop < Infinity ? this.#stop : undefined;
     if (this.next) return { from: this.next, to, follow: follow || undefined };
-
-    // A stream that follows does not ask the leader, so a short read first converts a relative start to a number.
-    const isAbsolute = from === "first" || String(from).startsWith("@");
-    if (follow && !isAbsolute) return { from, last, to, count: 1 };
     return { from, last, to, follow: follow || undefined };
   }
 
@@ -117,11 +136,10 @@ export class Reader {
     this.#hasGaps ||= notice.has_gaps === true;
     if (notice.last !== undefined && !query.follow) {
       this.next ||= notice.next ?? notice.last + 1; // Without `next`, no record has reached the start.
-      if (!query.count) this.#stop = Math.min(this.#stop, notice.last);
+      this.#stop = Math.min(this.#stop, notice.last);
     }
 
-    // The short read for a relative start ends before its range does.
-    const next = notice.end && !query.count ? Infinity : notice.next ?? 0;
+    const next = notice.end ? Infinity : notice.next ?? 0;
     this.next = Math.max(this.next, Math.min(next, this.#stop + 1));
     return notice.complete === true;
   }

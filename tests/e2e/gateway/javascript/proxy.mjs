@@ -147,6 +147,30 @@ test("a tail that follows from the end keeps its start through a reconnection", 
   }
 });
 
+test("a tail that follows from the end includes the appends after the call", async (context) => {
+  const proxy = await startProxy(context), log = connect(proxy.url);
+  await log.append("old", { topic: "reply", key: "k" });
+  proxy.choose = ({ url }) => url.includes("count") && sleep(50); // An append would overtake the search.
+
+  for (const source of [{ topic: "reply" }, { topic: "reply*" }, { topic: "reply", key: "k" }, {}, { topic: "new" }]) {
+    const tail = log.tail({ ...source, start: "end", follow: true, signal: AbortSignal.timeout(10_000) });
+    const { firstLsn } = await log.append("x", { topic: source.topic?.replace("*", ""), key: "k" });
+    assert.equal((await tail.next()).value.lsn, firstLsn);
+    await tail.return();
+  }
+
+  // The search waits through an outage, but an append does not. Its failure concerns only the tail.
+  const hasty = connect(proxy.url, { timeoutMs: 200 });
+  proxy.choose = ({ url }) => url.includes("count") && 429;
+  hasty.tail({ start: "end", follow: true });
+  await refused(hasty.append("early"), "unavailable");
+  await hasty.close();
+  proxy.choose = () => null;
+  const invalid = log.tail({ start: "yesterday", follow: true });
+  await log.append("unaffected");
+  await refused(invalid.next(), "bad_input");
+});
+
 test("a read does not continue in a new topic with the same name", async (context) => {
   const proxy = await startProxy(context), topic = "again", records = range(9).map(() => "x".repeat(100));
   await direct.append(records, { topic });
