@@ -198,6 +198,8 @@ class KafkaRecords(unittest.TestCase):
 
             for key in range(6):
                 self.assertEqual(values(log.tail(topic="t@*", key=f"k{key}")), [str(key + 7 * i) for i in range(3)])
+                counts = [len(list(log.tail(topic=name, key=f"k{key}"))) for name in ("t@0", "t:1", "t:2")]
+                self.assertEqual(sorted(counts), [0, 0, 3])
             self.assertEqual(cluster.run("get", "end", "--topic", "t@*", "--key", "k5").stdout, "19")
             self.assertIn("deleted", cluster.run("get", "end", "--topic", "t@*", "--key", "k6", check=6).stderr)
             self.assertIn("t@0", cluster.run("get", "end", "--topic", "t", "--key", "k5", check=2).stderr)

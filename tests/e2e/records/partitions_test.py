@@ -12,7 +12,7 @@ from tests.harness.kafka import KafkaCluster
 from tests.harness.kafka_wire import Client
 from tests.harness.terminal import run_on_tty
 
-SIMILAR = ("t-old", "t2", "t:0", "t:01", "t:1:2", "t:x")
+SIMILAR = ("t-old", "t2", "t:0", "t:01", "t:7:2", "t:x")
 
 
 class Partitions(unittest.TestCase):
