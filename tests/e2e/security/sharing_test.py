@@ -124,7 +124,7 @@ class Sharing(unittest.TestCase):
     def test_a_grant_for_a_name_covers_exactly_its_partitions(self):
         run = self.certificate("clicks", allow("append:clicks", "read:clicks", "admin:clicks", "cursor:clicks"))
         run("topic create clicks --partitions 2")
-        for topic in ("clicks", "clicks2", "clicks:1", "clicks:1:2"):
+        for topic in ("clicks", "clicks2", "clicks:1", "clicks:7:2"):
             self.cluster.run("append", "--topic", topic, topic)
         self.assertRegex(run("topic list").stdout, r"^NAME.*\nclicks +2 +2\n$")
         self.assertEqual(run("tail --topic clicks --all-partitions").stdout, "clicks\nclicks:1\n")

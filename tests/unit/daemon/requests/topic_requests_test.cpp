@@ -157,6 +157,7 @@ TEST_F(TopicRequests, AppendPermissionAllowsLookupButRevealsNoOtherName) {
 }
 
 TEST_F(TopicRequests, ExactGrantDoesNotReachThePartitionsOfAPartition) {
+    harness.genesis.feature_level = 5;  // Later levels keep such a name, but do not create it.
     start_as_leader();
     const TopicId base = create("t"), partition = create("t:1"), foreign = create("t:1:1");
     const auto change_of = [](TopicId topic) {
