@@ -5,6 +5,7 @@
 #include <cstdlib>
 
 #include "backup/altered_backup.h"
+#include "backup/bucket_expiry.h"
 #include "backup/bucket_layout.h"
 #include "backup/rotation.h"
 #include "base/check.h"
@@ -488,8 +489,11 @@ Result<void> BackupDirWriter::add_generation(std::vector<std::string> names, con
     if (history_.keep == Duration{} && !is_unverified_) return {};
 
     names.emplace_back(kLabelName);
-    TRY(name, generations_.add(names, current_line, std::max(history_.own_time, history_.member_time),
-                               is_unverified_ ? kUnverifiedSuffix : ""));
+
+    // Log time is the latest if all clocks have gone back.
+    const WallTime now = std::max(
+        {history_.own_time, WallTime{history_.member.time_ms()}, wall_time_if_in_sync(manifest_->at.timestamp_ms)});
+    TRY(name, generations_.add(names, current_line, now, is_unverified_ ? kUnverifiedSuffix : ""));
     new_generation_ = name;
     return {};
 }
@@ -497,8 +501,8 @@ Result<void> BackupDirWriter::add_generation(std::vector<std::string> names, con
 Result<void> BackupDirWriter::expire_generations() {
     if (!history_.keep) return {};
 
-    const uint64_t now_ms = raw(std::min(history_.own_time, history_.member_time));
-    const WallTime limit{now_ms - std::min(now_ms, static_cast<uint64_t>(history_.keep->ms()))};
+    TRY(cutoff, find_cutoff(*history_.keep, history_.member, history_.own_time));
+    const WallTime limit = wall_time_if_in_sync(cutoff);
     overdue_generations_.clear();
     TRY(count, generations_.remove_before(history_.keep == Duration{} ? std::nullopt : std::optional(limit),
                                           overdue_generations_));

@@ -18,6 +18,7 @@
 #include "backup/backup_reader.h"
 #include "backup/generations.h"
 #include "client/backup_fetcher.h"
+#include "proto/control.pb.h"
 #include "raftd/instant.h"
 
 namespace raftd::backup {
@@ -76,9 +77,10 @@ public:
         /// How long a backup stays after it was replaced; forever if not set. With 0, no earlier backup stays.
         /// The limit does not apply to a generation with kUnverifiedSuffix.
         std::optional<Duration> keep{};
-        /// The time by the clocks of this machine and of the member. A backup counts as replaced at the later time and
-        /// expires by the earlier one, so that one wrong clock deletes nothing.
-        WallTime own_time{}, member_time{};
+        /// This machine's time, and the member's view of the clocks. A backup counts as replaced at the latest time,
+        /// and expires as in a bucket, so that neither one wrong clock nor a jump of all deletes it early.
+        WallTime own_time{};
+        pb::LogEntries member{};
     };
 
     /// Creates a writer for the existing directory `dir`.

@@ -15,16 +15,6 @@ namespace {
 constexpr size_t kDeletionsMax = 100'000, kDeletionsPerCall = 64;  // The rest waits for the next round.
 constexpr uint64_t kRescannedEntriesMin = 1000;                    // Their objects fit into one page of a listing.
 
-/// Returns the log time before which a backup is older than `keep`.
-Result<LogTime> find_cutoff(Duration keep, const pb::LogEntries& member, WallTime own_time) {
-    // Either clock may be wrong, and the earlier time deletes less. The member knows by how much the clocks have
-    // jumped.
-    state::ClockHistory clocks;
-    if (!clocks.decode(member.clock_history())) return error(Errc::damaged, "the member's clock history is invalid");
-    const WallTime now = std::min(WallTime{member.trusted_time_ms()}, own_time);
-    return clocks.expired_before(now, static_cast<uint64_t>(keep.ms()));
-}
-
 /// Returns the entry up to which earlier rounds have deleted the log. That is the oldest snapshot that still has its
 /// manifest or its state file, because a round deletes parts last.
 Index find_expired_log_end(const BucketCatalog& catalog) {
@@ -39,6 +29,15 @@ Index find_expired_log_end(const BucketCatalog& catalog) {
 }
 
 }  // namespace
+
+Result<LogTime> find_cutoff(Duration keep, const pb::LogEntries& member, WallTime own_time) {
+    // Either clock may be wrong, and the earlier time deletes less. The member knows by how much the clocks have
+    // jumped.
+    state::ClockHistory clocks;
+    if (!clocks.decode(member.clock_history())) return error(Errc::damaged, "the member's clock history is invalid");
+    const WallTime now = std::min(WallTime{member.trusted_time_ms()}, own_time);
+    return clocks.expired_before(now, static_cast<uint64_t>(keep.ms()));
+}
 
 // No snapshot from the base on, listed or not, needs the deleted entries. See find_expired_parts() for the files.
 Result<BucketExpiry::Obstacle> BucketExpiry::run_round(Duration keep, const pb::LogEntries& member, WallTime own_time) {

@@ -10,6 +10,10 @@
 
 namespace raftd::backup {
 
+/// Returns the log time before which a backup is older than `keep`. `member` is the cluster's latest response, and
+/// `own_time` is this machine's time. Errors: damaged.
+Result<LogTime> find_cutoff(Duration keep, const pb::LogEntries& member, WallTime own_time);
+
 /// The expiry of one saver.
 class BucketExpiry {
 public:

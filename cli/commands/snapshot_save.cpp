@@ -146,13 +146,6 @@ Result<std::string> create_backup_dir(io::Files& files, const std::string& argum
     return dir.string();
 }
 
-Result<backup::Uptime> query_uptime(MemberConnection& connection) {
-    TRY(status, query_member(connection, make_status_request()));
-    TRY(log, query_member(connection, backup::make_entries_request(Index{UINT64_MAX})));
-    return backup::Uptime{milliseconds(static_cast<int64_t>(status.status().uptime_ms())),
-                          WallTime{log.log_entries().time_ms()}};
-}
-
 /// Creates or updates the backup directory `options.dir` from a member's snapshot.
 Result<Report> save_into_dir(const Context& context, const LocatedCluster& cluster, const SaveOptions& options) {
     TRY_VOID(check_backup_member_reachable(context, cluster, options.node));
@@ -184,9 +177,11 @@ Result<Report> save_into_dir(const Context& context, const LocatedCluster& clust
     // The member must have finished at least the round of cleaning that the directory already has.
     TRY(session, begin_current_backup(context, cluster, options.node, writer.finished_round()));
     TRY_VOID(record_tls_usage(session.connection, writer));
-    TRY(uptime, query_uptime(session.connection));
-    source_uptime = uptime;
-    writer.set_history({options.keep, client::make_asio_runner({})->clock().wall(), uptime.until});
+    TRY(status, query_member(session.connection, make_status_request()));
+    TRY(log, query_member(session.connection, backup::make_entries_request(Index{UINT64_MAX})));
+    source_uptime = {milliseconds(static_cast<int64_t>(status.status().uptime_ms())),
+                     WallTime{log.log_entries().time_ms()}};
+    writer.set_history({options.keep, client::make_asio_runner({})->clock().wall(), log.log_entries()});
 
     client::BackupFetcher fetcher(session.info, writer);
     TRY_VOID(download_backup(context, session.connection, fetcher));

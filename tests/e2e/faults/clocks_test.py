@@ -111,6 +111,10 @@ class Clocks(unittest.TestCase):
             done = self.run_with("shared", "snapshot", "save", "--into", LOCATION, "-o", "json", *flags)
             return json.loads(done.stdout)["deleted_objects"]
 
+        def save_into_dir(*flags):
+            done = self.run_with("shared", "snapshot", "save", "--into", "../backup", "-o", "json", *flags)
+            return json.loads(done.stdout)["deleted_backups"]
+
         cluster = self.cluster
         server = self.enterContext(StubServer())
         self.enterContext(server.configured())
@@ -118,16 +122,19 @@ class Clocks(unittest.TestCase):
         wait_for_uptime(cluster)
         cluster.run("append", "erased")
         save()
+        save_into_dir()
         erase_all(cluster)
         cluster.run("append", "kept")
         save()
+        save_into_dir()
         self.set_clock("shared", 400 * DAY_S)
-        self.assertEqual(save("--keep", "7d"), 0)
+        self.assertEqual((save("--keep", "7d"), save_into_dir("--keep", "7d")), (0, 0))
         cluster.run("trim", "--before", "-1h", "--dry-run", check=7)  # waits until the leader has logged the jump
         self.run_with("shared", "restart")
         cluster.run("trim", "--before", "-1h", "--dry-run", check=7)
-        self.assertEqual(save("--keep", "7d"), 0)
+        self.assertEqual((save("--keep", "7d"), save_into_dir("--keep", "7d")), (0, 0))
         until(lambda: save("--keep", "1s"), "the expiry of the first backup")
+        until(lambda: save_into_dir("--keep", "1s"), "the expiry of the directory's first backup")
 
     def test_downtime_with_one_wrong_clock(self):
         cluster = self.cluster

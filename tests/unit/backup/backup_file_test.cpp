@@ -496,8 +496,10 @@ TEST(BackupDir, GenerationExpiresOnlyByBothClocks) {
     sim::SimStorage storage = empty_backup_disk();
     sim::SimFiles files(storage);
     const auto count_after_save = [&](uint32_t archives, uint64_t own_s, uint64_t member_s) {
-        EXPECT_TRUE(save_into_test_dir(files, grown_backup_files(1, archives),
-                                       {seconds(100), WallTime{own_s * 1000}, WallTime{member_s * 1000}}));
+        BackupDirWriter::History history{seconds(100), WallTime{own_s * 1000}};
+        history.member.set_time_ms(member_s * 1000);
+        history.member.set_trusted_time_ms(member_s * 1000);
+        EXPECT_TRUE(save_into_test_dir(files, grown_backup_files(1, archives), history));
         return Generations(files, "/backup").list().value().size();
     };
     EXPECT_EQ(count_after_save(0, 1000, 1000), 0u);
