@@ -173,8 +173,9 @@ export class Log {
   /**
    * Iterates over the records in order, without duplicates, and by default without gaps.
    *
-   * The start is determined when the iteration begins. Without `follow`, the tail ends with the record that was then
-   * the last, or with a later one if compaction could otherwise hide a key.
+   * With `follow`, this call begins to determine `end`, `last` or a relative time, and the appends of this Log wait for
+   * the result. Without `follow`, the range is determined when the iteration begins. The tail then ends with the last
+   * record, or with a later one if compaction could otherwise hide a key.
    *
    * @throws {Refused} The next record was trimmed, the topic was deleted, or the cluster was restored from a backup.
    *   Without `follow`, the code is `unavailable` if no record arrives within the timeout.
